@@ -17,6 +17,7 @@ import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
+import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
@@ -281,12 +282,13 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     if (!ingress.isServing) tables.stopWaiting()
   })
 
+  const docker = new DockerClient(config.dockerSocket)
   const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
     tables.setNameServers(dns.servers),
   )
   if (runtime === 'docker') {
     const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
-    scope.use(new StandaloneContainers(config.dockerSocket, deps))
+    scope.use(new StandaloneContainers(docker, deps))
   }
 
   const { controlAddress } = describeNode()
@@ -299,6 +301,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
   const agent = await startAgent({
     ...parts,
+    docker,
     ingressUser: daemon.ingressUser,
     name,
     controlAddress,
@@ -311,10 +314,11 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   )
   tables.start()
   scope.use(finishRestoring({ node, store, clock }))
-  const backups = startBackups({ ...parts, agent })
+  const backups = startBackups({ ...parts, docker, agent })
   scope.use(shutdown.withDeadline('backups', backups))
-  if (runtime === 'docker')
-    scope.use(shutdown.withDeadline('transfers', startTransfers({ ...parts, agent, backups })))
+  scope.use(
+    shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),
+  )
 
   const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
   const snapshots = new SnapshotHistory(history)

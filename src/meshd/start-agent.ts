@@ -8,6 +8,7 @@ import { probe } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
+import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import type { PullTracker } from '#node/containers/docker/images.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
@@ -52,6 +53,7 @@ export interface StartAgentOptions {
   readonly ingressUser: IngressUser | null
   readonly tables: TableFeed
   readonly images: RunningImages
+  readonly docker: DockerClient
   readonly dockerd: DockerdSettingsReader
   readonly pausedForBackup: ReadonlySet<string>
   readonly log: Log
@@ -62,6 +64,8 @@ export interface RunningAgent extends AsyncDisposable {
   /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
+  /** Undefined with the `process` runtime. */
+  readonly volumes: ContainerEngine['volumes']
   /** Every pull of an image must pass through it. */
   readonly pulls: PulledImages
   readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
@@ -80,7 +84,7 @@ export interface RunningAgent extends AsyncDisposable {
 /** Creates this node's container engine and agent, and connects them to the store and the ingress. */
 export async function startAgent(options: StartAgentOptions): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
-  const storage = dockerStorage(options.config.dockerSocket, clock)
+  const storage = dockerStorage(options.docker, clock)
   const pulled = await PulledImages.open({ ...options, storage })
   const engine = createEngine(options, pulled)
   const shared = { ...options, probe, clock, log: options.log.child('network') }
@@ -167,6 +171,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     log: options.log.child('disk'),
   })
   return {
+    volumes: engine.volumes,
     pulls: pulled,
     cleanup: diskKeeper,
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
@@ -209,10 +214,9 @@ function createEngine(
     ...nodesOf(store.view.catalog).map(({ address }) => address),
     ...networksOf(store.view.catalog).map(({ subnet }) => subnet),
   ]
-  const { dockerSocket: socketPath, dataDir } = config
-  const { pausedForBackup, dockerd } = options
+  const { docker: client, pausedForBackup, dockerd } = options
   return new DockerEngine(
-    { socketPath, hostAddress, dataDir, cluster: node.clusterId, node: node.self },
+    { client, hostAddress, dataDir: config.dataDir, cluster: node.clusterId, node: node.self },
     {
       clock,
       log,

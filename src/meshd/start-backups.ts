@@ -8,6 +8,7 @@ import { repositoryPassword, toRepository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
+import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -19,11 +20,11 @@ import type { RunningAgent } from './start-agent.ts'
 /** The settings and running parts of the daemon that backups need. */
 export interface StartBackupsOptions {
   readonly config: Config
-  readonly runtime: 'docker' | 'process'
+  readonly docker: DockerClient
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
-  readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls'>
+  readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls' | 'volumes'>
   /** The containers that a backup has paused. The agent's engine reads it. */
   readonly pausedForBackup: Set<string>
   readonly log: Log
@@ -36,9 +37,9 @@ export interface RunningBackups extends AsyncDisposable {
 
 /** Starts to schedule backups whenever this node leads, and to perform those assigned to it. */
 export function startBackups(options: StartBackupsOptions): RunningBackups {
-  const { config, node, store, pausedForBackup: paused } = options
-  const { taskAccess, pulls } = options.agent
-  const { dataDir, dockerSocket: socketPath } = config
+  const { config, docker: client, node, store, pausedForBackup: paused } = options
+  const { taskAccess, pulls, volumes } = options.agent
+  const { dataDir } = config
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
   const shared = { node, catalog, clock, log: options.log.child('backup') }
@@ -47,7 +48,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
       cacheDir: join(dataDir, 'restic-cache'),
       signal,
     })
-  const docker = { socketPath, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
+  const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
   const scope = new AsyncDisposableStack()
   scope.use(manageBackups({ ...shared, random, derivePassword: repositoryPassword }))
   scope.use(
@@ -57,7 +58,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
       clusterId,
       taskAccess,
       openRepository,
-      engine: options.runtime === 'docker' ? new DockerVolumeEngine(docker) : null,
+      engine: volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes }),
       state: {
         name: stateFileName,
         maxBytes: maxSnapshotBytes,

@@ -3,47 +3,52 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { grantedAccess } from '#model/backup/access.ts'
 import { repositoryId } from '#model/backup/repository.ts'
 import { restoreInto } from '#node/backup/restore.ts'
+import { DockerCalls } from '#node/containers/docker/calls.ts'
+import type { DockerClient } from '#node/containers/docker/docker-client.ts'
+import { DockerImages } from '#node/containers/docker/images.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { waitForView, type TransferContext } from '#node/transfer/transfer-context.ts'
 import type { BackupFill } from '#node/transfer/incoming-transfer.ts'
 import { copyFault } from '#node/copy/programs.ts'
-import { dockerTransferEngine } from '#node/transfer/transfer-engine.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
-import type { Config } from './config/config.ts'
 import type { RunningAgent } from './start-agent.ts'
 import type { RunningBackups } from './start-backups.ts'
 
 interface StartTransfersOptions {
-  readonly config: Config
+  readonly docker: DockerClient
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
   readonly images: RunningImages
-  readonly agent: Pick<RunningAgent, 'refreshVolume' | 'pulls'>
+  readonly agent: Pick<RunningAgent, 'refreshVolume' | 'pulls' | 'volumes'>
   readonly backups: Pick<RunningBackups, 'openRepository'>
   readonly log: Log
 }
 
 /** Lets a node with a Docker engine send and receive volumes. */
 export function startTransfers(options: StartTransfersOptions): AsyncDisposable {
-  const { config, node, store, streams } = options
+  const { node, store, streams } = options
+  const { volumes, pulls } = options.agent
+  const scope = new AsyncDisposableStack()
+  if (volumes === undefined) return scope
   const log = options.log.child('transfer')
-  const imageDeps = { pulls: options.agent.pulls, pushed: options.images.pushed }
+  const imageDeps = { clock, log, pulls, pushed: options.images.pushed }
+  const images = new DockerImages(options.docker.docker, new DockerCalls(clock), imageDeps)
   const context: TransferContext = {
     self: node.self,
     view: () => store.view,
     watchView: (listener) => store.onChange(listener),
     streams,
-    engine: dockerTransferEngine(config.dockerSocket, { clock, log, ...imageDeps }),
+    engine: volumes,
+    pullImage: (image, signal) => images.ensure(image, { onProgress: () => {}, signal }),
     onChanged: options.agent.refreshVolume,
     clock,
     log,
   }
-  const scope = new AsyncDisposableStack()
   scope.use(new TransferSender(context))
   scope.use(
     new TransferReceiver({

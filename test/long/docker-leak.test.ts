@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import {
@@ -47,7 +48,7 @@ describe('repeated container life cycles', { skip: dockerUnavailable() ?? false 
     })
     await dockerd.importBusyboxImage(image)
     engine = new DockerEngine(
-      { socketPath: dockerd.socket, cluster: 'cluster-1', node: 'node-1' },
+      { client: new DockerClient(dockerd.socket), cluster: 'cluster-1', node: 'node-1' },
       dockerEngineDeps(systemClock),
     )
     // Catches MaxListenersExceededWarning, the sign of a listener leak.

@@ -156,6 +156,17 @@ describe('imports', () => {
     assert.deepEqual(starters, ['src/platform/runtime/run-program.ts'])
   })
 
+  test("only one file builds a client of the engine, and only one reads the engine's data root", () => {
+    assert.deepEqual(pathsMatching(/new DockerClient\(/), ['src/meshd/run-daemon.ts'])
+    const client = 'src/node/containers/docker/docker-client.ts'
+    assert.deepEqual(pathsMatching(/new Docker\(/), [client])
+    // A debug bundle lists the field among those that it keeps.
+    assert.deepEqual(pathsMatching(/DockerRootDir/).toSorted(), [
+      'src/model/diagnosis/redaction.ts',
+      client,
+    ])
+  })
+
   test('only one file locates the files of the product', () => {
     assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
       'src/platform/runtime/paths.ts',

@@ -1,9 +1,28 @@
-import type { Mount } from '#model/container-spec.ts'
-
 /** A volume as the engine describes it. */
 export interface EngineVolume {
   readonly driver: string
   readonly options: Readonly<Record<string, string>>
+  readonly labels: Readonly<Record<string, string>>
+}
+
+/** The labels and the mount options of a new volume. */
+export interface NewVolumeSettings {
+  readonly labels?: EngineVolume['labels'] | undefined
+  readonly options?: EngineVolume['options'] | undefined
+}
+
+/** A running or paused container that mounts a volume. */
+export interface VolumeUser {
+  readonly id: string
+  readonly name: string
+  /** Empty if it is no task. */
+  readonly taskId: string
+  /** It is a task of this node. */
+  readonly isOwnTask: boolean
+  readonly isWriter: boolean
+  readonly isPaused: boolean
+  /** Its health check has not passed yet. */
+  readonly isStarting: boolean
 }
 
 /** The named volumes of an engine. Every method fails as those of `ContainerEngine` do. */
@@ -14,10 +33,19 @@ export interface EngineVolumes {
   list(): Promise<readonly string[]>
   /** Returns null if there is no such volume. */
   inspect(name: string): Promise<EngineVolume | null>
-  /** Creates the volume of a mount, with its labels and options. An existing one is left as it is. */
-  create(mount: Mount): Promise<void>
-  /** Whether any running container mounts it, also one that is not a task. */
-  isInUse(name: string): Promise<boolean>
+  /** Creates a volume of the local driver. An existing one is left as it is. */
+  create(name: string, settings: NewVolumeSettings): Promise<void>
+  /** The engine refuses while any container refers to the volume. A missing one is no error. */
+  remove(name: string): Promise<void>
+  /** Lists the users of any of the volumes, also those that are not tasks. */
+  usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
   /** Calls `listener` when a volume may have been created or removed. Returns the way to stop. */
   watch(listener: (name: string) => void): () => void
 }
+
+/** Whether a volume has the local driver and no mount options, so that its data is in the data root. */
+export const isPlainVolume = ({ driver, options }: EngineVolume): boolean =>
+  driver === 'local' && Object.keys(options).length === 0
+
+/** Returns the `UID.GID` of a container's root, in which the data root ends with `userns-remap`; else ''. */
+export const idRangeOf = (dataRoot: string): string => /\/(\d+\.\d+)$/.exec(dataRoot)?.[1] ?? ''

@@ -6,7 +6,7 @@ import type { EngineImage, ImageUser } from '#model/disk/cleanup.ts'
 import { imageName } from '#model/formats/image-reference.ts'
 import { DockerCalls, httpStatusOf } from '../containers/docker/calls.ts'
 import { hasTaskName } from '../containers/docker/container-state.ts'
-import { DockerClient } from '../containers/docker/docker-client.ts'
+import { dataRootOf, type DockerClient } from '../containers/docker/docker-client.ts'
 
 /** A container of the engine. `taskId` is empty if it is no task. */
 export type StoredContainer = Omit<ImageUser, 'endedAtMs'> & { readonly taskId: string }
@@ -35,20 +35,18 @@ interface ImageFields {
 }
 
 interface StorageInfo {
-  readonly DockerRootDir: string
   readonly DriverStatus?: readonly (readonly string[])[] | null
   readonly Containerd?: { readonly Address?: string }
 }
 
 /** Returns the `EngineStorage` of a Docker engine. */
-export function dockerStorage(socketPath: string, clock: Clock): EngineStorage {
-  const { docker } = new DockerClient(socketPath)
+export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineStorage {
   const calls = new DockerCalls(clock)
   return {
     async directories() {
       const info = (await calls.run(() => docker.info())) as StorageInfo
       const isContainerd = info.DriverStatus?.some((row) => row[1]?.startsWith('io.containerd.'))
-      return [info.DockerRootDir, ...(isContainerd === true ? [await containerdRoot(info)] : [])]
+      return [dataRootOf(info), ...(isContainerd === true ? [await containerdRoot(info)] : [])]
     },
     images: async () =>
       (await calls.run((abortSignal) => docker.listImages({ abortSignal }), slowTimeoutMs)).map(
@@ -99,9 +97,9 @@ function imageOf({ Id, RepoTags, RepoDigests, Size }: ImageFields): EngineImage 
 }
 
 /** The engine does not report it. The system's containerd has a root of its own (containerd-config(5)). */
-async function containerdRoot({ DockerRootDir, Containerd }: StorageInfo): Promise<string> {
-  if (Containerd?.Address?.replace(/^\/var/, '') !== '/run/containerd/containerd.sock')
-    return join(DockerRootDir, 'containerd')
+async function containerdRoot(info: StorageInfo): Promise<string> {
+  if (info.Containerd?.Address?.replace(/^\/var/, '') !== '/run/containerd/containerd.sock')
+    return join(dataRootOf(info), 'containerd')
   const config = await readFile('/etc/containerd/config.toml', 'utf8').catch(() => '')
   const [topLevel = ''] = config.split(/^\s*\[/m)
   return /^\s*root\s*=\s*["'](.+?)["']/m.exec(topLevel)?.[1] ?? '/var/lib/containerd'

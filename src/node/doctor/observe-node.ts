@@ -12,6 +12,7 @@ import type {
 import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
 import { isRootless } from '../containers/dockerd-settings.ts'
+import { dataRootOf } from '../containers/docker/docker-client.ts'
 import { runCommand } from '../network/host-command.ts'
 import { lacksEngineRules } from './engine-rules.ts'
 import { probeHostPorts } from './host-port-probes.ts'
@@ -89,7 +90,7 @@ async function observeEngineAndDisks(
         () => null,
       ).catch(() => null)
       engine = { version: String(info['ServerVersion']), error: null, ...(defect && { defect }) }
-      paths.push(['engine', String(info['DockerRootDir'])])
+      paths.push(['engine', dataRootOf(info)])
     }
   } catch (error) {
     engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? describeFault(error) }

@@ -9,6 +9,7 @@ import type { TransferRecord } from '#model/observed.ts'
 import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
 import { copyFault, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
@@ -23,7 +24,6 @@ import {
   waitForView,
   type TransferContext,
 } from './transfer-context.ts'
-import { idRangeOf } from './transfer-engine.ts'
 import {
   installIncoming,
   readState,
@@ -252,13 +252,17 @@ export class IncomingTransfer {
     const { volume, paths } = part
     const { Device } = volume.body
     const existing = await engine.inspect(volume.name)
-    if (existing && (Device === undefined ? !existing.isPlain : existing.device !== Device)) {
+    if (
+      existing &&
+      (Device === undefined ? !isPlainVolume(existing) : existing.options['device'] !== Device)
+    ) {
       const what = `volume ${volume.name} on ${this.#nameOf(self)}`
       throw copyFault(`${what} has another driver or other mount options`, 'remove it there')
     }
     if (Device !== undefined) await requireEmptyFolder(Device, this.#nameOf(self))
     if (volume.home !== self) await this.#requireUnused(volume)
-    await engine.create(volume.name, labels, Device)
+    const options = Device === undefined ? {} : { type: 'none', o: 'bind', device: Device }
+    await engine.create(volume.name, { labels, options })
     await this.#save(part, 'copying')
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
@@ -269,7 +273,7 @@ export class IncomingTransfer {
     const node = this.#nameOf(self)
     if (volumesNamed(view().catalog, name).some((other) => other.id !== id && other.home === self))
       throw copyFault(`${node} is the home of another volume named ${name}`)
-    const users = await engine.usersOf(name)
+    const users = await engine.usersOf([name])
     const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
     if (user !== undefined)
       throw copyFault(`container ${user.name} on ${node} uses volume ${name}`, 'stop it')
@@ -279,7 +283,7 @@ export class IncomingTransfer {
   async #pullImages(): Promise<void> {
     for (const { Image: image, RegistryAuth } of this.#transfer.Images ?? []) {
       const options = { image, registryAuth: RegistryAuth ?? null }
-      await this.#deps.engine.pull(options, this.#signal).catch((error: unknown) => {
+      await this.#deps.pullImage(options, this.#signal).catch((error: unknown) => {
         throw copyFault(`${this.#nameOf(this.#deps.self)} lacks ${image}: ${describeFault(error)}`)
       })
     }

@@ -82,7 +82,7 @@ async function retireMovedCopy(
     return epoch === marker?.epoch && volumesNamed(catalog, name).every(({ home }) => home !== self)
   }
   if (marker === null || !isMoved()) return false
-  if ((await engine.usersOf(name)).some(({ isWriter }) => isWriter) || !isMoved()) return false
+  if ((await engine.usersOf([name])).some(({ isWriter }) => isWriter) || !isMoved()) return false
   const path = await setAside(paths, 'old', clock.nowMs())
   await rm(paths.marker, { force: true })
   if (path !== null) log.info({ volume: name, path }, 'the old copy is kept for seven days')

@@ -4,8 +4,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ImagePullOptions } from '../containers/docker/images.ts'
+import type { EngineVolumes } from '../containers/engine-volumes.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
-import type { TransferEngine } from './transfer-engine.ts'
 
 export interface TransferContext {
   readonly self: NodeId
@@ -13,7 +14,9 @@ export interface TransferContext {
   /** Calls the listener after each change of the view. Returns a function that unsubscribes. */
   readonly watchView: (listener: () => void) => () => void
   readonly streams: Pick<NodeStreams, 'open' | 'serve'>
-  readonly engine: TransferEngine
+  readonly engine: Omit<EngineVolumes, 'list' | 'watch'>
+  /** @throws EngineFault if the engine cannot get the image. */
+  readonly pullImage: (image: ImagePullOptions, signal: AbortSignal) => Promise<unknown>
   /** Called with the name of a volume whose data or marker has been replaced. */
   readonly onChanged: (name: string) => void
   readonly clock: Clock

@@ -6,6 +6,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
 import { volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
 import {
   planFinalCopy,
@@ -25,7 +26,6 @@ import {
   type finalCopySchema,
   type TransferContext,
 } from './transfer-context.ts'
-import { idRangeOf } from './transfer-engine.ts'
 
 /** What the source remembers of one volume. After a restart it is gone, and the move fails. */
 interface Session {
@@ -133,9 +133,9 @@ export class TransferSender implements Disposable {
     const { engine, view } = this.#context
     await requireRsync(signal)
     const found = await engine.inspect(volume.name)
-    if (found?.isPlain === false)
+    if (found !== null && !isPlainVolume(found))
       throw copyFault(`volume ${volume.name} has a driver or mount options, and cannot move`)
-    const writer = (await engine.usersOf(volume.name)).find(
+    const writer = (await engine.usersOf([volume.name])).find(
       ({ taskId, isWriter }) =>
         isWriter && !taskById(view().catalog, taskId)?.body.KeptVolumes?.includes(volume.id),
     )
@@ -163,7 +163,7 @@ export class TransferSender implements Disposable {
     const { engine, self } = this.#context
     await waitForView(this.#context, signal, (view) => haveTasksEnded(view, volume.id, self))
     for (let check = 1; ; check++) {
-      const writer = (await engine.usersOf(volume.name)).find(({ isWriter }) => isWriter)
+      const writer = (await engine.usersOf([volume.name])).find(({ isWriter }) => isWriter)
       if (writer === undefined) break
       if (writer.taskId === '' || check === maxUserChecks) throw foreignWriter(writer.name, volume)
       await sleep(this.#clock, userCheckPeriodMs, signal)

@@ -10,7 +10,9 @@ import { isOnSharedFileSystem } from './mount-table.ts'
 import { readMarker, volumePaths, writeMarker } from './volume-files.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
-export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'create' | 'watch'> {
+export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
+  /** Creates the volume of a mount, with its labels and options. An existing one is left as it is. */
+  create(mount: Mount): Promise<void>
   /** @param device - Is looked at if the volume does not exist. */
   look(name: string, device?: string): Promise<VolumeRecord>
   mark(name: string, marker: VolumeMarker): Promise<void>
@@ -34,8 +36,8 @@ export class DiskVolumes implements LocalVolumes {
     return this.#engine.list()
   }
 
-  create(mount: Mount): Promise<void> {
-    return this.#engine.create(mount)
+  create({ Source = '', VolumeOptions: { Labels, DriverConfig } = {} }: Mount): Promise<void> {
+    return this.#engine.create(Source, { labels: Labels, options: DriverConfig?.Options })
   }
 
   watch(listener: (name: string) => void): () => void {
@@ -66,7 +68,7 @@ export class DiskVolumes implements LocalVolumes {
   }
 
   async setAside(name: string, suffix: string): Promise<void> {
-    if (await this.#engine.isInUse(name))
+    if ((await this.#engine.usersOf([name])).length > 0)
       throw engineFault('engine/refused', 'a running container still uses it')
     const { directory, data } = volumePaths(await this.#engine.dataRoot(), name)
     await rename(data, join(directory, suffix))

@@ -14,7 +14,7 @@ export interface VolumePaths {
   readonly marker: string
 }
 
-/** @param dataRoot - The engine's `DockerRootDir`. */
+/** @param dataRoot - See `EngineVolumes.dataRoot`. */
 export function volumePaths(dataRoot: string, name: string): VolumePaths {
   const directory = join(dataRoot, 'volumes', name)
   const data = join(directory, '_data')

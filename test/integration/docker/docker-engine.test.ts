@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { withDefaultTag } from '#model/task-spec.ts'
+import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -23,7 +24,10 @@ const image = 'busybox:latest'
 const unavailable = dockerUnavailable()
 
 const connect = (socketPath: string, node = 'node-1', disk = new MemoryDisk()): DockerEngine =>
-  new DockerEngine({ socketPath, cluster: 'cluster-1', node }, dockerEngineDeps(systemClock, disk))
+  new DockerEngine(
+    { client: new DockerClient(socketPath), cluster: 'cluster-1', node },
+    dockerEngineDeps(systemClock, disk),
+  )
 
 /** Starts a web server that exits with 0 on SIGTERM, and returns its id and IP address. */
 async function serve(engine: DockerEngine, taskId: string) {
@@ -34,6 +38,16 @@ async function serve(engine: DockerEngine, taskId: string) {
   const [address = ''] = (await engine.inspect(id))?.targets['80']?.split(':') ?? []
   await eventually(() => fetch(`http://${address}/`))
   return { id, address }
+}
+
+/** Starts a task that mounts a volume, and returns its id. */
+async function runWithVolume(owner: DockerEngine, task: string, Source: string, ReadOnly: boolean) {
+  const settings = { Mounts: [{ Type: 'volume', Source, Target: '/data', ReadOnly } as const] }
+  const { id } = await owner.create(
+    containerRequest(task, { image, args: ['sleep', '600'], settings }),
+  )
+  await owner.start(id)
+  return id
 }
 
 describe('with a real dockerd', { skip: unavailable ?? false }, () => {
@@ -49,6 +63,34 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
   engineContract('DockerEngine', () => {
     const engine = connect(dockerd.socket)
     return Promise.resolve({ engine, image, close: () => engine.close() })
+  })
+
+  test('lists the users of several volumes, and tells its own tasks and the writers', async (t) => {
+    const engine = connect(dockerd.socket, 'volume-node')
+    const neighbour = connect(dockerd.socket, 'other-volume-node')
+    t.after(() => Promise.all([engine.close(), neighbour.close()]))
+    const { volumes } = engine
+    await volumes.create('one', { labels: { a: 'b' } })
+    assert.deepEqual(await volumes.inspect('one'), {
+      driver: 'local',
+      options: {},
+      labels: { a: 'b' },
+    })
+    const writer = await runWithVolume(engine, 'volume-writer', 'one', false)
+    const reader = await runWithVolume(neighbour, 'volume-reader', 'two', true)
+    const usersOf = async (...names: string[]) =>
+      Object.fromEntries(
+        (await volumes.usersOf(names)).map((it) => [it.id, [it.isOwnTask, it.isWriter]]),
+      )
+    assert.deepEqual(await usersOf('one'), { [writer]: [true, true] })
+    assert.deepEqual(await usersOf('one', 'two'), {
+      [writer]: [true, true],
+      [reader]: [false, false],
+    })
+    await assert.rejects(volumes.remove('one'), /in use/)
+    await Promise.all([engine.remove(writer), neighbour.remove(reader)])
+    await volumes.remove('one')
+    assert.equal(await volumes.inspect('one'), null)
   })
 
   test('ignores containers of the operator and of other nodes', async (t) => {
@@ -256,7 +298,7 @@ test('requests to an engine that accepts but never responds time out as unreacha
     after: (ms: number, action: () => void) => systemClock.after(ms / 100, action),
   }
   const engine = new DockerEngine(
-    { socketPath: socket, cluster: 'c', node: 'n' },
+    { client: new DockerClient(socket), cluster: 'c', node: 'n' },
     dockerEngineDeps(fastClock),
   )
   t.after(async () => {

@@ -19,6 +19,7 @@ import { systemClock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
+import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
 
 /** A repository whose snapshots hold one file. */
 class FakeRestic {
@@ -65,12 +66,18 @@ async function startHome(labels: Record<string, string> = {}) {
   const task = { isPaused: false, pauses: 0, isThawedEarly: false, onPause: () => {} }
   const dump = { output: '', exitCode: 0 }
   const engine: VolumeEngine = {
-    dataRoot: async () => root,
+    volumes: {
+      dataRoot: async () => root,
+      // A reader, and a container that is no task of this node, are neither paused nor awaited.
+      usersOf: async () => [
+        volumeUser({ id: 'reader', isWriter: false }),
+        volumeUser({ id: 'foreign', isOwnTask: false }),
+        ...(volumesOf(cluster.catalog).some(isHeld)
+          ? []
+          : [volumeUser({ isPaused: task.isPaused })]),
+      ],
+    },
     cleanUp: async () => {},
-    writersOf: async () =>
-      volumesOf(cluster.catalog).some(isHeld)
-        ? []
-        : [{ id: 'c', isPaused: task.isPaused, isStarting: false }],
     async pause() {
       task.pauses++
       task.isPaused = true

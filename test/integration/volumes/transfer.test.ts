@@ -17,7 +17,7 @@ import { updateVolume, volumesOf, type Volume, type VolumeView } from '#model/vo
 import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { sweepVolume } from '#node/transfer/sweep.ts'
 import type { TransferContext } from '#node/transfer/transfer-context.ts'
-import type { VolumeUser } from '#node/transfer/transfer-engine.ts'
+import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import { readMarker, volumePaths, writeMarker } from '#node/volumes/volume-files.ts'
@@ -26,6 +26,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 import { buildTree, changeTree, describeTree } from '#test/support/volumes/file-tree.ts'
+import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
 
 const { signal } = new AbortController()
 const backup = { Kind: 'backup', Target: 't', Repository: 'r', Snapshot: 's', TakenAt: '' } as const
@@ -99,12 +100,12 @@ class Pair implements AsyncDisposable {
       },
       engine: {
         dataRoot: async () => this.roots[node] ?? '',
-        inspect: async () => ({ isPlain: true, labels: {} }),
+        inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
         create: async () => void mkdirSync(this.paths(node).data, { recursive: true }),
         remove: async () => rmSync(this.paths(node).directory, { recursive: true }),
         usersOf: async () => this.users[node] ?? [],
-        pull: async () => {},
       },
+      pullImage: async () => {},
       onChanged: () => {},
       clock: { ...systemClock, monotonicMs },
       log: silentLog,
@@ -288,7 +289,10 @@ test('there is no final copy after a restart of the home, or beside a writer', a
   await using pair = await Pair.start()
   const faults: [() => unknown, RegExp][] = [
     [() => pair.restart('a'), /on a, its meshd has restarted/],
-    [() => pair.users['a']?.push({ name: 'x', taskId: '', isWriter: true }), /container x writes/],
+    [
+      () => pair.users['a']?.push(volumeUser({ name: 'x', taskId: '', isOwnTask: false })),
+      /container x writes/,
+    ],
   ]
   for (const [inject, error] of faults) {
     pair.begin('b')

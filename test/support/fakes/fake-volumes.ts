@@ -1,6 +1,7 @@
 import type { Mount } from '#model/container-spec.ts'
 import type { VolumeMarker, VolumeRecord } from '#model/observed.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
+import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import type { LocalVolumes } from '#node/volumes/local-volumes.ts'
 
 /** The content of a fake volume. `data` is empty if it has none. */
@@ -67,3 +68,15 @@ export class FakeVolumes implements LocalVolumes {
     return () => void this.#listeners.delete(listener)
   }
 }
+
+/** Returns a running task of this node that writes to a volume, with `fields` changed. */
+export const volumeUser = (fields: Partial<VolumeUser>): VolumeUser => ({
+  id: 'c',
+  name: 'db.1',
+  taskId: 't',
+  isOwnTask: true,
+  isWriter: true,
+  isPaused: false,
+  isStarting: false,
+  ...fields,
+})

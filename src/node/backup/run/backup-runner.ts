@@ -141,7 +141,7 @@ export class BackupRunner implements AsyncDisposable {
     if (engine === null) return
     try {
       await engine.cleanUp()
-      const dataRoot = await engine.dataRoot()
+      const dataRoot = await engine.volumes.dataRoot()
       for (const entry of await readdir(join(dataRoot, 'volumes'), { withFileTypes: true })) {
         if (entry.isDirectory())
           await rm(scratchRoot(dataRoot, entry.name), { recursive: true, force: true })

@@ -90,7 +90,7 @@ export async function createScratch(
   volume: string,
   name: 'staged' | 'restored',
 ): Promise<string> {
-  const root = scratchRoot(await requireEngine(context).dataRoot(), volume)
+  const root = scratchRoot(await requireEngine(context).volumes.dataRoot(), volume)
   const remove = (): Promise<void> => rm(root, { recursive: true, force: true, maxRetries: 3 })
   await remove()
   context.scope.defer(remove)

@@ -6,6 +6,7 @@ import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
+import type { VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, runCopyProgram } from '../../copy/programs.ts'
 import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
@@ -18,7 +19,7 @@ import {
   runFault,
 } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
-import { maxPauseMs, type VolumeWriter } from './volume-engine.ts'
+import { maxPauseMs } from './volume-engine.ts'
 
 /** What restic reads: the entry `name` of the folder `parent`. */
 export interface StagedData {
@@ -78,7 +79,7 @@ export async function stageVolumes(
 async function findSource(item: RunItem, context: BackupContext): Promise<VolumeSource> {
   const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
   if (volume?.home !== context.self) throw runFault('this node is not the home of the volume')
-  const paths = volumePaths(await requireEngine(context).dataRoot(), volume.name)
+  const paths = volumePaths(await requireEngine(context).volumes.dataRoot(), volume.name)
   const marker = await readMarker(paths)
   if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
     throw runFault(
@@ -157,11 +158,15 @@ async function copyTogether(
 
 type FinalCopy = (signal: AbortSignal) => Promise<void>
 
-const writersOf = (
+/** Lists this node's tasks that have one of the volumes mounted for writing. */
+async function writersOf(
   sources: readonly VolumeSource[],
   context: BackupContext,
-): Promise<VolumeWriter[]> =>
-  requireEngine(context).writersOf(sources.map(({ volume }) => volume.name))
+): Promise<VolumeUser[]> {
+  const names = sources.map(({ volume }) => volume.name)
+  const users = await requireEngine(context).volumes.usersOf(names)
+  return users.filter(({ isOwnTask, isWriter }) => isOwnTask && isWriter)
+}
 
 async function whilePaused(
   sources: readonly VolumeSource[],

@@ -4,6 +4,7 @@ import type { Backup } from '#model/backup/repository.ts'
 import { expiredBackups } from '#model/backup/retention.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { idRangeOf } from '../../containers/engine-volumes.ts'
 import type { Restic, ResticSnapshot, ResticSummary } from '../restic.ts'
 import { requireEngine, runFault, type BackupContext, type RunItem } from './run-context.ts'
 import { stageVolumes, type StagedData } from './stage-volumes.ts'
@@ -72,9 +73,9 @@ async function store(
 
 async function contentTags({ name }: StagedData, context: BackupContext): Promise<string[]> {
   if (name === 'dump') return [dumpTag]
-  // With `userns-remap`, the owners on disk are shifted by the ids that end the data root.
-  const idRange = /\/(\d+\.\d+)$/.exec(await requireEngine(context).dataRoot())?.[1]
-  return idRange === undefined ? [] : [`userns=${idRange}`]
+  // With `userns-remap`, the owners on disk are shifted by these ids.
+  const idRange = idRangeOf(await requireEngine(context).volumes.dataRoot())
+  return idRange === '' ? [] : [`userns=${idRange}`]
 }
 
 /** The backups of another cluster, such as the one that this was recovered from, are never removed. */

@@ -8,19 +8,12 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { TrialCheck } from '#model/backup/repository.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { DockerCalls } from '../../containers/docker/calls.ts'
-import { hasTaskName, lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
+import { lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
 import type { ContainerOwner } from '../../containers/docker/container-state.ts'
-import { DockerClient } from '../../containers/docker/docker-client.ts'
+import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import { readDockerLogOnce } from '../../containers/docker/log.ts'
 import { engineFault } from '../../containers/engine-fault.ts'
-
-/** The container of a task that has a volume mounted for writing. It runs or is paused. */
-export interface VolumeWriter {
-  readonly id: string
-  readonly isPaused: boolean
-  /** Its health check has not passed yet. */
-  readonly isStarting: boolean
-}
+import type { EngineVolumes } from '../../containers/engine-volumes.ts'
 
 /** Containers that are paused. */
 export interface TaskPause {
@@ -37,9 +30,7 @@ export interface CheckRequest extends Omit<TrialCheck, 'Target' | 'IsDump'> {
 
 /** Every method fails with an `EngineFault`. */
 export interface VolumeEngine {
-  /** The engine's `DockerRootDir`. */
-  dataRoot(): Promise<string>
-  writersOf(volumes: readonly string[]): Promise<VolumeWriter[]>
+  readonly volumes: Pick<EngineVolumes, 'dataRoot' | 'usersOf'>
   pause(ids: readonly string[]): Promise<TaskPause>
   /** Runs a command without a network, and returns its exit code and its last line of output. */
   check(request: CheckRequest, signal: AbortSignal): Promise<readonly [number, string | null]>
@@ -54,7 +45,8 @@ const pauseMemoryMs = 2000
 const checkLabel = 'mesh.backup-check'
 
 interface DockerVolumeEngineOptions extends ContainerOwner {
-  readonly socketPath: string
+  readonly client: DockerClient
+  readonly volumes: EngineVolumes
   readonly dataDir: string
   readonly clock: Clock
   /** Gets the ids of the paused containers. The agent keeps those in the routes. */
@@ -65,6 +57,7 @@ interface DockerVolumeEngineOptions extends ContainerOwner {
 
 /** The `VolumeEngine` for Docker. */
 export class DockerVolumeEngine implements VolumeEngine {
+  readonly volumes: EngineVolumes
   readonly #options: DockerVolumeEngineOptions
   readonly #docker: Docker
   readonly #calls: DockerCalls
@@ -74,32 +67,18 @@ export class DockerVolumeEngine implements VolumeEngine {
 
   constructor(options: DockerVolumeEngineOptions) {
     this.#options = options
-    this.#docker = new DockerClient(options.socketPath).docker
+    this.volumes = options.volumes
+    this.#docker = options.client.docker
     this.#calls = new DockerCalls(options.clock)
     this.#pausedFile = join(options.dataDir, 'paused-containers')
   }
 
-  async dataRoot(): Promise<string> {
-    const info = (await this.#calls.run(() => this.#docker.info())) as { DockerRootDir: string }
-    return info.DockerRootDir
-  }
-
-  async writersOf(volumes: readonly string[]): Promise<VolumeWriter[]> {
-    const containers = await this.#list(ownerFilter(this.#options), false)
-    return containers
-      .filter(({ Labels, Names }) => hasTaskName(Labels, Names))
-      .filter(({ Mounts }) => Mounts.some(({ Name = '', RW }) => RW && volumes.includes(Name)))
-      .map(({ Id: id, State, Status }) => {
-        return { id, isPaused: State === 'paused', isStarting: Status.includes('health: starting') }
-      })
-  }
-
   async pause(ids: readonly string[]): Promise<TaskPause> {
-    const { socketPath, paused, clock } = this.#options
+    const { client, paused, clock } = this.#options
     await writeFile(this.#pausedFile, ids.join('\n'))
     this.#cancelForgetting()
     for (const id of ids) paused.add(id)
-    const args = [entryScripts.backupPause, socketPath, String(maxPauseMs), ...ids]
+    const args = [entryScripts.backupPause, client.socketPath, String(maxPauseMs), ...ids]
     const child = spawn(process.execPath, args, {
       detached: true,
       cwd: '/',

@@ -54,13 +54,16 @@ export const ownerFilter = ({ cluster, node }: ContainerOwner): string[] => [
   `mesh.node=${node}`,
 ]
 
-/** Whether an inspected container is a task of this owner. */
-export function isOwnedBy(info: ContainerInspectInfo, { cluster, node }: ContainerOwner): boolean {
-  const labels = info.Config.Labels ?? {}
+/** Whether a container, as listed or inspected, is a task of this owner. */
+export function isOwnedBy(
+  info: ContainerInfo | ContainerInspectInfo,
+  { cluster, node }: ContainerOwner,
+): boolean {
+  const labels = ('Config' in info ? info.Config.Labels : info.Labels) ?? {}
   return (
     labels['mesh.cluster'] === cluster &&
     labels['mesh.node'] === node &&
-    hasTaskName(labels, [info.Name])
+    hasTaskName(labels, 'Config' in info ? [info.Name] : info.Names)
   )
 }
 

@@ -35,19 +35,26 @@ interface VersionResponse {
   readonly MinAPIVersion?: string
 }
 
+/** Returns the directory of an engine's volumes and containers, from its response to `GET /info`. */
+export const dataRootOf = (info: object): string =>
+  (info as { readonly DockerRootDir?: string }).DockerRootDir ?? '/var/lib/docker'
+
 /**
- * A dockerode client whose requests all carry a negotiated API version. Without one, an engine
- * responds in its newest format, which changes between releases.
+ * The daemon's one dockerode client. Its requests all carry a negotiated API version. Without one,
+ * an engine responds in its newest format, which changes between releases.
  *
  * The engine can be upgraded or downgraded while meshd runs, so the version is negotiated again
- * after a connection error, after the engine rejects it, and after `resetVersion`.
+ * after a connection error, after the engine rejects it, and after `reset`.
  */
 export class DockerClient {
+  readonly socketPath: string
   readonly docker: Docker
   readonly #modem: Modem
   #api: NegotiatedApi | null = null
+  #dataRoot: string | null = null
 
   constructor(socketPath: string) {
+    this.socketPath = socketPath
     // Without `host` and `protocol`, a tcp:// or ssh:// DOCKER_HOST would override the socket.
     const direct = new Docker({ socketPath, host: undefined, protocol: 'http' }).modem as Modem
     this.#modem = {
@@ -86,9 +93,22 @@ export class DockerClient {
     return this.#api ?? this.negotiate(abortSignal)
   }
 
-  /** Makes the next request negotiate again. Call it when the engine may have restarted. */
-  resetVersion(): void {
+  /** Requests the engine's description, and remembers its data root. */
+  async info(): Promise<object> {
+    const info = (await this.docker.info()) as object
+    this.#dataRoot = dataRootOf(info)
+    return info
+  }
+
+  /** Returns the engine's data root. It asks the engine only if that is not known. */
+  async dataRoot(): Promise<string> {
+    return this.#dataRoot ?? dataRootOf(await this.info())
+  }
+
+  /** Forgets the API version and the data root. Call it when the engine may have restarted. */
+  reset(): void {
     this.#api = null
+    this.#dataRoot = null
   }
 
   async #send(request: ModemRequest, isRetry = false): Promise<unknown> {
@@ -99,7 +119,7 @@ export class DockerClient {
       const { statusCode, message } = error as Error & { readonly statusCode?: number }
       const isVersionRejected = statusCode === 400 && /client version \S+ is too/.test(message)
       const isDisconnected = statusCode === undefined && request.abortSignal?.aborted !== true
-      if (isVersionRejected || isDisconnected) this.resetVersion()
+      if (isVersionRejected || isDisconnected) this.reset()
       // The engine checks the version before it acts, so any request is safe to repeat.
       if (!isVersionRejected || isRetry || request.file !== undefined) throw error
       return this.#send(request, true)

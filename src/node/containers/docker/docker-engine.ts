@@ -19,6 +19,7 @@ import type {
 import { isRootless, rootlessWarning, type DockerdSettingsReader } from '../dockerd-settings.ts'
 import { engineFault, isUnreachable, taskNotRunning } from '../engine-fault.ts'
 import { LogRotation } from './log-rotation.ts'
+import { idRangeOf } from '../engine-volumes.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import {
   attachmentsOf,
@@ -41,7 +42,7 @@ import {
   type ContainerOwner,
 } from './container-state.ts'
 import { createOptions } from './create-options.ts'
-import { DockerClient } from './docker-client.ts'
+import { dataRootOf, type DockerClient } from './docker-client.ts'
 import { DockerNetworks } from './docker-networks.ts'
 import { DockerVolumes } from './docker-volumes.ts'
 import { DockerEvents } from './events.ts'
@@ -60,7 +61,7 @@ import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
 /** Selects the engine, and the node whose containers are managed on it. */
 export interface DockerEngineOptions extends ContainerOwner {
-  readonly socketPath: string
+  readonly client: DockerClient
   /** Where host-mode ports are bound; empty for all addresses. */
   readonly hostAddress?: string
   /** A folder for files that tasks mount. Without it, the engine writes their resolv.conf. */
@@ -131,7 +132,7 @@ export class DockerEngine implements ContainerEngine {
   #idOffsets: EngineDescription['idOffsets']
 
   constructor(
-    { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
+    { client, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
     {
       clock,
       log,
@@ -150,12 +151,12 @@ export class DockerEngine implements ContainerEngine {
     this.#relay = relay
     this.#dockerd = dockerd
     this.#pausedForBackup = pausedForBackup
-    this.#client = new DockerClient(socketPath)
+    this.#client = client
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log, pulls, pushed })
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
-    this.volumes = new DockerVolumes(this.#docker, this.#calls)
+    this.volumes = new DockerVolumes(this.#owner, client, this.#calls)
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
@@ -163,7 +164,7 @@ export class DockerEngine implements ContainerEngine {
     const bridgeOf = (onlyReplies: boolean): TaskBridge =>
       new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses }, onlyReplies)
     this.#bridges = [bridgeOf(false), bridgeOf(true)]
-    this.#deps = { ...shared, socketPath }
+    this.#deps = { ...shared, socketPath: client.socketPath }
     this.#startChecks = new StartChecks({
       clock,
       inspect: (id) => this.#findOwned(id),
@@ -197,11 +198,10 @@ export class DockerEngine implements ContainerEngine {
 
   async describe(): Promise<EngineDescription> {
     const info = await this.#calls.run(async (signal) => {
-      const response = (await this.#docker.info()) as EngineInfo
+      const response = (await this.#client.info()) as EngineInfo
       await this.#requireAccepting(signal)
       return response
     }, describeTimeoutMs)
-    this.volumes.setDataRoot(info.DockerRootDir)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
@@ -529,7 +529,6 @@ interface EngineInfo {
   readonly Plugins?: Readonly<Record<string, readonly string[] | null>>
   readonly LiveRestoreEnabled?: boolean
   readonly SecurityOptions?: readonly string[] | null
-  readonly DockerRootDir?: string
 }
 
 const pluginsOf = (byType: NonNullable<EngineInfo['Plugins']>) =>
@@ -539,7 +538,7 @@ const pluginsOf = (byType: NonNullable<EngineInfo['Plugins']>) =>
 
 /** With `userns-remap`, the engine's data directory is named after the ids of the remapped root. */
 function idOffsetsOf(info: EngineInfo): Pick<EngineDescription, 'idOffsets'> {
-  const ids = /\/(\d+)\.(\d+)$/.exec(info.DockerRootDir ?? '')
-  if (ids === null || info.SecurityOptions?.includes('name=userns') !== true) return {}
-  return { idOffsets: { uid: Number(ids[1]), gid: Number(ids[2]) } }
+  const [uid, gid] = idRangeOf(dataRootOf(info)).split('.')
+  if (gid === undefined || info.SecurityOptions?.includes('name=userns') !== true) return {}
+  return { idOffsets: { uid: Number(uid), gid: Number(gid) } }
 }

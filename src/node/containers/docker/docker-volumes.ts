@@ -1,30 +1,33 @@
 import type Docker from 'dockerode'
-import type { Mount } from '#model/container-spec.ts'
-import type { EngineVolume, EngineVolumes } from '../engine-volumes.ts'
+import type {
+  EngineVolume,
+  EngineVolumes,
+  NewVolumeSettings,
+  VolumeUser,
+} from '../engine-volumes.ts'
 import type { DockerCalls } from './calls.ts'
+import { isOwnedBy, type ContainerOwner } from './container-state.ts'
+import type { DockerClient } from './docker-client.ts'
 
 const anonymousName = /^[0-9a-f]{64}$/
 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
+  readonly #owner: ContainerOwner
+  readonly #client: DockerClient
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #listeners = new Set<(name: string) => void>()
-  #dataRoot: string | null = null
 
-  constructor(docker: Docker, calls: DockerCalls) {
-    this.#docker = docker
+  constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls) {
+    this.#owner = owner
+    this.#client = client
+    this.#docker = client.docker
     this.#calls = calls
   }
 
-  async dataRoot(): Promise<string> {
-    const info = () => this.#docker.info() as Promise<{ readonly DockerRootDir?: string }>
-    return (this.#dataRoot ??= (await this.#calls.run(info)).DockerRootDir ?? '/var/lib/docker')
-  }
-
-  /** Takes the data root from the engine's latest description, because a restart can change it. */
-  setDataRoot(path: string | undefined): void {
-    this.#dataRoot = path ?? null
+  dataRoot(): Promise<string> {
+    return this.#calls.run(() => this.#client.dataRoot())
   }
 
   async list(): Promise<readonly string[]> {
@@ -39,23 +42,36 @@ export class DockerVolumes implements EngineVolumes {
     const info = await this.#calls.find(() =>
       this.#docker.getVolume(encodeURIComponent(name)).inspect(),
     )
-    return info && { driver: info.Driver, options: info.Options ?? {} }
+    return info && { driver: info.Driver, options: info.Options ?? {}, labels: info.Labels ?? {} }
   }
 
-  async create({
-    Source: Name,
-    VolumeOptions: { Labels, DriverConfig } = {},
-  }: Mount): Promise<void> {
-    const options = { Name, Labels, DriverOpts: DriverConfig?.Options }
-    await this.#calls.run((abortSignal) => this.#docker.createVolume({ ...options, abortSignal }))
+  async create(
+    Name: string,
+    { labels: Labels, options: DriverOpts }: NewVolumeSettings,
+  ): Promise<void> {
+    await this.#calls.run((abortSignal) =>
+      this.#docker.createVolume({ Name, Labels, DriverOpts, abortSignal }),
+    )
   }
 
-  async isInUse(name: string): Promise<boolean> {
-    const filters = { volume: [name] }
+  async remove(name: string): Promise<void> {
+    await this.#calls.find(() => this.#docker.getVolume(encodeURIComponent(name)).remove())
+  }
+
+  async usersOf(names: readonly string[]): Promise<readonly VolumeUser[]> {
+    const filters = { volume: [...names] }
     const running = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ filters, abortSignal }),
     )
-    return running.length > 0
+    return running.map((container) => ({
+      id: container.Id,
+      name: container.Names[0]?.slice(1) ?? '',
+      taskId: container.Labels['com.docker.swarm.task.id'] ?? '',
+      isOwnTask: isOwnedBy(container, this.#owner),
+      isWriter: container.Mounts.some(({ Name = '', RW }) => RW && names.includes(Name)),
+      isPaused: container.State === 'paused',
+      isStarting: container.Status.includes('health: starting'),
+    }))
   }
 
   watch(listener: (name: string) => void): () => void {

@@ -60,7 +60,7 @@ export class DockerEvents {
       }
       if (this.#isClosed) return
       // With socket activation, the end of this stream is the only sign of an engine restart.
-      this.#options.client.resetVersion()
+      this.#options.client.reset()
       const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
       await sleep(this.#options.clock, delayMs, this.#controller.signal)
     }

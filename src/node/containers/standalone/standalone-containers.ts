@@ -11,7 +11,7 @@ import type { ClusterView, ContainerRecord } from '#model/observed.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { DockerCalls } from '../docker/calls.ts'
 import { hasTaskName } from '../docker/container-state.ts'
-import { DockerClient } from '../docker/docker-client.ts'
+import type { DockerClient } from '../docker/docker-client.ts'
 import { DockerEvents } from '../docker/events.ts'
 import { engineResolver } from '../docker/resolv-conf.ts'
 import type { DockerdSettingsReader } from '../dockerd-settings.ts'
@@ -79,10 +79,10 @@ export class StandaloneContainers implements Disposable {
   #isClosed = false
   #lastWarning = ''
 
-  constructor(socketPath: string, deps: StandaloneContainersDeps) {
+  constructor(client: DockerClient, deps: StandaloneContainersDeps) {
     const { clock, log, view } = deps
     this.#deps = deps
-    this.#client = new DockerClient(socketPath)
+    this.#client = client
     this.#calls = new DockerCalls(clock)
     const loop = new SerialLoop(clock, minIntervalMs, () => this.#sync())
     const syncIfNeeded = (): void => {
@@ -154,9 +154,9 @@ export class StandaloneContainers implements Disposable {
     )
     // Read in advance, because the time between the create and the start of a container is short.
     if (networks.length > 0 && this.#dataRoot === null) {
-      const info = await this.#calls.run(() => this.#client.docker.info() as Promise<EngineRoot>)
+      const dataRoot = await this.#calls.run(() => this.#client.dataRoot())
       this.#engineServers = (await this.#deps.dockerd.read())?.dns.servers ?? []
-      this.#dataRoot = info.DockerRootDir
+      this.#dataRoot = dataRoot
     }
     return networks.map(({ Id, Name, Labels, IPAM }) => ({
       bridgeId: Id,
@@ -243,10 +243,6 @@ export class StandaloneContainers implements Disposable {
       'other nodes cannot resolve the name of a stand-alone container',
     )
   }
-}
-
-interface EngineRoot {
-  readonly DockerRootDir: string
 }
 
 const isRunning = ({ State }: ContainerInfo): boolean => State === 'running' || State === 'paused'

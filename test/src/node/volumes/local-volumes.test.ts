@@ -6,8 +6,9 @@ import { test, type TestContext } from 'node:test'
 import type { EngineVolume } from '#node/containers/engine-volumes.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
+import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
 
-async function setUp(context: TestContext, volume: EngineVolume | null) {
+async function setUp(context: TestContext, volume: Omit<EngineVolume, 'labels'> | null) {
   const root = await mkdtemp(join(tmpdir(), 'meshd-volumes-'))
   context.after(() => rm(root, { recursive: true }))
   const directory = join(root, 'volumes/data')
@@ -16,9 +17,10 @@ async function setUp(context: TestContext, volume: EngineVolume | null) {
     isUsed: false,
     dataRoot: () => Promise.resolve(root),
     list: () => Promise.resolve([]),
-    inspect: () => Promise.resolve(volume),
+    inspect: () => Promise.resolve(volume && { ...volume, labels: {} }),
     create: () => Promise.resolve(),
-    isInUse: () => Promise.resolve(engine.isUsed),
+    remove: () => Promise.resolve(),
+    usersOf: () => Promise.resolve(engine.isUsed ? [volumeUser({ isWriter: false })] : []),
     watch: () => () => {},
   }
   return { root, directory, engine, volumes: new DiskVolumes(engine) }

@@ -44,7 +44,10 @@ async function startEngine(t: TestContext, release: EngineRelease) {
 }
 
 function connect(t: TestContext, socketPath: string, clock = new FakeClock()): DockerEngine {
-  const engine = new DockerEngine({ socketPath, cluster: 'c', node: 'n' }, dockerEngineDeps(clock))
+  const engine = new DockerEngine(
+    { client: new DockerClient(socketPath), cluster: 'c', node: 'n' },
+    dockerEngineDeps(clock),
+  )
   t.after(() => engine.close())
   return engine
 }
@@ -70,6 +73,18 @@ test('negotiates once and sends the version with every request', async (t) => {
   double.release = engine29
   await docker.getImage('app').inspect()
   assert.deepEqual(paths, ['/v1.45/version', '/v1.45/info', '/v1.45/images/app/json'])
+})
+
+test('asks for the data root once, and again after the engine may have restarted', async (t) => {
+  const { double, paths } = await startEngine(t, engine26)
+  const client = new DockerClient(double.socket)
+  const countRequests = async (): Promise<number> => {
+    assert.equal(await client.dataRoot(), '/var/lib/docker')
+    return paths.filter((path) => path.endsWith('/info')).length
+  }
+  assert.deepEqual([await countRequests(), await countRequests()], [1, 1])
+  client.reset()
+  assert.equal(await countRequests(), 2)
 })
 
 test('repeats a request whose version was rejected after an upgrade or downgrade', async (t) => {

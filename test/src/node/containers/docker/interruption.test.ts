@@ -6,6 +6,7 @@ import { createServer as createListener } from 'node:net'
 import { tmpdir, uptime } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerEngine } from '#node/containers/docker/docker-engine.ts'
 import { isUnreachable } from '#node/containers/engine-fault.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -47,7 +48,7 @@ async function startStub(t: TestContext, scenario: Scenario) {
   const socketPath = join(dir, 's')
   await once(listener.listen(socketPath), 'listening')
   const engine = new DockerEngine(
-    { socketPath, cluster: 'c', node: 'n' },
+    { client: new DockerClient(socketPath), cluster: 'c', node: 'n' },
     dockerEngineDeps(systemClock),
   )
   t.after(async () => {
