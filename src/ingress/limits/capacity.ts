@@ -2,19 +2,19 @@
 import { loopLimits } from '#platform/io/loop.ts'
 import type { CapacityBound } from '#wire/ingress-counts.ts'
 
-/** What the clients of all ports may take. A slot is a socket, or a request in progress. */
+/** What the clients of all ports may take. A unit is a socket, or a request in progress. */
 export interface IngressCapacity {
   /** Of the process. */
-  readonly slots: number
+  readonly units: number
   /** Of each worker thread. */
-  readonly threadSlots: number
+  readonly threadUnits: number
   readonly bound: CapacityBound
   /** For the large request heads of the process, unless `max-header-memory` is set. */
   readonly headBytes: number
 }
 
 /** A connection with TLS, or a request with its buffers, takes about half of this. */
-const bytesPerSlot = 32 * 1024
+const bytesPerUnit = 32 * 1024
 const maxHeadBytes = 128 * 1024 * 1024
 /** The part of a thread's connection table that stays free for tunnels and overlay lanes. */
 const threadReserve = 4096
@@ -31,21 +31,21 @@ export function capacityOf(machine: {
   const { memoryBytes, threads } = machine
   const descriptors = Math.min(machine.descriptors, 2 ** 30)
   const reserve = Math.min(Math.max(128 + 16 * threads, descriptors / 32), descriptors / 2)
-  const threadSlots = loopLimits.maxConnections - threadReserve
+  const threadUnits = loopLimits.maxConnections - threadReserve
   const byDescriptors = Math.floor(descriptors - reserve)
-  const byMemory = Math.floor(memoryBytes / bytesPerSlot)
-  const slots = Math.min(byDescriptors, byMemory, threads * threadSlots)
+  const byMemory = Math.floor(memoryBytes / bytesPerUnit)
+  const units = Math.min(byDescriptors, byMemory, threads * threadUnits)
   return {
-    slots,
-    threadSlots,
-    bound: slots === byDescriptors ? 'descriptors' : slots === byMemory ? 'memory' : 'threads',
+    units,
+    threadUnits,
+    bound: units === byDescriptors ? 'descriptors' : units === byMemory ? 'memory' : 'threads',
     headBytes: Math.min(maxHeadBytes, Math.floor(memoryBytes / 16)),
   }
 }
 
-/** Returns the number of slots at the end of a capacity within which the node is near its limit. */
-export const marginOf = (slots: number): number =>
-  Math.ceil(Math.min(0.3 * slots, Math.max(2048, slots / 16)))
+/** Returns the number of units at the end of a capacity within which the node is near its limit. */
+export const marginOf = (units: number): number =>
+  Math.ceil(Math.min(0.3 * units, Math.max(2048, units / 16)))
 
 /** The part of the margin that is still free when each measure begins. */
 export const onsets = {
@@ -57,9 +57,9 @@ export const onsets = {
   shedding: 1 / 2,
   /** The node that has opened the most streams to this one gets no more. */
   heavyPeers: 1 / 3,
-  /** An IPv6 /48 that holds half of all slots gets no more. */
+  /** An IPv6 /48 that holds half of all units gets no more. */
   prefixes: 1 / 6,
-  /** An upstream that holds a quarter of all slots gets no more. */
+  /** An upstream that holds a quarter of all units gets no more. */
   upstreams: 1 / 12,
   /** Nodes with few streams are refused last, when they have used a part of the reserve. */
   peers: -1 / 4,
@@ -82,7 +82,7 @@ export const headOnsets = {
   blocks: 1 / 8,
 } as const
 
-/** A head of up to this size fits the pooled buffers, so its request's slot covers it. */
+/** A head of up to this size fits the pooled buffers, so its request's unit covers it. */
 const smallHeadBytes = 4096
 
 /** Returns the KiB that a head counts as. It is held twice: as it arrived, and as it is sent. */

@@ -19,7 +19,7 @@ export interface NodeLoadDeps {
   onRefused(reason: RefusalReason, source: string): void
 }
 
-/** The source that slots are counted for. */
+/** The source that units are counted for. */
 export interface Holder {
   /** The key of the IPv4 address or IPv6 /64. */
   readonly sourceKey: number
@@ -37,16 +37,16 @@ export interface LoadTarget {
 }
 
 /** Names one of `onsets`. Passing the number instead would allocate it for each request. */
-export type SlotKind = 'connections' | 'requests'
+export type UnitKind = 'connections' | 'requests'
 
 /** Linux has 28,232 local ports by default, for the connections to one task. */
 const localPorts = 28_000
-/** A full tunnel or task is not the fault of a source with fewer slots than this. */
-const minPathSlots = 256
+/** A full tunnel or task is not the fault of a source with fewer units than this. */
+const minPathUnits = 256
 
 /**
- * One worker's view of how full the node is. It decides whether a source may have another slot or
- * more memory for heads. While this thread has few slots, it reads nothing that other threads write.
+ * One worker's view of how full the node is. It decides whether a source may have another unit or
+ * more memory for heads. While this thread has few units, it reads nothing that other threads write.
  */
 export class NodeLoad {
   readonly counts: SharedCounts
@@ -54,10 +54,10 @@ export class NodeLoad {
   #capacity: IngressCapacity
   #margin = 0
   #threadMargin = 0
-  /** With fewer slots, this thread admits without a look at the others. */
-  #uncheckedSlots = 0
-  /** The slots of this thread's claims. */
-  #claimed = 0
+  /** With fewer units, this thread admits without a look at the others. */
+  #uncheckedUnits = 0
+  /** The units of this thread's permits. */
+  #heldUnits = 0
   /** What this thread has added to the node's count of streams to each peer. */
   readonly #streams = new Map<NodeId, number>()
   readonly #refusals = new Map<RefusalReason, RefusalCount>()
@@ -71,48 +71,48 @@ export class NodeLoad {
 
   setCapacity(capacity: IngressCapacity): void {
     this.#capacity = capacity
-    this.#margin = marginOf(capacity.slots)
-    this.#threadMargin = marginOf(capacity.threadSlots)
+    this.#margin = marginOf(capacity.units)
+    this.#threadMargin = marginOf(capacity.threadUnits)
     // Together, the threads take at most an eighth of the margin unchecked.
-    this.#uncheckedSlots = Math.floor(this.#margin / 8 / this.counts.threads)
+    this.#uncheckedUnits = Math.floor(this.#margin / 8 / this.counts.threads)
   }
 
-  /** Counts slots for a holder. `delta` is negative to free them. */
-  addSlots({ sourceKey, prefixKey }: Holder, delta: number): void {
-    this.#claimed += delta
-    this.counts.add(countTables.slots, sourceKey, delta)
-    if (prefixKey !== 0) this.counts.add(countTables.slots, prefixKey, delta)
-    this.#publishSlots()
+  /** Counts units for a holder. `delta` is negative to free them. */
+  addUnits({ sourceKey, prefixKey }: Holder, delta: number): void {
+    this.#heldUnits += delta
+    this.counts.add(countTables.units, sourceKey, delta)
+    if (prefixKey !== 0) this.counts.add(countTables.units, prefixKey, delta)
+    this.#publishUnits()
   }
 
-  /** Whether a holder may keep the slot that was just added. */
-  admitsSlot({ sourceKey, prefixKey, isProxy }: Holder, kind: SlotKind): boolean {
-    if (this.#ownSlots <= this.#uncheckedSlots) return true
-    const used = this.counts.total(totalCells.slots)
+  /** Whether a holder may keep the unit that was just added. */
+  admitsUnit({ sourceKey, prefixKey, isProxy }: Holder, kind: UnitKind): boolean {
+    if (this.#ownUnits <= this.#uncheckedUnits) return true
+    const used = this.counts.total(totalCells.units)
     if (this.#isOutsideMargins(used)) return true
     const headroom = this.#headroom(used)
     const onset = onsets[kind]
     if (headroom >= onset) return true
     if (headroom < onsets.shedding) this.#deps.onNearlyFull()
     if (isProxy) return headroom >= 0
-    const held = this.counts.count(countTables.slots, sourceKey)
+    const held = this.counts.count(countTables.units, sourceKey)
     if (exceedsShare(held, used, headroom / onset)) return false
     if (prefixKey === 0 || headroom >= onsets.prefixes) return true
-    return this.counts.count(countTables.slots, prefixKey) <= used / 2
+    return this.counts.count(countTables.units, prefixKey) <= used / 2
   }
 
   /** Returns why the request or connection that was just added to `target` must be refused, or null. */
   checkTarget(holder: Holder, target: LoadTarget): RefusalReason | null {
-    if (this.#ownSlots <= this.#uncheckedSlots) return null
-    const used = this.counts.total(totalCells.slots)
+    if (this.#ownUnits <= this.#uncheckedUnits) return null
+    const used = this.counts.total(totalCells.units)
     if (!this.#isOutsideMargins(used) && this.#headroom(used) < onsets.upstreams) {
       if (this.counts.count(countTables.targets, target.countKey) > used / 4)
         return 'upstream-share'
     }
     const { perThread, perNode } = this.#deps.maxStreams
     if (holder.isProxy || used < perThread / 2) return null
-    const held = this.counts.count(countTables.slots, holder.sourceKey)
-    if (held < minPathSlots) return null
+    const held = this.counts.count(countTables.units, holder.sourceKey)
+    if (held < minPathUnits) return null
     return exceedsShare(held, perNode, this.#pathHeadroom(target)) ? 'path-share' : null
   }
 
@@ -136,12 +136,12 @@ export class NodeLoad {
 
   /** Whether a node that has `streams` to this thread may open another. Its clients are unknown. */
   admitsPeerStream(node: NodeId, streams: number): boolean {
-    this.#publishSlots()
-    if (this.#ownSlots <= this.#uncheckedSlots) return true
-    const headroom = this.#headroom(this.counts.total(totalCells.slots))
+    this.#publishUnits()
+    if (this.#ownUnits <= this.#uncheckedUnits) return true
+    const headroom = this.#headroom(this.counts.total(totalCells.units))
     const isHeavy =
-      streams > this.#uncheckedSlots &&
-      exceedsShare(streams, this.#ownSlots, headroom / onsets.heavyPeers)
+      streams > this.#uncheckedUnits &&
+      exceedsShare(streams, this.#ownUnits, headroom / onsets.heavyPeers)
     if (!isHeavy && headroom > onsets.peers) return true
     this.recordRefusal('peer', node)
     return false
@@ -149,16 +149,16 @@ export class NodeLoad {
 
   /** Whether idle connections should be closed. */
   get isNearlyFull(): boolean {
-    this.#publishSlots()
-    return this.#headroom(this.counts.total(totalCells.slots)) < onsets.shedding
+    this.#publishUnits()
+    return this.#headroom(this.counts.total(totalCells.units)) < onsets.shedding
   }
 
   /** Whether an idle connection of the client at `address` should be closed now. */
   shouldShed(address: string): boolean {
-    const used = this.counts.total(totalCells.slots)
+    const used = this.counts.total(totalCells.units)
     const headroom = this.#headroom(used)
     if (headroom >= onsets.shedding) return false
-    const held = this.counts.count(countTables.slots, this.counts.keyOf(sourceKeyOf(address)))
+    const held = this.counts.count(countTables.units, this.counts.keyOf(sourceKeyOf(address)))
     // Before any other measure refuses light sources, their idle connections may be closed too.
     const left = (headroom - onsets.prefixes) / (onsets.shedding - onsets.prefixes)
     if (!exceedsShare(held, used, left)) return false
@@ -175,39 +175,39 @@ export class NodeLoad {
 
   /** Returns the counters, and updates what other threads know of this one. Call it periodically. */
   report(): LoadCounts {
-    this.#publishSlots()
+    this.#publishUnits()
     for (const node of this.#streams.keys()) {
       if (this.#publishStreams(node) === 0) this.#streams.delete(node)
     }
     return {
-      slots: this.counts.total(totalCells.slots),
-      maxSlots: this.#capacity.slots,
+      slots: this.counts.total(totalCells.units),
+      maxSlots: this.#capacity.units,
       bound: this.#capacity.bound,
       headBytes: 1024 * this.counts.total(totalCells.headKib),
       refusals: [...this.#refusals.values()],
     }
   }
 
-  /** A request to another node or over HTTP/2 has no socket, and an idle socket has no claim. */
-  get #ownSlots(): number {
-    return Math.max(this.#claimed, this.#deps.countSockets())
+  /** A request to another node or over HTTP/2 has no socket, and an idle socket has no permit. */
+  get #ownUnits(): number {
+    return Math.max(this.#heldUnits, this.#deps.countSockets())
   }
 
-  #publishSlots(): void {
-    this.counts.setOwnTotal(totalCells.slots, this.#ownSlots)
+  #publishUnits(): void {
+    this.counts.setOwnTotal(totalCells.units, this.#ownUnits)
   }
 
   /** The usual case, in integers. */
   #isOutsideMargins(used: number): boolean {
-    const { slots, threadSlots } = this.#capacity
-    return slots - used >= this.#margin && threadSlots - this.#ownSlots >= this.#threadMargin
+    const { units, threadUnits } = this.#capacity
+    return units - used >= this.#margin && threadUnits - this.#ownUnits >= this.#threadMargin
   }
 
-  /** Returns the free slots of the process or of this thread, in margins, whichever is less. */
+  /** Returns the free units of the process or of this thread, in margins, whichever is less. */
   #headroom(used: number): number {
-    const { slots, threadSlots } = this.#capacity
-    const ofThread = (threadSlots - this.#ownSlots) / this.#threadMargin
-    return Math.min((slots - used) / this.#margin, ofThread)
+    const { units, threadUnits } = this.#capacity
+    const ofThread = (threadUnits - this.#ownUnits) / this.#threadMargin
+    return Math.min((units - used) / this.#margin, ofThread)
   }
 
   /** Returns the least headroom of the local ports and the tunnels on the way to the tasks. */

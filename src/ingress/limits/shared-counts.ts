@@ -4,8 +4,8 @@ import { fmix32, fnv1a, fnvBasis } from '#mesh/base/hash.ts'
 export const countTables = {
   /** What `inflightreq`, `inflightconn` and `max-requests-per-source` count. */
   fixed: 0,
-  /** The slots of each source. */
-  slots: 1,
+  /** The units of each source. */
+  units: 1,
   /** The KiB that the request heads of each source take. */
   heads: 2,
   /** The requests and connections of each upstream, and the streams to each peer. */
@@ -18,7 +18,7 @@ export const countTables = {
 export type CountTable = (typeof countTables)[keyof typeof countTables]
 
 /** The cells that hold exact totals. The cells of `portCell` follow them. */
-export const totalCells = { slots: 0, headKib: 1 } as const
+export const totalCells = { units: 0, headKib: 1 } as const
 
 const firstPortCell = 16
 const firstSketchCell = firstPortCell + 2 * 65_536

@@ -44,7 +44,7 @@ export function inFlightLimit(config: InFlightMiddleware, route: string): Middle
   const scope = hash32(`${route} ${config.id}`) | 0
   return {
     onRequest(request) {
-      const refusal = request.claim?.takeFixed(
+      const refusal = request.permit?.takeFixed(
         sourceOf(request),
         scope,
         config.amount,

@@ -8,7 +8,7 @@ import type { ForwardingInfo } from '../http/message/forwarding.ts'
 import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
 import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
-import type { Claim } from '../limits/claim.ts'
+import type { Permit } from '../limits/permit.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
 import type { Route, RouteIndex } from '../upstream/route-index.ts'
@@ -18,7 +18,7 @@ import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
 export interface EdgeFilterHandler {
-  readonly claim: Claim
+  readonly permit: Permit
   /** The request has passed all middlewares. */
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
   /** The entry point or a middleware answers the request. */
@@ -75,7 +75,7 @@ export class EdgeFilter {
     this.close()
     const request = requests.acquire()
     this.#request = request
-    request.claim = this.#handler.claim
+    request.permit = this.#handler.permit
     this.#resolved = request.load(head, info)
       ? this.#context.edge.resolve(request, entryPoint)
       : edgeReplies.malformedPath

@@ -8,7 +8,7 @@ import type {
 import type { IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { Claim } from '../limits/claim.ts'
+import type { Permit } from '../limits/permit.ts'
 import type { ClientKey } from '../listener/connection-limiter.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {
@@ -36,7 +36,7 @@ export interface AdmittedClient<Stream = ClientStream> {
   /** What the connection limiter has counted it as. */
   readonly key: ClientKey
   /** What it holds of the node. */
-  readonly claim: Claim
+  readonly permit: Permit
   /** The listener's counters. */
   readonly traffic: TrafficStats
   /** What the task must agree to before it gets the client's bytes. */
@@ -72,7 +72,7 @@ export class Relay
     const route = resolve()
     this.#resolve = resolve
     if (route === undefined) return this.onConnectFailed('no-task')
-    if (this.client.claim.takeTarget(route.upstream) !== null)
+    if (this.client.permit.takeTarget(route.upstream) !== null)
       return this.onConnectFailed('exhausted')
     this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
   }

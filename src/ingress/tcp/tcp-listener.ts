@@ -9,7 +9,7 @@ import type { ListenerOptions } from '#wire/tables/route-table.ts'
 import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
 import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-connection.ts'
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
-import { Claim } from '../limits/claim.ts'
+import { Permit } from '../limits/permit.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
@@ -31,7 +31,7 @@ export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
 }
 
 /** What an admitted connection is counted as. */
-type Admission = Pick<AdmittedClient, 'key' | 'claim'>
+type Admission = Pick<AdmittedClient, 'key' | 'permit'>
 
 /**
  * Accepts the connections of one published TCP port, on all its addresses. It reads the PROXY header
@@ -133,7 +133,7 @@ export class TcpListener implements PortListener {
     if (admitted === null) this.#readProxyHeader(stream, listener)
     else
       loop.defer(() =>
-        this.#serve({ stream, key: admitted.key, claim: admitted.claim, traffic }, listener),
+        this.#serve({ stream, key: admitted.key, permit: admitted.permit, traffic }, listener),
       )
     return stream
   }
@@ -147,25 +147,25 @@ export class TcpListener implements PortListener {
       maxConnections: options.maxConnections,
       maxConnectionsPerSource: isProxy ? null : options.maxConnectionsPerSource,
     }
-    const claim = new Claim(this.#deps.load).begin(source, isProxy)
-    if (claim.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits))
-      return { key, claim }
-    claim.release()
+    const permit = new Permit(this.#deps.load).begin(source, isProxy)
+    if (permit.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits))
+      return { key, permit }
+    permit.release()
     this.#deps.listenerStats.of(listenerKey).failed += 1
     return null
   }
 
-  /** Until a proxy has named its client, only a node without any free slot refuses it. */
+  /** Until a proxy has named its client, only a node without any free unit refuses it. */
   #admitsProxy(host: string): boolean {
-    const claim = new Claim(this.#deps.load).begin(host, true)
-    const refusal = claim.takeConnection()
-    claim.release()
+    const permit = new Permit(this.#deps.load).begin(host, true)
+    const refusal = permit.takeConnection()
+    permit.release()
     return refusal === null
   }
 
-  #release({ key, claim }: Admission): void {
+  #release({ key, permit }: Admission): void {
     this.#deps.limiter.release(key)
-    claim.release()
+    permit.release()
   }
 
   #readProxyHeader(stream: DownstreamSocket, listener: Listener): void {
@@ -239,13 +239,13 @@ export class TcpListener implements PortListener {
   #relay(client: AdmittedClient, resolve: () => Route | undefined, route?: TcpRoute): void {
     const relay = new Relay(client, this.#deps, this.#onRelayFinished)
     this.#relays.add(relay)
-    const { claim } = client
-    const max = claim.isProxy ? undefined : route?.maxConnectionsPerSource
+    const { permit } = client
+    const max = permit.isProxy ? undefined : route?.maxConnectionsPerSource
     const refusal =
       max === undefined
         ? null
-        : claim.takeFixed(route?.name ?? '', claim.sourceKey, max, 'inflightconn')
-    if ((refusal ?? claim.takeRequest()) === null) relay.start(resolve)
+        : permit.takeFixed(route?.name ?? '', permit.sourceKey, max, 'inflightconn')
+    if ((refusal ?? permit.takeRequest()) === null) relay.start(resolve)
     else relay.onConnectFailed('exhausted')
   }
 

@@ -1,7 +1,7 @@
 import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
 import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'
-import { Claim } from '../limits/claim.ts'
+import { Permit } from '../limits/permit.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
@@ -33,7 +33,7 @@ interface FlowEntry extends IdleTracked {
   readonly binding: UdpBinding
   readonly flow: Flow
   readonly clientKey: ClientKey
-  readonly claim: Claim
+  readonly permit: Permit
 }
 
 /** Receives the datagrams of one published UDP port, on all its addresses, and maps them to flows. */
@@ -43,7 +43,7 @@ export class UdpListener implements PortListener {
   readonly #idleTimeout: IdleTimeout<FlowEntry>
   /** By source address and destination host. The flow with the latest client datagram is last. */
   readonly #flows = new Map<string, FlowEntry>()
-  /** The number of flows by `Claim.sourceKey`. */
+  /** The number of flows by `Permit.sourceKey`. */
   readonly #flowsBySource = new Map<number, number>()
   /** The source that had the most flows when it last opened one. */
   #heaviestSource = 0
@@ -103,19 +103,19 @@ export class UdpListener implements PortListener {
     if (listener === undefined) return null
     const traffic = listenerStats.of(listener.key)
     const clientKey = { protocol: 'udp', port: this.#port, source: remoteAddress.host } as const
-    const claim = new Claim(this.#deps.load, 'udp').begin(remoteAddress.host, false)
-    if (claim.takeConnection() !== null || !limiter.tryAcquire(clientKey, listener.options)) {
-      claim.release()
+    const permit = new Permit(this.#deps.load, 'udp').begin(remoteAddress.host, false)
+    if (permit.takeConnection() !== null || !limiter.tryAcquire(clientKey, listener.options)) {
+      permit.release()
       traffic.failed += 1
       traffic.dropped += 1
       return null
     }
     // Source addresses can be forged, so a full table evicts a flow instead of rejecting new ones.
     if (this.#flows.size >= maxFlows / 2) this.#evict()
-    this.#countFlow(claim.sourceKey, 1)
+    this.#countFlow(permit.sourceKey, 1)
     const flow = new Flow({ ...binding, remoteAddress, traffic }, this.#deps)
     const countIdleTicks = (): number => flow.countIdleTicks()
-    const entry = { setIndex: 0, key, binding, flow, clientKey, claim, countIdleTicks }
+    const entry = { setIndex: 0, key, binding, flow, clientKey, permit, countIdleTicks }
     this.#idleTimeout.add(entry)
     return entry
   }
@@ -125,7 +125,7 @@ export class UdpListener implements PortListener {
     const heaviest = this.#heaviestSource
     const isHeavy = this.#flowsOf(heaviest) > Math.max(1, heavyShare * this.#flows.size)
     for (const entry of this.#flows.values()) {
-      if (!isHeavy || entry.claim.sourceKey === heaviest) return this.#closeFlow(entry)
+      if (!isHeavy || entry.permit.sourceKey === heaviest) return this.#closeFlow(entry)
     }
   }
 
@@ -144,8 +144,8 @@ export class UdpListener implements PortListener {
     this.#flows.delete(entry.key)
     this.#idleTimeout.delete(entry)
     this.#deps.limiter.release(entry.clientKey)
-    this.#countFlow(entry.claim.sourceKey, -1)
-    entry.claim.release()
+    this.#countFlow(entry.permit.sourceKey, -1)
+    entry.permit.release()
     entry.flow.close()
   }
 }

@@ -1,4 +1,4 @@
-import type { Claim } from '../../limits/claim.ts'
+import type { Permit } from '../../limits/permit.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
 import { refusalReplyOf, type LocalReply } from '../message/local-reply.ts'
@@ -6,23 +6,23 @@ import type { RequestHead } from '../message/message.ts'
 
 /**
  * Counts a new request against its client, before it is routed. Returns the reply if a limit
- * refuses it. The claim must be released in both cases.
+ * refuses it. The permit must be released in both cases.
  *
  * @param client - The peer's address, or the one that a trusted proxy has stated.
  */
 export function admitRequest(
-  claim: Claim,
+  permit: Permit,
   head: RequestHead,
   client: string,
   peer: DownstreamPeer,
   { port, options }: Listener,
 ): LocalReply | null {
   // Subrequests have no port. Like a proxy's own requests, they are made for many clients.
-  claim.begin(client, port === 0 || (peer.isTrusted && client === peer.address))
+  permit.begin(client, port === 0 || (peer.isTrusted && client === peer.address))
   return refusalReplyOf(
-    claim.takeRequestOfSource(port, options.maxRequestsPerSource) ??
-      claim.takeRequest() ??
-      claim.takeHead(sizeOf(head), options.maxHeadMemoryBytes),
+    permit.takeRequestOfSource(port, options.maxRequestsPerSource) ??
+      permit.takeRequest() ??
+      permit.takeHead(sizeOf(head), options.maxHeadMemoryBytes),
   )
 }
 

@@ -4,7 +4,7 @@ import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
-import { Claim } from '../../limits/claim.ts'
+import { Permit } from '../../limits/permit.ts'
 import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { isIgnoredPath } from '../../router/ignored-paths.ts'
@@ -65,7 +65,7 @@ export class Exchange
   implements ResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
 {
   readonly isRequest = true
-  readonly claim: Claim
+  readonly permit: Permit
   readonly #downstream: DownstreamStream
   readonly #context: HttpContext
   readonly #connector: Connector<UpstreamStream>
@@ -102,7 +102,7 @@ export class Exchange
     this.#downstream = downstream
     this.#context = context
     this.#connector = new Connector(downstream.connection, context.deps, this)
-    this.claim = new Claim(context.deps.load)
+    this.permit = new Permit(context.deps.load)
     this.#record = new RequestRecord(context)
     this.#listener = listener
     this.#route = resolveRoute(listener)
@@ -126,7 +126,7 @@ export class Exchange
   onRequestHead(head: RequestHead, listener: Listener): void {
     this.#begin(head, listener)
     const { peer } = this.#downstream
-    const refusal = admitRequest(this.claim, head, this.#clientAddress, peer, listener)
+    const refusal = admitRequest(this.permit, head, this.#clientAddress, peer, listener)
     if (refusal === null && listener.entryPoint !== null)
       return this.#routeAtEdge(head, listener.entryPoint)
     this.#edge = null
@@ -141,7 +141,7 @@ export class Exchange
     this.#maxBodyBytes = max === null ? maxBodyBytes : Math.min(max, maxBodyBytes ?? max)
     const rejection =
       rejectionOf(head, this.#upstream.via, this.#maxBodyBytes) ??
-      refusalReplyOf(this.claim.takeTarget(this.#route.upstream, maxRequests))
+      refusalReplyOf(this.permit.takeTarget(this.#route.upstream, maxRequests))
     if (rejection !== null) return this.#reject(rejection)
     const { control } = this.#route.upstream
     this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
@@ -544,7 +544,7 @@ export class Exchange
   #recordResponse(status: number): void {
     this.#hasResponded = true
     this.#head?.discard()
-    this.claim.releaseHead()
+    this.permit.releaseHead()
     this.#recordHostResponse(status)
     this.#record.recordStatus(status)
   }
@@ -584,7 +584,7 @@ export class Exchange
   }
 
   #endRecord(isResponseComplete: boolean): void {
-    this.claim.release()
+    this.permit.release()
     this.#record.end()
     if (!this.#record.isLogged) return
     this.#record.log({

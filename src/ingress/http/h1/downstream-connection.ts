@@ -2,7 +2,7 @@ import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
 import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { Claim } from '../../limits/claim.ts'
+import { Permit } from '../../limits/permit.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange/exchange.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
@@ -78,7 +78,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   readonly #responseFormat = { keepsChunks: true, keepsTrailers: false }
   #parser: RequestParser | null = null
   /** The memory of an incomplete head. Null until a head spans several reads. */
-  #headClaim: Claim | null = null
+  #headPermit: Permit | null = null
   #upgradeCopy: BidirectionalCopy | null = null
   /** As of the last request. It stays in use if the port leaves the route table. */
   #listener: Listener
@@ -348,10 +348,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), offset, to)
     if (progress !== 'complete') {
       this.#loop.release(slab)
-      if (progress === 'incomplete') return this.#claimHead()
+      if (progress === 'incomplete') return this.#reserveHead()
       return this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400])
     }
-    this.#headClaim?.release()
+    this.#headPermit?.release()
     const { endsAt } = this.#headBuffer
     if (endsAt < to) this.#input.putBack(slab, endsAt, to - endsAt)
     this.#beginRequest(parser)
@@ -360,12 +360,12 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#releaseParser()
   }
 
-  #claimHead(): void {
+  #reserveHead(): void {
     const { address, isTrusted } = this.peer
-    this.#headClaim ??= new Claim(this.#context.deps.load).begin(address, isTrusted)
+    this.#headPermit ??= new Permit(this.#context.deps.load).begin(address, isTrusted)
     const { maxHeadMemoryBytes } = this.#listener.options
     const reply = refusalReplyOf(
-      this.#headClaim.takeHead(this.#headBuffer.length, maxHeadMemoryBytes),
+      this.#headPermit.takeHead(this.#headBuffer.length, maxHeadMemoryBytes),
     )
     if (reply !== null) this.#rejectHead(reply)
   }
@@ -448,7 +448,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     if (this.#parser !== null) parsers.release(this.#parser)
     this.#parser = null
     this.#headBuffer.clear()
-    this.#headClaim?.release()
+    this.#headPermit?.release()
   }
 
   #finish(): void {

@@ -2,7 +2,7 @@ import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { Claim } from '../../limits/claim.ts'
+import { Permit } from '../../limits/permit.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
@@ -58,7 +58,7 @@ export class Http2DownstreamConnection
   /** The highest stream that was passed to an exchange. */
   #lastAcceptedId = 0
   /** The memory of an incomplete header block. Null until a block spans several frames. */
-  #blockClaim: Claim | null = null
+  #blockPermit: Permit | null = null
 
   constructor(
     { stream, listener, trustedProxies }: AcceptedHttpConnection,
@@ -178,13 +178,13 @@ export class Http2DownstreamConnection
 
   protected override mayHoldBlock(bytes: number): boolean {
     if (bytes === 0) {
-      this.#blockClaim?.release()
+      this.#blockPermit?.release()
       return true
     }
     const { address, isTrusted } = this.peer
-    this.#blockClaim ??= new Claim(this.context.deps.load).begin(address, isTrusted)
+    this.#blockPermit ??= new Permit(this.context.deps.load).begin(address, isTrusted)
     const { maxHeadMemoryBytes } = this.listener.options
-    return this.#blockClaim.takeHead(bytes, maxHeadMemoryBytes, 'blocks') === null
+    return this.#blockPermit.takeHead(bytes, maxHeadMemoryBytes, 'blocks') === null
   }
 
   protected onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void {

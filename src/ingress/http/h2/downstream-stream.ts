@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { ClientStream, Scheme } from '#platform/io/byte-stream.ts'
 import type { Address, Slab } from '#platform/io/loop.ts'
-import { Claim } from '../../limits/claim.ts'
+import { Permit } from '../../limits/permit.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange/exchange.ts'
 import { RequestParser } from '../h1/request-parser.ts'
@@ -70,8 +70,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   /** A gRPC call often ends before its request, and its client expects the reset at once. */
   #mayLinger = false
   #responseTrailer: Uint8Array | null = null
-  /** The slot of a stream that outlasts its exchange, because its client does not read. */
-  #flushClaim: Claim | null = null
+  /** The unit of a stream that outlasts its exchange, because its client does not read. */
+  #flushPermit: Permit | null = null
 
   constructor(server: DownstreamSession) {
     super(server)
@@ -196,7 +196,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.discardBody()
     this.writeEnd(this.#responseTrailer)
     if (!this.isOpen || this.isLocalEnded) return
-    this.#beginFlushClaim().addSlot()
+    this.#beginFlushPermit().addUnit()
     this.#awaitFlush()
   }
 
@@ -208,7 +208,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.sendHead(replyParser)
     this.writeData(bytes, replyParser.fields.length, bytes.length)
     // Otherwise the refusals that a heavy client does not read would fill the node instead.
-    if (this.hasQueuedData && this.#beginFlushClaim().takeRequest() !== null) {
+    if (this.hasQueuedData && this.#beginFlushPermit().takeRequest() !== null) {
       this.#abort(errorCodes.enhanceYourCalm)
     } else this.end()
   }
@@ -273,7 +273,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   #finish(): void {
     this.#state = 'closed'
-    this.#flushClaim?.release()
+    this.#flushPermit?.release()
     this.#deadlineMs = Number.POSITIVE_INFINITY
     // NO_ERROR asks the client to stop sending its body, and to keep the response (RFC 9113 §8.1).
     this.leave(this.isRemoteEnded ? null : errorCodes.noError)
@@ -296,9 +296,9 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     return invalidHeadReplies[400]
   }
 
-  #beginFlushClaim(): Claim {
-    this.#flushClaim ??= new Claim(this.session.context.deps.load)
-    return this.#flushClaim.begin(this.peer.address, this.peer.isTrusted)
+  #beginFlushPermit(): Permit {
+    this.#flushPermit ??= new Permit(this.session.context.deps.load)
+    return this.#flushPermit.begin(this.peer.address, this.peer.isTrusted)
   }
 
   #awaitFlush(): void {
@@ -315,7 +315,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     if (this.#state === 'closed') return
     this.#state = 'closed'
     this.#deadlineMs = Number.POSITIVE_INFINITY
-    this.#flushClaim?.release()
+    this.#flushPermit?.release()
     this.#exchange.onDownstreamClosed(false)
     this.discardBody()
     this.leave(errorCode)

@@ -1,5 +1,5 @@
 import { hostname } from 'node:os'
-import type { Claim } from '../../limits/claim.ts'
+import type { Permit } from '../../limits/permit.ts'
 import { ascii, colon, comma, slash, space } from './char-classes.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
@@ -61,7 +61,7 @@ export class EdgeRequest implements RequestHead {
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
   /** What the request holds until its response has ended. Null for a subrequest. */
-  claim: Claim | null = null
+  permit: Permit | null = null
   #hiddenFrom = 0
   #hiddenTo = 0
 

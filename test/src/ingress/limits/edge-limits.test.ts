@@ -107,7 +107,7 @@ test('a large head holds memory from its first bytes until its response begins',
 
 test('a node that is nearly full refuses its heaviest source, and serves another', async (t) => {
   const { edge, load, send, drain } = await openEdge(t, {})
-  load.setCapacity({ ...testCapacity, slots: 100 })
+  load.setCapacity({ ...testCapacity, units: 100 })
   let admitted = 0
   while (admitted < 100 && (await send(heavy)) === 200) admitted += 1
   assert.equal(admitted, 35)

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { capacityOf, marginOf } from '#ingress/limits/capacity.ts'
-import { Claim } from '#ingress/limits/claim.ts'
+import { Permit } from '#ingress/limits/permit.ts'
 import type { LoadTarget, NodeLoad, NodeLoadDeps } from '#ingress/limits/node-load.ts'
 import { SharedCounts } from '#ingress/limits/shared-counts.ts'
 import type { RefusalReason } from '#wire/ingress-counts.ts'
 import { testCapacity, testLoad } from '../test-load.ts'
 
-const slots = 20_000
+const units = 20_000
 const peer = nodeId('peer')
 const site = (countKey: number): LoadTarget => ({ countKey, endpoints: [{ node: peer }] })
 
@@ -16,39 +16,39 @@ const site = (countKey: number): LoadTarget => ({ countKey, endpoints: [{ node: 
 function twoThreads(deps: Partial<NodeLoadDeps> = {}): [NodeLoad, NodeLoad] {
   const memories = [SharedCounts.allocateMemory(), SharedCounts.allocateMemory()]
   const thread = (index: number): NodeLoad =>
-    testLoad({ ...testCapacity, slots }, new SharedCounts(memories, index, 7), deps)
+    testLoad({ ...testCapacity, units }, new SharedCounts(memories, index, 7), deps)
   return [thread(0), thread(1)]
 }
 
-type Take = (claim: Claim) => RefusalReason | null
-const connection: Take = (claim) => claim.takeConnection()
-const request: Take = (claim) => claim.takeRequest()
+type Take = (permit: Permit) => RefusalReason | null
+const connection: Take = (permit) => permit.takeConnection()
+const request: Take = (permit) => permit.takeRequest()
 const requestTo =
   (target: LoadTarget): Take =>
-  (claim) =>
-    claim.takeRequest() ?? claim.takeTarget(target)
+  (permit) =>
+    permit.takeRequest() ?? permit.takeTarget(target)
 
-/** Takes claims until one is refused, or until there are `max`. */
+/** Takes permits until one is refused, or until there are `max`. */
 function fill(load: NodeLoad, source: string | ((at: number) => string), take: Take, max = 1e6) {
-  const claims: Claim[] = []
-  while (claims.length < max) {
-    const address = typeof source === 'string' ? source : source(claims.length)
-    const claim = new Claim(load).begin(address, address === 'proxy')
-    const refusal = take(claim)
+  const permits: Permit[] = []
+  while (permits.length < max) {
+    const address = typeof source === 'string' ? source : source(permits.length)
+    const permit = new Permit(load).begin(address, address === 'proxy')
+    const refusal = take(permit)
     if (refusal !== null) {
-      claim.release()
-      return { claims, refusal }
+      permit.release()
+      return { permits, refusal }
     }
-    claims.push(claim)
+    permits.push(permit)
   }
-  return { claims, refusal: null }
+  return { permits, refusal: null }
 }
 
 const manySources = (at: number): string => `10.${at >> 16}.${(at >> 8) & 255}.${at & 255}`
 
 const summaryOf = (descriptors: number, gib: number): unknown[] => {
   const capacity = capacityOf({ descriptors, memoryBytes: gib * 2 ** 30, threads: 2 })
-  return [capacity.bound, capacity.slots, capacity.headBytes / 2 ** 20]
+  return [capacity.bound, capacity.units, capacity.headBytes / 2 ** 20]
 }
 
 test('the capacity is the least that descriptors, memory and threads allow', () => {
@@ -60,13 +60,13 @@ test('the capacity is the least that descriptors, memory and threads allow', () 
 
 test('one source can use all but the margin, and other threads then refuse only it', () => {
   const [one, two] = twoThreads()
-  const { claims, refusal } = fill(one, '192.0.2.1', connection)
+  const { permits, refusal } = fill(one, '192.0.2.1', connection)
   assert.equal(refusal, 'source-share')
-  assert.equal(claims.length, slots - marginOf(slots))
+  assert.equal(permits.length, units - marginOf(units))
   assert.equal(fill(two, '192.0.2.1', connection, 129).refusal, 'source-share')
   assert.equal(fill(two, '192.0.2.1', request, 100).refusal, null)
   assert.equal(fill(two, manySources, connection, 1000).refusal, null)
-  for (const claim of claims) claim.release()
+  for (const permit of permits) permit.release()
   assert.equal(fill(two, '192.0.2.1', connection, 10_000).refusal, null)
 })
 
@@ -84,29 +84,29 @@ test('five sources that each take all they can leave room for light ones', () =>
   assert.equal(fill(load, manySources, request, 30).refusal, null)
 })
 
-test('a trusted proxy is refused only when no slot is left, and peers later still', () => {
+test('a trusted proxy is refused only when no unit is left, and peers later still', () => {
   let sockets = 0
   const [load] = twoThreads({ countSockets: () => sockets })
-  assert.equal(fill(load, 'proxy', connection).claims.length, slots)
+  assert.equal(fill(load, 'proxy', connection).permits.length, units)
   assert.equal(load.admitsPeerStream(peer, 10), true)
-  sockets = slots + marginOf(slots) / 4
+  sockets = units + marginOf(units) / 4
   assert.equal(load.admitsPeerStream(peer, 10), false)
 })
 
-test("the streams of one peer leave slots for this node's clients and for other peers", () => {
+test("the streams of one peer leave units for this node's clients and for other peers", () => {
   let streams = 0
   const [one, two] = twoThreads({ countSockets: () => streams })
   while (one.admitsPeerStream(peer, streams)) streams += 1
-  assert.ok(streams > slots - marginOf(slots))
+  assert.ok(streams > units - marginOf(units))
   assert.equal(one.admitsPeerStream(nodeId('other'), 100), true)
   streams = 0
   assert.equal(fill(two, manySources, connection, 300).refusal, null)
 })
 
-test('an IPv6 /64 is one source, and a /48 cannot take the last slots', () => {
+test('an IPv6 /64 is one source, and a /48 cannot take the last units', () => {
   const [load] = twoThreads()
-  const { claims } = fill(load, (at) => `2001:db8:1:1::${(at + 1).toString(16)}`, connection)
-  assert.equal(claims.length, slots - marginOf(slots))
+  const { permits } = fill(load, (at) => `2001:db8:1:1::${(at + 1).toString(16)}`, connection)
+  assert.equal(permits.length, units - marginOf(units))
   assert.equal(fill(load, '2001:db8:1:2::1', connection, 100).refusal, null)
   fill(load, (at) => `2001:db8:1:${(at + 3).toString(16)}::1`, connection)
   assert.equal(fill(load, '2001:db8:2:1::1', connection, 100).refusal, null)
@@ -114,11 +114,11 @@ test('an IPv6 /64 is one source, and a /48 cannot take the last slots', () => {
 
 test("datagrams with a forged source do not count against that source's connections", () => {
   const [load] = twoThreads()
-  fill(load, '192.0.2.1', () => new Claim(load, 'udp').begin('192.0.2.1', false).takeConnection())
+  fill(load, '192.0.2.1', () => new Permit(load, 'udp').begin('192.0.2.1', false).takeConnection())
   assert.equal(fill(load, '192.0.2.1', connection, 100).refusal, null)
 })
 
-test('a service that many clients wait for leaves slots for the other services', () => {
+test('a service that many clients wait for leaves units for the other services', () => {
   const [load] = twoThreads()
   assert.equal(fill(load, manySources, requestTo(site(1))).refusal, 'upstream-share')
   assert.equal(fill(load, '192.0.2.1', requestTo(site(2 ** 30)), 30).refusal, null)
@@ -127,8 +127,8 @@ test('a service that many clients wait for leaves slots for the other services',
 test('one source cannot take all streams to another node', () => {
   let streams = 0
   const [load] = twoThreads({ countStreamsTo: () => streams })
-  const open: Take = (claim) => {
-    const refusal = claim.takeConnection() ?? requestTo(site(1))(claim)
+  const open: Take = (permit) => {
+    const refusal = permit.takeConnection() ?? requestTo(site(1))(permit)
     if (refusal === null) streams += 1
     return refusal
   }
@@ -153,8 +153,8 @@ test('large heads share one budget across threads, and small ones need none', ()
   const maxBytes = 2 ** 24
   const head =
     (bytes: number): Take =>
-    (claim) =>
-      claim.takeHead(bytes, maxBytes)
+    (permit) =>
+      permit.takeHead(bytes, maxBytes)
   assert.equal(fill(one, '192.0.2.1', head(65_536)).refusal, 'header-memory')
   assert.equal(fill(two, '192.0.2.1', head(65_536), 1).refusal, 'header-memory')
   assert.equal(fill(two, '192.0.2.2', head(65_536), 10).refusal, null)
@@ -163,24 +163,25 @@ test('large heads share one budget across threads, and small ones need none', ()
   assert.equal(fill(two, '192.0.2.1', head(4096), 1000).refusal, null)
 })
 
-const withFixedLimits: Take = (claim) =>
-  claim.takeRequestOfSource(80, 10) ??
-  claim.takeRequest() ??
-  claim.takeHead(10_000, undefined) ??
-  claim.takeTarget(site(1), 15)
+const withFixedLimits: Take = (permit) =>
+  permit.takeRequestOfSource(80, 10) ??
+  permit.takeRequest() ??
+  permit.takeHead(10_000, undefined) ??
+  permit.takeTarget(site(1), 15)
 
-test('fixed limits hold across threads, and a release frees all that a claim holds', () => {
+test('fixed limits hold across threads, and a release frees all that a permit holds', () => {
   const [one, two] = twoThreads()
-  const { claims } = fill(one, '192.0.2.1', withFixedLimits, 4)
+  const { permits } = fill(one, '192.0.2.1', withFixedLimits, 4)
   const results = [fill(two, '192.0.2.1', withFixedLimits), fill(one, '192.0.2.2', withFixedLimits)]
   assert.deepEqual(
-    results.map((result) => [result.claims.length, result.refusal]),
+    results.map((result) => [result.permits.length, result.refusal]),
     [
       [6, 'max-requests-per-source'],
       [5, 'max-requests'],
     ],
   )
-  for (const claim of [...claims, ...results.flatMap((result) => result.claims)]) claim.release()
+  for (const permit of [...permits, ...results.flatMap((result) => result.permits)])
+    permit.release()
   assert.deepEqual([one.report().slots, one.report().headBytes], [0, 0])
-  assert.equal(fill(two, '192.0.2.1', withFixedLimits).claims.length, 10)
+  assert.equal(fill(two, '192.0.2.1', withFixedLimits).permits.length, 10)
 })

@@ -1,7 +1,7 @@
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { RefusalReason } from '#wire/ingress-counts.ts'
 import { headCostKib, headOnsets } from './capacity.ts'
-import type { Holder, LoadTarget, NodeLoad, SlotKind } from './node-load.ts'
+import type { Holder, LoadTarget, NodeLoad, UnitKind } from './node-load.ts'
 import { countTables } from './shared-counts.ts'
 
 /** The source of a datagram can be forged, so flows must not count against its connections. */
@@ -9,17 +9,17 @@ const udpScope = 1
 
 /**
  * What one connection, UDP flow or request holds of the node. Each `take…` method returns null if
- * it has succeeded, and otherwise why not. In both cases `release` must follow. A claim can be used
+ * it has succeeded, and otherwise why not. In both cases `release` must follow. A permit can be used
  * again after that, and does not allocate.
  */
-export class Claim implements Holder {
+export class Permit implements Holder {
   sourceKey = 0
   prefixKey = 0
   isProxy = false
   readonly #load: NodeLoad
   readonly #scope: number
   #address: string | null = null
-  #slots = 0
+  #units = 0
   #headKib = 0
   #target: LoadTarget | null = null
   /** Its keys in `countTables.fixed`. Null until a fixed limit applies. */
@@ -44,20 +44,20 @@ export class Claim implements Holder {
     return this
   }
 
-  /** Takes a slot for a client's connection or flow. */
+  /** Takes a unit for a client's connection or flow. */
   takeConnection(): RefusalReason | null {
-    return this.#takeSlot('connections')
+    return this.#takeUnit('connections')
   }
 
-  /** Takes a slot for a request, or for the upstream side of a TCP connection. */
+  /** Takes a unit for a request, or for the upstream side of a TCP connection. */
   takeRequest(): RefusalReason | null {
-    return this.#takeSlot('requests')
+    return this.#takeUnit('requests')
   }
 
-  /** Counts a slot for something that has begun, and so cannot be refused. */
-  addSlot(): void {
-    this.#slots += 1
-    this.#load.addSlots(this, 1)
+  /** Counts a unit for something that has begun, and so cannot be refused. */
+  addUnit(): void {
+    this.#units += 1
+    this.#load.addUnits(this, 1)
   }
 
   /** Counts a request against `max-requests-per-source` of a port. */
@@ -78,7 +78,7 @@ export class Claim implements Holder {
     return this.#refuse(this.#load.checkTarget(this, target))
   }
 
-  /** Counts it against a limit of `max` for all claims with the same `name` and `scope`. */
+  /** Counts it against a limit of `max` for all permits with the same `name` and `scope`. */
   takeFixed(name: string, scope: number, max: number, reason: RefusalReason): RefusalReason | null {
     const { counts } = this.#load
     const key = counts.keyOf(name, scope)
@@ -114,8 +114,8 @@ export class Claim implements Holder {
 
   /** Frees all that it holds. It may be called again. */
   release(): void {
-    if (this.#slots > 0) this.#load.addSlots(this, -this.#slots)
-    this.#slots = 0
+    if (this.#units > 0) this.#load.addUnits(this, -this.#units)
+    this.#units = 0
     this.releaseHead()
     this.#releaseTarget()
     const keys = this.#fixedKeys
@@ -124,9 +124,9 @@ export class Claim implements Holder {
     }
   }
 
-  #takeSlot(kind: SlotKind): RefusalReason | null {
-    this.addSlot()
-    return this.#load.admitsSlot(this, kind) ? null : this.#refuse('source-share')
+  #takeUnit(kind: UnitKind): RefusalReason | null {
+    this.addUnit()
+    return this.#load.admitsUnit(this, kind) ? null : this.#refuse('source-share')
   }
 
   #releaseTarget(): void {
