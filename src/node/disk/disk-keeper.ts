@@ -89,12 +89,11 @@ export class DiskKeeper implements Disposable {
     const prune = async (): Promise<NodeCleanup> => {
       this.#engineDirs = await engine.storage.directories()
       const before = await this.#measureFree()
-      const isShort = () => Promise.resolve(true)
       const { signal } = this.#stopped
       const result = await engine.cleaner.clean({
         keepMs: 0,
         spareMs: 0,
-        isShort,
+        isShort: () => Promise.resolve(true),
         isDryRun,
         signal,
       })
