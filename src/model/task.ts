@@ -6,7 +6,8 @@ import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
-import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
+import { parseMeshLabels } from './labels/mesh-labels.ts'
+import { defaultUpdateDeadlineMs } from './labels/service-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
 /** A task of the catalog, with defaults filled in. */

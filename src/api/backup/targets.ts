@@ -12,7 +12,9 @@ import { backupTargetByName, backupTargetsOf, targetKind } from '#model/backup/t
 import type { BackupTarget } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { checkBackupLabel, targetNamePattern } from '#model/labels/backup-labels.ts'
+import { targetNamePattern } from '#model/labels/backup-labels.ts'
+import { explainMalformed, type ValueParser } from '#model/labels/label-row.ts'
+import { cronPattern, timeZoneName } from '#model/labels/schedule-labels.ts'
 import { nodesOf } from '#model/node.ts'
 import type { AddedBackupTarget, ApiBackupTarget } from '#model/responses/backups.ts'
 import { dataByName, touchName } from '#model/secrets/data-object.ts'
@@ -27,12 +29,12 @@ const maxTargets = 8
 /** restic repeats a failed request for minutes. */
 const checkTimeoutMs = 60_000
 
-const likeLabel = (label: string, fallback: string) =>
+const likeLabel = (parser: ValueParser<string>, fallback: string) =>
   z
     .string()
     .superRefine((value, context) => {
-      const message = value === 'off' ? 'must not be off' : checkBackupLabel(label, value)
-      if (message !== null) context.addIssue({ code: 'custom', message })
+      if (parser.parse(value) !== null) return
+      context.addIssue({ code: 'custom', message: explainMalformed(parser, value) })
     })
     .default(fallback)
 
@@ -40,8 +42,8 @@ const requestSchema = z.object({
   Name: z.string().regex(targetNamePattern, 'must be 1 to 64 letters, digits or ._-'),
   Address: z.string().max(1024),
   Secret: z.string().min(1).max(64).optional(),
-  Schedule: likeLabel('mesh.backup', '@daily'),
-  TimeZone: likeLabel('mesh.backup.timezone', 'UTC'),
+  Schedule: likeLabel(cronPattern, '@daily'),
+  TimeZone: likeLabel(timeZoneName, 'UTC'),
   Password: z.string().min(1).max(1024).optional(),
 })
 

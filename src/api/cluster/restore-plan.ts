@@ -4,7 +4,8 @@ import { targetKind } from '#model/backup/target.ts'
 import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import { withNewSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { Service } from '#model/docker.ts'
-import { scheduleOf, withNextExecution } from '#model/jobs/job.ts'
+import { withNextExecution } from '#model/jobs/job.ts'
+import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
 import { serviceClaims } from '#model/service.ts'
@@ -161,7 +162,9 @@ function jobStatusOf(
   nowMs: number,
 ): Pick<Service, 'JobStatus'> {
   const status = existing?.JobStatus ?? saved.JobStatus
-  return status ? { JobStatus: withNextExecution(status, scheduleOf(saved.Spec), nowMs) } : {}
+  return status
+    ? { JobStatus: withNextExecution(status, scheduleOf(saved.Spec.Labels), nowMs) }
+    : {}
 }
 
 /** Returns the body of the cluster or of a node with its saved settings. Other kinds are kept. */

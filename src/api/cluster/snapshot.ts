@@ -1,6 +1,6 @@
 import { errorMessage, isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { managersOlderThan } from '#model/cluster/node-versions.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { KeptSnapshots, RestoreResult } from '#model/responses/extensions.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
@@ -100,7 +100,7 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
 
 /** An older manager would mishandle the objects that its version does not know. */
 export function requireManagersOf(version: string, catalog: CatalogReader): void {
-  const older = managersOlderThan(catalog, version)
+  const older = nodesOlderThan(catalog, version, 'manager')
   if (older.length === 0) return
   throw conflict(
     'the snapshot is newer than the managers',

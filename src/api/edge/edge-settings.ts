@@ -25,6 +25,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkDays } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 
 const maxEntryPoints = 64
@@ -136,6 +137,7 @@ function applyChange(
 ): EdgeSettings {
   const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
   const { Acme: currentAcme, ...kept } = current
+  checkDays(catalog, Object.entries(others.Limits ?? {}))
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {

@@ -10,7 +10,7 @@ import type { Node, Service, Task, TaskStatus } from '#model/docker.ts'
 import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { modeView, serviceById } from '#model/service.ts'
 import { hasEnded, isRunnable, taskById, tasksByService } from '#model/task.ts'
 import type {

@@ -1,6 +1,7 @@
 import { toJson } from '#model/catalog-object.ts'
 import type { JobRun } from '#model/docker.ts'
-import { isRunning, mayOverlapRuns, runsOf, scheduleOf, startRun } from '#model/jobs/job.ts'
+import { isRunning, mayOverlapRuns, runsOf, startRun } from '#model/jobs/job.ts'
+import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
@@ -17,7 +18,7 @@ export async function runJob(context: ApiContext, request: RequestContext): Prom
   if (status === undefined) {
     throw badRequest(`service ${Spec.Name} is not a job`, 'only a job runs to completion')
   }
-  const schedule = scheduleOf(Spec)
+  const schedule = scheduleOf(Spec.Labels)
   const mayStart = schedule?.concurrency === 'replace' || mayOverlapRuns(status, schedule)
   if (!mayStart && runsOf(status).some(isRunning)) {
     throw conflict(`job ${Spec.Name} is running`, 'an update with --force replaces that run')

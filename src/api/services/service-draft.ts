@@ -5,13 +5,10 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
-import { scheduleLabel } from '#model/jobs/schedule.ts'
+import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import {
-  findIneffectiveLabel,
-  jobTimeoutLabel,
-  parseMeshLabels,
-} from '#model/labels/mesh-labels.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { jobTimeoutLabel } from '#model/labels/service-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
 import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
@@ -39,6 +36,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
+import { checkDays } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -140,6 +138,8 @@ function draft(
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
   checkLabels(spec, ports)
+  const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
+  checkDays(context.view.catalog, labels)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

@@ -1,6 +1,6 @@
 // Derives the progress of an update in one slot from its tasks alone, so any leader can continue.
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
-import { defaultUpdateDeadlineMs } from '#model/labels/mesh-labels.ts'
+import { defaultUpdateDeadlineMs } from '#model/labels/service-labels.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,

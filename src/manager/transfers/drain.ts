@@ -3,7 +3,7 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { CatalogIndex } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { onDrainLabel } from '#model/labels/mesh-labels.ts'
+import { onDrainLabel, readLabel } from '#model/labels/service-labels.ts'
 import {
   findImmovable,
   groupOf,
@@ -75,7 +75,7 @@ function drainGroup(pass: TransferPass, group: VolumeGroup): void {
 }
 
 function findObstacle(store: TransferStore, { volumes, users }: VolumeGroup): string | null {
-  const staying = users.find(({ service }) => service.labels[onDrainLabel] === 'stay')
+  const staying = users.find(({ service }) => readLabel(service.labels, onDrainLabel) === 'stay')
   if (staying !== undefined) return `${staying.service.name} has ${onDrainLabel}=stay`
   const immovable = volumes.map(findImmovable).find(Boolean)
   if (immovable) return immovable

@@ -3,7 +3,7 @@ import QuickLRU from 'quick-lru'
 import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
-import { declareMeshRoutes, parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
 import { fingerprintOf, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
@@ -13,6 +13,7 @@ import { upstreamKey } from '../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
+import { readLabel } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
   portClaim,
@@ -106,8 +107,8 @@ export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((ser
 
 function readService(service: ServiceView): EdgeService {
   const { id, name, labels, template } = service
-  const parsed = labels[routeLabel] === undefined ? null : parseMeshRoutes(labels[routeLabel])
-  const problems = parsed?.kind === 'malformed' ? [`${routeLabel}: ${parsed.problem}`] : []
+  const routes = readLabel(labels, routeLabel)
+  const problems = service.mesh.problems.flatMap((it) => (it.label === routeLabel ? it.text : []))
   const { isEnabled, declarations } = readTraefikLabels(service)
   const { Routing } = service.body
   return {
@@ -116,18 +117,15 @@ function readService(service: ServiceView): EdgeService {
     stack: labels[namespaceLabel] ?? '',
     networks: template.networks.map(({ Target }) => Target),
     aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
-    mesh:
-      parsed?.kind === 'routes'
-        ? declareMeshRoutes(name, parsed.routes)
-        : { ...noDeclarations, problems },
+    mesh: routes === null ? { ...noDeclarations, problems } : declareMeshRoutes(name, routes),
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
     isEnabled,
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,
     order: Routing?.Order ?? 0,
     kept: new Set(Routing?.Kept),
-    sharedWith: labels[shareLabel]?.split(',').map((one) => one.trim()) ?? [],
-    allowsSeparators: labels[separatorsLabel] === 'allow',
+    sharedWith: readLabel(labels, shareLabel) ?? [],
+    allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
   }
 }
 

@@ -16,10 +16,15 @@ const nodeBodies = (catalog: CatalogReader): Node[] =>
 const describeVersion = (node: Node): string =>
   `${node.Description.Hostname} runs ${meshVersionOf(node)}`
 
-/** Names the managers of an earlier release than `version`, with their versions. */
-export const managersOlderThan = (catalog: CatalogReader, version: string): string[] =>
+/** Names the nodes of an earlier release than `version`, with their versions. `role` narrows them. */
+export const nodesOlderThan = (
+  catalog: CatalogReader,
+  version: string,
+  role?: NodeRole,
+): string[] =>
   nodeBodies(catalog)
-    .filter((node) => node.Spec.Role === 'manager' && isOlderRelease(meshVersionOf(node), version))
+    .filter(({ Spec }) => role === undefined || Spec.Role === role)
+    .filter((node) => isOlderRelease(meshVersionOf(node), version))
     .map(describeVersion)
 
 /**

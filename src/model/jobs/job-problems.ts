@@ -5,7 +5,7 @@ import type { JobStatus } from '../docker.ts'
 import type { ServiceView } from '../service.ts'
 import { tasksOfService } from '../task.ts'
 import { isRunning, runsOf } from './job.ts'
-import { missedAfterMs } from './schedule.ts'
+import { missedAfterMs } from '../labels/schedule-labels.ts'
 
 /** Each field is null, or completes a sentence that begins with the name of the job. */
 export interface JobProblems {

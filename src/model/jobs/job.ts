@@ -10,7 +10,7 @@ import type {
   Task,
 } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { nextRunMs, parseSchedule, type Schedule } from './schedule.ts'
+import { nextRunMs, scheduleOf, type Schedule } from '../labels/schedule-labels.ts'
 
 /** Whether a mode is `replicated-job` or `global-job`. */
 export const isJob = (mode: ServiceMode | undefined): boolean =>
@@ -81,10 +81,6 @@ export function startRun(status: JobStatus, { nowMs, schedule, isRequested }: Ru
   return withRuns(isRequested ? { ...rest, IsRequested: true } : rest, runs)
 }
 
-/** The schedule of a spec, or null if it has none or a malformed one. */
-export const scheduleOf = (spec: ServiceSpec | undefined): Schedule | null =>
-  parseSchedule(spec?.Labels ?? {}).schedule
-
 /** Sets the next time of a schedule after `afterMs`, or removes it if there is none. */
 export function withNextExecution(
   { NextExecution: _former, ...status }: JobStatus,
@@ -104,8 +100,8 @@ export function jobStatusAfterChange(
   before: Pick<Service, 'Spec' | 'JobStatus'> | null,
   { nowMs, isRollback = false }: { readonly nowMs: number; readonly isRollback?: boolean },
 ): JobStatus {
-  const schedule = scheduleOf(spec)
-  const former = scheduleOf(before?.Spec)
+  const schedule = scheduleOf(spec.Labels)
+  const former = scheduleOf(before?.Spec.Labels)
   const { IsRequested: _former, ...current } = before?.JobStatus ?? neverRun
   // Another manager's clock may have been ahead, and the same time must not be due twice.
   // The leader corrects a time that is too far ahead.
@@ -122,7 +118,7 @@ export function jobStatusAfterChange(
  * a schedule is marked for the next `stack deploy`.
  */
 export const jobStatusAfterRotation = (spec: ServiceSpec, status: JobStatus): JobStatus =>
-  scheduleOf(spec) === null ? { ...status, IsOutdated: true } : status
+  scheduleOf(spec.Labels) === null ? { ...status, IsOutdated: true } : status
 
 const neverRun: JobStatus = { JobIteration: { Index: 0 }, State: 'scheduled' }
 const timesOf = (schedule: Schedule | null): string[] =>

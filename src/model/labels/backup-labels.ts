@@ -1,5 +1,6 @@
 // The `mesh.backup` labels of a service, which apply to its kept volumes.
-import { parseSchedule, scheduleLabel } from '../jobs/schedule.ts'
+import { oneOf, readerOf, type LabelRow, type LabelValues, type ValueParser } from './label-row.ts'
+import { cronPattern, timeZoneName } from './schedule-labels.ts'
 
 /** How the files of a volume are read while tasks use it. */
 export type BackupMethod = 'pause' | 'stop' | 'live'
@@ -23,80 +24,82 @@ export interface BackupSettings {
 
 /** The label with the schedule, and the prefix of the others. */
 export const backupLabel = 'mesh.backup'
-const timeZoneLabel = `${backupLabel}.timezone`
-const targetLabel = `${backupLabel}.target`
-const keepLabel = `${backupLabel}.keep`
-const methodLabel = `${backupLabel}.method`
-const dumpLabel = `${backupLabel}.dump`
-const verifyLabel = `${backupLabel}.verify`
 
 const defaultKeep: KeepPolicy = { last: 3, daily: 7, weekly: 4, monthly: 6 }
-const methods = ['pause', 'stop', 'live'] as const
 
 /** The form of a target's name. */
 export const targetNamePattern: RegExp = /^[a-zA-Z0-9][\w.-]{0,63}$/
 
-/** All labels of backups, with their descriptions for the reference of labels. */
-export const backupLabels: ReadonlyMap<string, string> = new Map([
-  [backupLabel, "When to back up, as for mesh.schedule, or off. Default: the target's schedule."],
-  [timeZoneLabel, "The time zone of that schedule. Default: the target's."],
-  [targetLabel, 'The names of targets, separated by commas. Default: all targets.'],
-  [
-    keepLabel,
-    'Backups to keep, also hourly= or yearly=. Default: last=3,daily=7,weekly=4,monthly=6.',
-  ],
-  [methodLabel, 'pause (default) or stop the tasks for the end of the copy, or copy them live.'],
-  [dumpLabel, 'A shell command for the task. Its output is backed up in place of the files.'],
-  [verifyLabel, "A shell command that checks a trial restore, in the service's image."],
-])
+const section = 'Backups'
+const shellCommand: ValueParser<string> = {
+  values: 'a shell command',
+  parse: (text) => (text.trim() === '' ? null : text),
+}
 
-type Labels = Readonly<Record<string, string>>
+/** The rows of these labels. They need no parent, because a target has a schedule too. */
+export const backupLabels = {
+  [backupLabel]: {
+    section,
+    description: "When to back up, as for mesh.schedule, or off. Default: the target's schedule.",
+    ...cronPattern,
+    parse: (text) => (text === 'off' ? text : cronPattern.parse(text)),
+  },
+  'mesh.backup.timezone': {
+    section,
+    description: "The time zone of that schedule. Default: the target's.",
+    ...timeZoneName,
+  },
+  'mesh.backup.target': {
+    section,
+    description: 'Where the backups go. Default: all targets.',
+    values: 'the names of backup targets, separated by commas',
+    parse(text) {
+      const names = text.split(/\s*,\s*/)
+      return names.every((name) => targetNamePattern.test(name)) ? names : null
+    },
+  },
+  'mesh.backup.keep': {
+    section,
+    description: 'Backups to keep. Default: last=3,daily=7,weekly=4,monthly=6.',
+    values: `counts such as last=3,daily=7, not all 0; the rules are ${keepRules.join(', ')}`,
+    parse: parseKeep,
+  },
+  'mesh.backup.method': {
+    section,
+    description:
+      'Pauses (default) or stops the tasks for the end of the copy, or copies them live.',
+    ...oneOf('pause', 'stop', 'live'),
+  },
+  'mesh.backup.dump': {
+    section,
+    description: 'Runs in the task. Its output is backed up in place of the files.',
+    ...shellCommand,
+  },
+  'mesh.backup.verify': {
+    section,
+    description: "Checks a trial restore, in the service's image.",
+    ...shellCommand,
+  },
+} satisfies Record<string, LabelRow>
+
+const read = readerOf(backupLabels)
+
+/** Whether a label is one of `backupLabels`. */
+export const isBackupLabel = (label: string): boolean => Object.hasOwn(backupLabels, label)
 
 /** Reads the labels. A malformed one, which the API rejects, counts as absent. */
-export function backupSettingsOf(labels: Labels): BackupSettings {
-  const read = (label: string): string | null => {
-    const value = labels[label]
-    return value === undefined || checkBackupLabel(label, value) !== null ? null : value
-  }
-  const pattern = read(backupLabel)
-  const keep = read(keepLabel)
+export function backupSettingsOf(labels: LabelValues): BackupSettings {
+  const pattern = read(labels, backupLabel)
   return {
     isOff: pattern === 'off',
     pattern: pattern === 'off' ? null : pattern,
-    timeZone: read(timeZoneLabel),
-    targets: read(targetLabel)?.split(/\s*,\s*/) ?? null,
-    keep: (keep === null ? null : parseKeep(keep)) ?? defaultKeep,
-    method: methods.find((method) => method === labels[methodLabel]) ?? 'pause',
-    dump: read(dumpLabel),
-    verify: read(verifyLabel),
+    timeZone: read(labels, 'mesh.backup.timezone'),
+    targets: read(labels, 'mesh.backup.target'),
+    keep: read(labels, 'mesh.backup.keep') ?? defaultKeep,
+    method: read(labels, 'mesh.backup.method') ?? 'pause',
+    dump: read(labels, 'mesh.backup.dump'),
+    verify: read(labels, 'mesh.backup.verify'),
   }
-}
-
-/** Returns why the value of one of `backupLabels` is invalid, such as `must be …`, or null. */
-export function checkBackupLabel(label: string, value: string): string | null {
-  switch (label) {
-    case backupLabel:
-      return value === 'off' ? null : checkSchedule({ [scheduleLabel]: value })
-    case timeZoneLabel:
-      return checkSchedule({ [scheduleLabel]: '@daily', [`${scheduleLabel}.timezone`]: value })
-    case targetLabel:
-      return value.split(/\s*,\s*/).every((name) => targetNamePattern.test(name))
-        ? null
-        : 'must be the names of backup targets, separated by commas'
-    case keepLabel:
-      return parseKeep(value) === null
-        ? `must be counts such as last=3,daily=7, not all 0; the rules are ${keepRules.join(', ')}`
-        : null
-    case methodLabel:
-      return methods.some((method) => method === value) ? null : 'must be pause, stop or live'
-    default:
-      return value.trim() === '' ? 'must be a shell command' : null
-  }
-}
-
-function checkSchedule(labels: Labels): string | null {
-  const { problem } = parseSchedule(labels)
-  return problem && problem.text.slice(`${problem.label}=${labels[problem.label]}: `.length)
 }
 
 function parseKeep(text: string): KeepPolicy | null {

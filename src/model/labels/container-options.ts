@@ -3,6 +3,7 @@ import { canonicalIp, isBindableIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 import { parseByteSize } from '../formats/units.ts'
 import type { HostModePort } from '../docker.ts'
+import { oneOf, readerOf, trueOrFalse, type LabelRow, type LabelValues } from './label-row.ts'
 
 /** A device of the node in a container, as in the engine's `HostConfig.Devices`. */
 export interface DeviceMapping {
@@ -51,78 +52,85 @@ const privilegedLabels = ['devices', 'gpus', 'privileged'].map(
 )
 
 /** Returns the labels of a service that act only if the cluster allows them. */
-export const privilegedLabelsIn = (labels: Readonly<Record<string, string>>): string[] =>
+export const privilegedLabelsIn = (labels: LabelValues): string[] =>
   privilegedLabels.filter((label) => (labels[label] ?? 'false') !== 'false')
 
 /** The label of the cluster's spec that allows the privileged labels, with the value `true`. */
 export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
-interface ContainerOptionSpec {
-  /** For the reference of labels. */
-  readonly description: string
-  /** Describes the valid values, for error messages. */
-  readonly values: string
-  /** Returns null for a malformed value. */
-  readonly parse: (value: string) => ContainerOptions | null
-}
+const section = 'Containers'
 
-/** The options by label. */
-export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Map(
-  Object.entries<ContainerOptionSpec>({
-    'shm-size': {
-      description: 'The size of /dev/shm.',
-      values: 'a size such as 256m',
-      parse(value) {
-        const shmSizeBytes = parseByteSize(value)
-        return shmSizeBytes === null || shmSizeBytes <= 0 ? null : { shmSizeBytes }
-      },
+/** The rows of these labels. */
+export const containerLabelRows = {
+  'mesh.container.shm-size': {
+    section,
+    description: 'The size of /dev/shm.',
+    values: 'a size such as 256m',
+    parse: (text) => parseByteSize(text) || null,
+  },
+  'mesh.container.security-opt': {
+    section,
+    description: 'As docker run --security-opt.',
+    values: 'options such as apparmor=PROFILE, separated by spaces',
+    parse(text) {
+      const options = text.trim().split(/\s+/)
+      return options.every((option) => securityOptionPattern.test(option)) ? options : null
     },
-    'security-opt': {
-      description: 'As docker run --security-opt.',
-      values: 'options such as apparmor=PROFILE, separated by spaces',
-      parse(value) {
-        const securityOptions = value.trim().split(/\s+/)
-        const isValid = securityOptions.every((option) => securityOptionPattern.test(option))
-        return isValid ? { securityOptions } : null
-      },
+  },
+  'mesh.container.publish': {
+    section,
+    description: 'Binds host-mode ports to these addresses.',
+    values: 'host-mode ports with addresses, such as 127.0.0.1:8080:80,[::1]::53/udp',
+    parse(text) {
+      const bindings = text.split(',').map(parseBinding)
+      return bindings.every((binding) => binding !== null) ? bindings : null
     },
-    publish: {
-      description: 'Binds host-mode ports to these addresses.',
-      values: 'host-mode ports with addresses, such as 127.0.0.1:8080:80,[::1]::53/udp',
-      parse(value) {
-        const bindings = value.split(',').map(parseBinding)
-        return bindings.every((binding) => binding !== null) ? { bindings } : null
-      },
+  },
+  'mesh.container.devices': {
+    section,
+    description: 'As docker run --device. The cluster must allow privileged services.',
+    values: 'devices such as /dev/fuse,/dev/sda:/dev/xvda:r',
+    parse(text) {
+      const items = text.split(',').map((item) => item.trim())
+      const cdiDevices = items.filter((item) => cdiPattern.test(item))
+      const devices = items.filter((item) => !cdiPattern.test(item)).map(parseDevice)
+      return devices.every((device) => device !== null) ? { devices, cdiDevices } : null
     },
-    devices: {
-      description: 'As docker run --device. The cluster must allow privileged services.',
-      values: 'devices such as /dev/fuse,/dev/sda:/dev/xvda:r',
-      parse(value) {
-        const items = value.split(',').map((item) => item.trim())
-        const cdiDevices = items.filter((item) => cdiPattern.test(item))
-        const devices = items.filter((item) => !cdiPattern.test(item)).map(parseDevice)
-        return devices.every((device) => device !== null) ? { devices, cdiDevices } : null
-      },
-    },
-    gpus: {
-      description: 'As docker run --gpus. The cluster must allow privileged services.',
-      values: "all, a number, or a JSON list of the engine's DeviceRequests",
-      parse: parseGpus,
-    },
-    'docker-socket': {
-      description: 'Where a mounted Docker socket leads. Default: to meshd.',
-      values: 'meshd or engine',
-      parse: (value) =>
-        /^(?:meshd|engine)$/.test(value) ? { keepsEngineSocket: value === 'engine' } : null,
-    },
-    privileged: {
-      description: 'As docker run --privileged. The cluster must allow it.',
-      values: 'true or false',
-      parse: (value) =>
-        /^(?:true|false)$/.test(value) ? { isPrivileged: value === 'true' } : null,
-    },
-  }).map(([option, spec]) => [containerLabelPrefix + option, spec]),
-)
+  },
+  'mesh.container.gpus': {
+    section,
+    description: 'As docker run --gpus. The cluster must allow privileged services.',
+    values: "all, a number, or a JSON list of the engine's DeviceRequests",
+    parse: parseGpus,
+  },
+  'mesh.container.docker-socket': {
+    section,
+    description: 'Where a mounted Docker socket leads. Default: to meshd.',
+    ...oneOf('meshd', 'engine'),
+  },
+  'mesh.container.privileged': {
+    section,
+    description: 'As docker run --privileged. The cluster must allow it.',
+    ...trueOrFalse,
+  },
+} satisfies Record<string, LabelRow>
+
+const read = readerOf(containerLabelRows)
+
+/** Reads the labels. A malformed one, which the API rejects, counts as absent. */
+export function containerOptionsOf(labels: LabelValues): ContainerOptions {
+  const socket = read(labels, 'mesh.container.docker-socket')
+  const options = {
+    shmSizeBytes: read(labels, 'mesh.container.shm-size'),
+    securityOptions: read(labels, 'mesh.container.security-opt'),
+    bindings: read(labels, 'mesh.container.publish'),
+    ...read(labels, 'mesh.container.devices'),
+    gpus: read(labels, 'mesh.container.gpus'),
+    keepsEngineSocket: socket && socket === 'engine',
+    isPrivileged: read(labels, 'mesh.container.privileged'),
+  } satisfies { [Field in keyof ContainerOptions]: ContainerOptions[Field] | null }
+  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null))
+}
 
 const securityOptionPattern =
   /^(?:no-new-privileges$|(?:no-new-privileges|apparmor|seccomp|label|systempaths|writable-cgroups)[=:].)/
@@ -135,11 +143,8 @@ export function withoutPrivileges(options: ContainerOptions): ContainerOptions {
 }
 
 /** Whether two sets of labels have the same `mesh.container.*` labels. */
-export function hasSameContainerLabels(
-  left: Readonly<Record<string, string>> | undefined,
-  right: Readonly<Record<string, string>>,
-): boolean {
-  return [...containerOptions.keys()].every((label) => left?.[label] === right[label])
+export function hasSameContainerLabels(left: LabelValues | undefined, right: LabelValues): boolean {
+  return Object.keys(containerLabelRows).every((label) => left?.[label] === right[label])
 }
 
 /** Whether two host-mode ports are the same, regardless of addresses. */
@@ -166,12 +171,12 @@ function parseDevice(text: string): DeviceMapping | null {
   return { PathOnHost, PathInContainer, CgroupPermissions }
 }
 
-function parseGpus(value: string): ContainerOptions | null {
+function parseGpus(value: string): readonly DeviceRequest[] | null {
   if (/^(?:all|[1-9]\d{0,3})$/.test(value)) {
-    return { gpus: [{ Count: value === 'all' ? -1 : Number(value), Capabilities: [['gpu']] }] }
+    return [{ Count: value === 'all' ? -1 : Number(value), Capabilities: [['gpu']] }]
   }
   const gpus = tryParseJson(value)
-  return Array.isArray(gpus) && gpus.every(isDeviceRequest) ? { gpus } : null
+  return Array.isArray(gpus) && gpus.every(isDeviceRequest) ? gpus : null
 }
 
 const isTextList = (value: unknown): boolean =>

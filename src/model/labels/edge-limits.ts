@@ -1,5 +1,6 @@
 // The timeouts and size limits of the edge. They have the names and values of a published port's labels.
 import { defaultIngressOptions, ingressOptions, type IngressOptions } from './ingress-options.ts'
+import { explainMalformed } from './label-row.ts'
 
 /** The limits that `edge enable` sets, with their help texts. */
 export const edgeLimits = {
@@ -39,15 +40,17 @@ const defaultOptions: IngressOptions = {
 
 /** @returns What is wrong with a limit, or null. */
 export function findLimitError(name: string, value: string): string | null {
-  const option = Object.hasOwn(edgeLimits, name) ? ingressOptions[name] : undefined
+  const option = Object.hasOwn(edgeLimits, name) ? ingressOptions.get(name) : undefined
   if (option === undefined) return `the edge has no limit ${name}`
   if (value === defaultLimit || option.parse(value) !== null) return null
-  return `${name} must be ${String(option.values)}`
+  return `${name} ${explainMalformed(option, value)}`
 }
 
 /** Returns the options of the edge's listeners and upstreams. An invalid limit has no effect. */
 export function limitedOptions(limits: EdgeLimits = {}): IngressOptions {
-  const changes = Object.entries(limits).map(([name, value]) => ingressOptions[name]?.parse(value))
+  const changes = Object.entries(limits).map(([name, value]) =>
+    ingressOptions.get(name)?.parse(value),
+  )
   return changes.reduce<IngressOptions>(
     (options, change) => changeOptions(options, change ?? {}),
     defaultOptions,

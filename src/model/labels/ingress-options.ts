@@ -1,5 +1,6 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
-import { parseByteSize, parseGoDuration } from '../formats/units.ts'
+import { parseByteSize } from '../formats/units.ts'
+import { parseDuration, type LabelRow } from './label-row.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
@@ -78,135 +79,124 @@ export const defaultIngressOptions: IngressOptions = {
   accessLogEvery: null,
 }
 
-/** How one option is parsed. */
-interface OptionParser {
-  /** Returns null if the value is invalid. */
-  readonly parse: (value: string) => Partial<IngressOptions> | null
-  /** For error messages: the list of valid values, or a description of them. */
-  readonly values: readonly string[] | string
-  /** The only protocol for which the option has an effect, or null for any. */
-  readonly protocol: IngressOptions['protocol'] | null
-}
+type OptionRow = LabelRow<Partial<IngressOptions>>
+type OptionParser = Omit<OptionRow, 'description'>
 
-/** One option of a published port. */
-export interface OptionSpec extends OptionParser {
-  /** For the reference of labels. */
-  readonly description: string
-}
+const section = 'Published ports'
+const needsHttp = { parent: 'mesh.ingress.PORT.protocol=http' }
 
-/**
- * All options by label name. The earlier one is suggested if a misspelling is equally close to two.
- */
-export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
-  protocol: {
-    description: 'With http, the ingress balances each request. Default: tcp.',
-    ...enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
-  },
-  balance: {
-    description: 'How a task is picked. Default: the less loaded of two random tasks.',
-    ...enumOption({
-      least: { balance: 'least' },
-      'round-robin': { balance: 'round-robin' },
-      'source-hash': { balance: 'source-hash' },
-    }),
-  },
-  'proxy-protocol': {
-    description: 'Sends a PROXY protocol header to the task. Default: none.',
-    ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
-  },
-  'client-address': {
-    description: "Whether the task sees the client's address as the source. Default: keep.",
-
-    ...enumOption({ keep: { hidesClientAddress: false }, hide: { hidesClientAddress: true } }),
-    protocol: 'tcp',
-  },
-  listen: {
-    description: 'Listens only on these addresses, on the nodes that have them.',
-    ...listOption(
-      (item) => (isBindableIp(item) ? canonicalIp(item) : null),
-      'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
-      (listen) => ({ listen }),
-    ),
-  },
-  trust: {
-    description: "Proxies that may state their client's address. Default: none.",
-    ...listOption(
-      (item) => (parseIpRange(item) === null ? null : item),
-      'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
-      (trust) => ({ trust }),
-    ),
-  },
-  'connect-timeout': {
-    description: 'Maximum time for a task to accept a connection. Default: 3s.',
-    ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), null),
-  },
-  'idle-timeout': {
-    description: 'Closes a connection after this time without data. Default: none; 1m for UDP.',
-    ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), null),
-  },
-  'max-connections': {
-    description: 'Maximum open connections or UDP flows on each node. Default: no limit.',
-    ...countOption((maxConnections) => ({ maxConnections })),
-  },
-  'max-connections-per-source': {
-    description: 'The same limit for one IPv4 address or one IPv6 /64.',
-    ...countOption((maxConnectionsPerSource) => ({
-      maxConnectionsPerSource,
-    })),
-  },
-  'max-requests': {
-    description: 'Maximum requests in progress on each node. Default: no fixed limit.',
-    ...countOption((maxRequests) => ({ maxRequests })),
-    protocol: 'http',
-  },
-  'max-requests-per-source': {
-    description: 'The same limit for one IPv4 address or one IPv6 /64.',
-    ...countOption((maxRequestsPerSource) => ({ maxRequestsPerSource })),
-    protocol: 'http',
-  },
-  'header-timeout': {
-    description: 'Maximum time for a client to send the request head. Default: 10s.',
-    ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
-  },
-  'body-timeout': {
-    description: 'Maximum time for which a client neither sends nor reads a body. Default: 25s.',
-    ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-  },
-  'upload-timeout': {
-    description: 'Maximum time for a client to send a whole request body. Default: none.',
-    ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs }), 'http'),
-  },
-  'response-timeout': {
-    description: "Responds with 504 if the task's headers take longer. Default: none.",
-    ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms }), 'http'),
-  },
-  'keep-alive-timeout': {
-    description: 'Maximum idle time between two requests. Default: 60s.',
-    ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
-  },
-  'max-header-size': {
-    description: 'Maximum size of the request line and headers. Default: 16k.',
-    ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
-  },
-  'max-header-memory': {
-    description: "Refuses large request heads when the node's take this much. Default: 128m.",
-    ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
-  },
-  'max-body-size': {
-    description: 'Maximum size of a request body. Default: no limit.',
-    ...sizeOption([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
-  },
-  'access-log': {
-    description: "Writes requests to the node's log. Default: off.",
-    ...sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
-  },
-}
+/** The rows of the labels `mesh.ingress.PORT.<option>`, by option. */
+export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
+  Object.entries<OptionRow>({
+    protocol: {
+      description: 'With http, the ingress balances each request. Default: tcp.',
+      ...enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
+    },
+    balance: {
+      description: 'How a task is picked. Default: the less loaded of two random tasks.',
+      ...enumOption({
+        least: { balance: 'least' },
+        'round-robin': { balance: 'round-robin' },
+        'source-hash': { balance: 'source-hash' },
+      }),
+    },
+    'proxy-protocol': {
+      description: 'Sends a PROXY protocol header to the task. Default: none.',
+      ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+    },
+    'client-address': {
+      description: "Whether the task sees the client's address as the source. Default: keep.",
+      ...enumOption({ keep: { hidesClientAddress: false }, hide: { hidesClientAddress: true } }),
+      parent: 'mesh.ingress.PORT.protocol=tcp',
+    },
+    listen: {
+      description: 'Listens only on these addresses, on the nodes that have them.',
+      ...listOption(
+        (item) => (isBindableIp(item) ? canonicalIp(item) : null),
+        'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
+        (listen) => ({ listen }),
+      ),
+    },
+    trust: {
+      description: "Proxies that may state their client's address. Default: none.",
+      ...listOption(
+        (item) => (parseIpRange(item) === null ? null : item),
+        'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
+        (trust) => ({ trust }),
+      ),
+    },
+    'connect-timeout': {
+      description: 'Maximum time for a task to accept a connection. Default: 3s.',
+      ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), {}),
+    },
+    'idle-timeout': {
+      description: 'Closes a connection after this time without data. Default: none; 1m for UDP.',
+      ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
+    },
+    'max-connections': {
+      description: 'Maximum open connections or UDP flows on each node. Default: no limit.',
+      ...countOption((maxConnections) => ({ maxConnections })),
+    },
+    'max-connections-per-source': {
+      description: 'The same limit for one IPv4 address or one IPv6 /64.',
+      ...countOption((maxConnectionsPerSource) => ({
+        maxConnectionsPerSource,
+      })),
+    },
+    'max-requests': {
+      description: 'Maximum requests in progress on each node. Default: no fixed limit.',
+      ...countOption((maxRequests) => ({ maxRequests })),
+      ...needsHttp,
+    },
+    'max-requests-per-source': {
+      description: 'The same limit for one IPv4 address or one IPv6 /64.',
+      ...countOption((maxRequestsPerSource) => ({ maxRequestsPerSource })),
+      ...needsHttp,
+    },
+    'header-timeout': {
+      description: 'Maximum time for a client to send the request head. Default: 10s.',
+      ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
+    },
+    'body-timeout': {
+      description: 'Maximum time for which a client neither sends nor reads a body. Default: 25s.',
+      ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
+    },
+    'upload-timeout': {
+      description: 'Maximum time for a client to send a whole request body. Default: none.',
+      ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs })),
+    },
+    'response-timeout': {
+      description: "Responds with 504 if the task's headers take longer. Default: none.",
+      ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms })),
+    },
+    'keep-alive-timeout': {
+      description: 'Maximum idle time between two requests. Default: 60s.',
+      ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
+    },
+    'max-header-size': {
+      description: 'Maximum size of the request line and headers. Default: 16k.',
+      ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
+    },
+    'max-header-memory': {
+      description: "Refuses large request heads when the node's take this much. Default: 128m.",
+      ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
+    },
+    'max-body-size': {
+      description: 'Maximum size of a request body. Default: no limit.',
+      ...sizeOption([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
+    },
+    'access-log': {
+      description: "Writes requests to the node's log. Default: off.",
+      ...sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
+    },
+  }),
+)
 
 function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): OptionParser {
   return {
     parse: (value) => (Object.hasOwn(values, value) ? (values[value] ?? null) : null),
     values: Object.keys(values),
-    protocol: null,
+    section,
   }
 }
 
@@ -224,7 +214,7 @@ function listOption(
       return parsed.every((item) => item !== null) ? toOptions([...new Set(parsed)]) : null
     },
     values,
-    protocol: null,
+    section,
   }
 }
 
@@ -234,35 +224,37 @@ function countOption(toOptions: (count: number) => Partial<IngressOptions>): Opt
     parse: (value) =>
       /^[1-9]\d{0,6}$/.test(value) && Number(value) <= maxCount ? toOptions(Number(value)) : null,
     values: `a number from 1 to ${maxCount}`,
-    protocol: null,
+    section,
   }
 }
 
 /** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
 function timeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
-  protocol: OptionParser['protocol'] = 'http',
+  condition: Pick<OptionRow, 'parent'> = needsHttp,
 ): OptionParser {
   return {
     parse: (value) => {
-      const ms = parseGoDuration(value)
-      return ms !== null && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER ? toOptions(ms) : null
+      const ms = parseDuration(value, 1, Number.MAX_SAFE_INTEGER)
+      return ms === null ? null : toOptions(ms)
     },
-    values: 'a duration such as 10s or 48h, and not 0: this timeout protects the ingress',
-    protocol,
+    values: 'a duration such as 10s or 2d, and not 0: this timeout protects the ingress',
+    section,
+    ...condition,
   }
 }
 
 /** A timeout that `0` switches off. */
 function optionalTimeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
-  protocol: OptionParser['protocol'],
+  condition: Pick<OptionRow, 'parent'> = needsHttp,
 ): OptionParser {
-  const { parse } = timeoutOption(toOptions, protocol)
+  const { parse } = timeoutOption(toOptions)
   return {
-    parse: (value) => (parseGoDuration(value) === 0 ? toOptions(0) : parse(value)),
-    values: 'a duration such as 10s or 48h, or 0 for no timeout',
-    protocol,
+    parse: (value) => (parseDuration(value) === 0 ? toOptions(0) : parse(value)),
+    values: 'a duration such as 10s or 2d, or 0 for no timeout',
+    section,
+    ...condition,
   }
 }
 
@@ -277,7 +269,8 @@ function sizeOption(
       return bytes !== null && bytes >= minBytes && bytes <= maxBytes ? toOptions(bytes) : null
     },
     values,
-    protocol: 'http',
+    section,
+    ...needsHttp,
   }
 }
 
@@ -288,7 +281,8 @@ function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>)
       return every === undefined ? null : toOptions(Number(every))
     },
     values: 'all, or a share such as 1/100',
-    protocol: 'http',
+    section,
+    ...needsHttp,
   }
 }
 

@@ -1,5 +1,6 @@
 // The labels with which the orchestrator acts on a service's traffic.
-import { parseGoDuration } from '../formats/units.ts'
+import { parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
+import type { LabelRow, LabelValues } from './label-row.ts'
 
 /** One step of `mesh.canary`. */
 export interface CanaryStep {
@@ -65,133 +66,125 @@ export const scaleLabel = 'mesh.scale'
 export const rebalanceLabel = 'mesh.rebalance'
 
 /** Returns the label with the target of a metric. */
-export const scaleTargetLabel = (metric: ScaleMetric): string => `${scaleLabel}.${metric}`
+export const scaleTargetLabel = <Metric extends ScaleMetric>(metric: Metric) =>
+  `${scaleLabel}.${metric}` as const
 
-const periodValues = 'a duration of at least 1s, such as 90s or 15m'
+const section = 'Traffic'
+const period = { values: 'a duration of at least 1s, such as 90s or 15m', parse: parsePeriod }
 const scaleTarget = { values: 'a number above 0', parse: parseAmount, parent: scaleLabel }
 
+const maxListItems = 32
 const maxReplicas = 10_000
 const defaultHoldMs = 60_000
 const defaultCpuShare = 0.7
 
-interface TrafficLabelSpec {
-  /** For the reference of labels. */
-  readonly description: string
-  /** Completes the error message "must be …". */
-  readonly values: string
-  /** Returns null for a malformed value. */
-  readonly parse: (value: string) => unknown
-  /** The label without which it has no effect. */
-  readonly parent?: string
-}
+/** The rows of these labels. */
+export const trafficLabels = {
+  [canaryLabel]: {
+    section,
+    description:
+      'Updates go through these steps, such as 10%:2m,50%:2m (also written auto). A step without a time waits for meshctl service promote.',
+    values: 'auto, or up to 20 steps with rising shares, such as 10%:2m,50%:2m or 0%,100%:5m',
+    parse: parseSteps,
+  },
+  [canaryCheckLabel]: {
+    section,
+    description: 'What rolls a canary back. Default: errors,latency.',
+    values: 'errors,latency, errors or none',
+    parse: parseChecks,
+    parent: canaryLabel,
+  },
+  [sleepLabel]: {
+    section,
+    description:
+      'Removes the tasks after this time without traffic, such as 15m. The next client wakes the service.',
+    ...period,
+  },
+  [sleepNeedsLabel]: {
+    section,
+    description: 'Services that wake with this one and stay awake while it is.',
+    values: 'names of services separated by commas',
+    parse: (text) => parseList(text, /^\w[\w-]*$/, maxListItems),
+    parent: sleepLabel,
+  },
+  [sleepIgnoreLabel]: {
+    section,
+    description:
+      'Paths that are not traffic; a final * matches any rest. While the service sleeps, they get 200.',
+    values: 'paths separated by commas, such as /health,/status/*',
+    parse: (text) => parseList(text, /^\/[!-~]*$/, maxListItems),
+    parent: sleepLabel,
+  },
+  [sleepTimeoutLabel]: {
+    section,
+    description: 'How long a client is held while the service wakes. Default: 60s.',
+    ...period,
+    parent: sleepLabel,
+  },
+  [scaleLabel]: {
+    section,
+    description: 'The range of replicas in which the service follows its load, such as 2-10.',
+    values: `a range within 1-${maxReplicas}, such as 2-10; ${sleepLabel} scales to zero`,
+    parse: parseRange,
+  },
+  'mesh.scale.requests': {
+    section,
+    ...scaleTarget,
+    description: 'The requests per second that one task should get.',
+  },
+  'mesh.scale.concurrency': {
+    section,
+    ...scaleTarget,
+    description: 'The requests that one task should have in flight.',
+  },
+  'mesh.scale.connections': {
+    section,
+    ...scaleTarget,
+    description: 'The connections that one task should have open.',
+  },
+  'mesh.scale.cpu': {
+    section,
+    description:
+      'The cores that one task should use, or a percentage of its limit or else of one core. Default without any target: 70%.',
+    values: 'a number of cores such as 0.5, or a percentage such as 70%',
+    parse: parseCpu,
+    parent: scaleLabel,
+  },
+  [rebalanceLabel]: {
+    section,
+    description:
+      "With true, tasks move to emptier nodes by themselves. Default: the cluster's --rebalance, which is off.",
+    ...trueOrFalse,
+  },
+} satisfies Record<string, LabelRow>
 
-/** All labels of this file. */
-export const trafficLabels: ReadonlyMap<string, TrafficLabelSpec> = new Map(
-  Object.entries<TrafficLabelSpec>({
-    [canaryLabel]: {
-      description:
-        'Updates go through these steps, such as 10%:2m,50%:2m (also written auto). A step without a time waits for meshctl service promote.',
-      values: 'auto, or up to 20 steps with rising shares, such as 10%:2m,50%:2m or 0%,100%:5m',
-      parse: parseSteps,
-    },
-    [canaryCheckLabel]: {
-      description: 'What rolls a canary back: errors,latency (default), errors or none.',
-      values: 'errors,latency, errors or none',
-      parse: parseChecks,
-      parent: canaryLabel,
-    },
-    [sleepLabel]: {
-      description:
-        'Removes the tasks after this time without traffic, such as 15m. The next client wakes the service.',
-      values: periodValues,
-      parse: parsePeriod,
-    },
-    [sleepNeedsLabel]: {
-      description:
-        'Services that wake with this one and stay awake while it is, separated by commas.',
-      values: 'names of services separated by commas',
-      parse: parseNames,
-      parent: sleepLabel,
-    },
-    [sleepIgnoreLabel]: {
-      description:
-        'Paths that are not traffic, separated by commas; a final * matches any rest. While the service sleeps, they get 200.',
-      values: 'paths separated by commas, such as /health,/status/*',
-      parse: parsePaths,
-      parent: sleepLabel,
-    },
-    [sleepTimeoutLabel]: {
-      description: 'How long a client is held while the service wakes. Default: 60s.',
-      values: periodValues,
-      parse: parsePeriod,
-      parent: sleepLabel,
-    },
-    [scaleLabel]: {
-      description: 'The range of replicas in which the service follows its load, such as 2-10.',
-      values: `a range within 1-${maxReplicas}, such as 2-10; ${sleepLabel} scales to zero`,
-      parse: parseRange,
-    },
-    [scaleTargetLabel('requests')]: {
-      ...scaleTarget,
-      description: 'The requests per second that one task should get.',
-    },
-    [scaleTargetLabel('concurrency')]: {
-      ...scaleTarget,
-      description: 'The requests that one task should have in flight.',
-    },
-    [scaleTargetLabel('connections')]: {
-      ...scaleTarget,
-      description: 'The connections that one task should have open.',
-    },
-    [scaleTargetLabel('cpu')]: {
-      description:
-        'The cores that one task should use, or a percentage of its limit or else of one core. Default without any target: 70%.',
-      values: 'a number of cores such as 0.5, or a percentage such as 70%',
-      parse: parseCpu,
-      parent: scaleLabel,
-    },
-    [rebalanceLabel]: {
-      description:
-        "With true, tasks move to emptier nodes by themselves. Default: the cluster's --rebalance, which is off.",
-      values: 'true or false',
-      parse: parseSwitch,
-    },
-  }),
-)
-
-type Labels = Readonly<Record<string, string>>
+const read = readerOf(trafficLabels)
 
 /** Reads the labels. A malformed one, which the API rejects, counts as absent. */
-export function trafficSettingsOf(labels: Labels): TrafficSettings {
-  const read = <Value>(label: string, parse: (value: string) => Value | null): Value | null => {
-    const value = labels[label]
-    return value === undefined ? null : parse(value)
-  }
-  const steps = read(canaryLabel, parseSteps)
-  const idleMs = read(sleepLabel, parsePeriod)
-  const range = read(scaleLabel, parseRange)
+export function trafficSettingsOf(labels: LabelValues): TrafficSettings {
+  const steps = read(labels, canaryLabel)
+  const idleMs = read(labels, sleepLabel)
+  const range = read(labels, scaleLabel)
   return {
-    canary: steps && { steps, checks: read(canaryCheckLabel, parseChecks) ?? 'errors,latency' },
+    canary: steps && { steps, checks: read(labels, canaryCheckLabel) ?? 'errors,latency' },
     sleep:
       idleMs === null
         ? null
         : {
             idleMs,
-            timeoutMs: read(sleepTimeoutLabel, parsePeriod) ?? defaultHoldMs,
-            needs: read(sleepNeedsLabel, parseNames) ?? [],
-            ignoredPaths: read(sleepIgnoreLabel, parsePaths) ?? [],
+            timeoutMs: read(labels, sleepTimeoutLabel) ?? defaultHoldMs,
+            needs: read(labels, sleepNeedsLabel) ?? [],
+            ignoredPaths: read(labels, sleepIgnoreLabel) ?? [],
           },
     scale: range && { ...range, ...scaleTargetsOf(labels) },
-    rebalances: read(rebalanceLabel, parseSwitch),
+    rebalances: read(labels, rebalanceLabel),
   }
 }
 
-function scaleTargetsOf(labels: Labels): Pick<ScaleSettings, 'targets' | 'isCpuRelative'> {
+function scaleTargetsOf(labels: LabelValues): Pick<ScaleSettings, 'targets' | 'isCpuRelative'> {
   const targets: Partial<Record<ScaleMetric, number>> = {}
   for (const metric of scaleMetrics) {
-    const target = (metric === 'cpu' ? parseCpu : parseAmount)(
-      labels[scaleTargetLabel(metric)] ?? '',
-    )
+    const target = read(labels, scaleTargetLabel(metric))
     if (target !== null) targets[metric] = target
   }
   if (Object.keys(targets).length === 0)
@@ -225,10 +218,7 @@ function parseChecks(value: string): CanarySettings['checks'] | null {
 
 /** A duration of at least a second, in milliseconds. */
 function parsePeriod(value: string): number | null {
-  const durationMs = parseGoDuration(value, { allowDays: true })
-  return durationMs !== null && durationMs >= 1000 && Number.isFinite(durationMs)
-    ? durationMs
-    : null
+  return parseDuration(value, 1000)
 }
 
 function parseRange(value: string): Pick<ScaleSettings, 'min' | 'max'> | null {
@@ -245,23 +235,4 @@ function parseCpu(value: string): number | null {
   if (!value.endsWith('%')) return parseAmount(value)
   const percent = parseAmount(value.slice(0, -1))
   return percent !== null && percent <= 100 ? percent / 100 : null
-}
-
-function parseSwitch(value: string): boolean | null {
-  return value === 'true' || value === 'false' ? value === 'true' : null
-}
-
-function parseNames(value: string): string[] | null {
-  return parseList(value, /^\w[\w-]*$/)
-}
-
-function parsePaths(value: string): string[] | null {
-  return parseList(value, /^\/[!-~]*$/)
-}
-
-const maxListItems = 32
-
-function parseList(value: string, pattern: RegExp): string[] | null {
-  const items = value.split(',').map((item) => item.trim())
-  return items.length <= maxListItems && items.every((item) => pattern.test(item)) ? items : null
 }

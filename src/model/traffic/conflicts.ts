@@ -8,7 +8,6 @@ import {
   scaleTargetLabel,
   sleepIgnoreLabel,
   sleepLabel,
-  trafficLabels,
 } from '../labels/traffic-labels.ts'
 import { modeView, type ServiceView } from '../service.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
@@ -25,11 +24,9 @@ type Rule = (service: ServiceView) => Obstacle
 
 /** Returns the first conflict of a service, or null. */
 export function findLabelConflict(service: ServiceView): LabelConflict | null {
-  for (const [label, { parent }] of trafficLabels) {
+  for (const [label, rulesOfLabel] of Object.entries(rules)) {
     if (service.labels[label] === undefined) continue
-    if (parent !== undefined && service.labels[parent] === undefined)
-      return { label, why: `it has no effect without ${parent}`, hint: 'add that, or remove it' }
-    for (const rule of rules[label] ?? []) {
+    for (const rule of rulesOfLabel) {
       const obstacle = rule(service)
       if (obstacle !== null) return { label, ...obstacle }
     }

@@ -2,7 +2,7 @@
 import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import type { ServiceSpec } from '../docker.ts'
-import { cachedTargetsOf } from '../labels/mesh-labels.ts'
+import { readLabel } from '../labels/service-labels.ts'
 import { visibleSlot } from '../jobs/job.ts'
 import { modeView, type ServiceView } from '../service.ts'
 import type { TaskView } from '../task.ts'
@@ -43,7 +43,7 @@ export const maxVolumeNameLength = 240
  * @param serviceId - Needed only for a name with `{{.Service.ID}}`.
  */
 export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): ClassifiedMount[] {
-  const cached = cachedTargetsOf(spec.Labels)
+  const cached = readLabel(spec.Labels, 'mesh.volume.cache') ?? []
   const Service = { ID: serviceId, Name: spec.Name, Labels: spec.Labels ?? {} }
   return (spec.TaskTemplate.ContainerSpec?.Mounts ?? []).map((mount) => {
     const { text, scope } = expandSource(mount.Source ?? '', Service, slot)

@@ -1,6 +1,6 @@
 // The flags that describe a service as a whole, as opposed to its container.
 import type { GenericResource, ServiceMode } from '#model/docker.ts'
-import { scheduleLabel } from '#model/jobs/schedule.ts'
+import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { withReplicas } from '#model/service.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {

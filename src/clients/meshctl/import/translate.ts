@@ -3,7 +3,7 @@ import type { ApiService } from '#model/responses/objects.ts'
 import type { NetworkCreateBody } from '../../api-client/requests.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { stoppedLabel } from '#model/labels/mesh-labels.ts'
+import { stoppedLabel } from '#model/labels/service-labels.ts'
 import { locateVolumes, type FormerHome } from './volumes.ts'
 import { attachmentsOf, hostnameOf, type SwarmNetwork, type SwarmState } from './swarm-state.ts'
 

@@ -1,5 +1,5 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */

@@ -1,5 +1,6 @@
 import type { ApiNode, ApiService } from '#model/responses/objects.ts'
-import { parseMeshRoutes, routeLabel } from '#model/edge/mesh-route.ts'
+import { routeLabel } from '#model/edge/mesh-route.ts'
+import { readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
@@ -33,12 +34,12 @@ export async function printUrls(
 }
 
 async function siteUrls({ client }: Session, { Spec }: ApiService): Promise<string[]> {
-  const parsed = parseMeshRoutes(Spec.Labels?.[routeLabel] ?? '')
-  if (parsed.kind !== 'routes') return []
+  const routes = readLabel(Spec.Labels, routeLabel)
+  if (routes === null) return []
   const settings = await client.edge()
   if (!settings.Enabled) return []
   const port = httpsPortOf(settings) === 443 ? '' : `:${httpsPortOf(settings)}`
-  return parsed.routes.map(({ host, prefix }) => `https://${host}${port}${prefix}`)
+  return routes.map(({ host, prefix }) => `https://${host}${port}${prefix}`)
 }
 
 /** Formats the published ports that nodes could not bind, with the reasons. */

@@ -1,5 +1,5 @@
 // Waits for one service or job, and prints its progress.
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'

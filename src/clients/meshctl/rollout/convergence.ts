@@ -1,7 +1,7 @@
 // The rule for "converged", as pure functions of one poll.
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { jobProgressOf, progressOf, type ServiceProgress } from '../output/progress.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'

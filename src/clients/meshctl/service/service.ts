@@ -3,7 +3,7 @@ import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import type { PortConfig } from '#model/docker.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { modeView, withReplicas } from '#model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'

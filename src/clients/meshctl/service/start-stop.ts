@@ -1,6 +1,6 @@
 // `service start|stop`, which remove and set the label `mesh.stopped`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
-import { isStopped, stoppedLabel } from '#model/labels/mesh-labels.ts'
+import { isStopped, stoppedLabel } from '#model/labels/service-labels.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'

@@ -4,8 +4,9 @@ import type { ApiService } from '#model/responses/objects.ts'
 import type { ListFilters } from '../../api-client/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { taskStates } from '#model/docker.ts'
-import { isJob, scheduleOf } from '#model/jobs/job.ts'
-import { isStopped } from '#model/labels/mesh-labels.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { scheduleOf } from '#model/labels/schedule-labels.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
@@ -70,7 +71,7 @@ export async function setStacksState(
   const names: string[] = []
   for (const stack of stacks) {
     for (const { Spec } of await servicesOfStack(session, stack)) {
-      const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec) === null
+      const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec.Labels) === null
       if (!isSkipped) names.push(Spec.Name)
       else if (isStopped(Spec.Labels))
         session.io.err(

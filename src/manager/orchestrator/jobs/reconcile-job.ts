@@ -11,9 +11,14 @@ import {
   withNextExecution,
   withRuns,
 } from '#model/jobs/job.ts'
-import { correctedDueMs, missedAfterMs, nextRunMs, type Schedule } from '#model/jobs/schedule.ts'
+import {
+  correctedDueMs,
+  missedAfterMs,
+  nextRunMs,
+  type Schedule,
+} from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { jobTimeoutLabel } from '#model/labels/mesh-labels.ts'
+import { jobTimeoutLabel } from '#model/labels/service-labels.ts'
 import type { ServiceView } from '#model/service.ts'
 import type { Explanation } from '../../scheduler/explain.ts'
 import type { Scheduler } from '../../scheduler/scheduler.ts'

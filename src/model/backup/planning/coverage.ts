@@ -1,9 +1,9 @@
 // What is backed up where: joins the targets, the kept volumes and the labels of their services.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, toJson, typedBody } from '../../catalog-object.ts'
-import { nextRunMs, type ScheduleTimes } from '../../jobs/schedule.ts'
+import { nextRunMs, type ScheduleTimes } from '../../labels/schedule-labels.ts'
 import { jsonEqual } from '../../json-equal.ts'
-import { backupLabel, backupLabels, backupSettingsOf } from '../../labels/backup-labels.ts'
+import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
 import type { BackupSettings } from '../../labels/backup-labels.ts'
 import { usesByName, usesOfHome, type VolumeUse } from '../../volumes/users.ts'
 import { volumesNamed, volumesOf, type VolumeView } from '../../volumes/volume.ts'
@@ -91,11 +91,11 @@ export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[]
 /** Backups are off only if every service says so. Otherwise the first service with a label wins. */
 function mergeLabels(users: readonly VolumeUse[]): Labels {
   const wanting = decidingUsers(users).filter(
-    ({ service, mount }) => service.labels[backupLabel] !== 'off' && mount.class !== 'disposable',
+    ({ service, mount }) => !backupSettingsOf(service.labels).isOff && mount.class !== 'disposable',
   )
   if (wanting.length === 0) return { [backupLabel]: 'off' }
   const entries = wanting.toReversed().flatMap(({ service }) => Object.entries(service.labels))
-  return Object.fromEntries(entries.filter(([label]) => backupLabels.has(label)))
+  return Object.fromEntries(entries.filter(([label]) => isBackupLabel(label)))
 }
 
 /** The schedule of a subject: that of its labels, or else that of its target. */

@@ -1,7 +1,7 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupLabel, backupLabels, backupSettingsOf } from '../../labels/backup-labels.ts'
+import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
 import { nodeById } from '../../node.ts'
 import type { BackupOverview, BackupReport, SkippedMount } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
@@ -43,8 +43,7 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
     )
   const unserved = servicesOf(catalog)
     .filter(
-      ({ labels }) =>
-        labels[backupLabel] !== 'off' && Object.keys(labels).some((it) => backupLabels.has(it)),
+      ({ labels }) => !backupSettingsOf(labels).isOff && Object.keys(labels).some(isBackupLabel),
     )
     .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
   const reports = backupReportsOf(catalog, nowMs)

@@ -75,3 +75,35 @@ test('a snapshot is restored only when every manager has the version that took i
   setVersions(server, '0.9.0', '0.9.0', '0.8.0')
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
 })
+
+test('days that 0.6 cannot read are refused while any node runs it', async () => {
+  await using server = await startApi()
+  let count = 0
+  const create = (Labels: Record<string, string>) =>
+    server.call('POST', '/services/create', {
+      Name: `web${++count}`,
+      Labels,
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+      EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8000 + count }] },
+    })
+  const limitEdge = (value: string) =>
+    server.call('POST', '/mesh/edge', { Limits: { 'idle-timeout': value } })
+  const useDays = async () => [
+    await create({ 'mesh.reschedule': '1d' }),
+    await create({ [`mesh.ingress.${8001 + count}.idle-timeout`]: '1h1.5d' }),
+    await limitEdge('1d'),
+  ]
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  for (const { status, text } of await useDays()) {
+    assert.equal(status, 409)
+    assert.match(text, /d needs meshd 0.7 on every node.*n3 runs 0.6.0.*in hours/s)
+  }
+  const known = { 'mesh.drain': '24h', 'mesh.sleep': '1d', 'mesh.sleep.timeout': '1d' }
+  assert.equal((await create({ ...known, 'app-timeout': '1d' })).status, 201)
+  assert.equal((await limitEdge('default')).status, 200)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.deepEqual(
+    (await useDays()).map(({ status }) => status),
+    [201, 201, 200],
+  )
+})

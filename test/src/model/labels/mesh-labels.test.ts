@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { findIneffectiveLabel, labelTable, parseMeshLabels } from '#model/labels/mesh-labels.ts'
 
 test('parses options per published port, and the drain time', () => {
   const parsed = parseMeshLabels({
@@ -85,6 +85,10 @@ const invalid = [
   ['mesh.ingress.99999.balance', 'least', 'unknown', 'balance?'],
   ['mesh.ingress.web.balance', 'least', 'unknown', 'mesh.ingress.<published port>.balance?'],
   ['mesh.ingress.80.toString', 'x', 'unknown', 'mesh.ingress.80.'],
+  ['mesh.ingress.PORT.balance', 'least', 'unknown', 'mesh.ingress.<published port>.balance?'],
+  ['mesh.route', 'a.test:80,a.test:81', 'malformed', 'a.test is listed twice'],
+  ['mesh.volume.cache', 'cache', 'malformed', 'mount targets'],
+  ['mesh.sleep.timeout', '5s', 'no-effect', 'without mesh.sleep'],
   ['mesh.drian', '5s', 'unknown', 'mesh.drain?'],
   ['mesh.', '', 'unknown', 'mesh.drain?'],
   ['mesh.drain', '5', 'malformed', 'a duration such as 10s'],
@@ -93,7 +97,7 @@ const invalid = [
   ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.proxy-protocol', 'none', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],
-  ['mesh.ingress.80.balance', 'rr', 'malformed', 'least or round-robin or source-hash'],
+  ['mesh.ingress.80.balance', 'rr', 'malformed', 'least, round-robin or source-hash'],
   ['mesh.ingress.80.trust', '10.0.0.0/33', 'malformed', 'addresses or CIDRs'],
   ['mesh.ingress.80.trust', '010.0.0.1', 'malformed', 'no leading zeros'],
   ['mesh.ingress.80.listen', '10.0.0.07', 'malformed', 'no leading zeros'],
@@ -255,4 +259,33 @@ test('mesh.reschedule is a duration or never', () => {
   )
   for (const value of ['-1s', '5', 'false', ''])
     assert.match(parseReschedule(value).problems[0]?.text ?? '', /must be never, or a duration/)
+})
+
+test('every duration accepts days, and the longest fits a date and the nanoseconds of the engine', () => {
+  const rows = [...labelTable].filter(([, { values }]) => values.includes('a duration'))
+  assert.ok(rows.length >= 13)
+  for (const [label, { parse }] of rows) {
+    assert.notEqual(parse('1d12h'), null, label)
+    assert.deepEqual(parse('1d12h'), parse('36h'), label)
+    assert.deepEqual(parse('99999999d'), parse('36500d'), label)
+  }
+  const maxMs = parseMeshLabels({ 'mesh.job.timeout': '99999999999d' }).jobTimeoutMs ?? NaN
+  assert.ok(maxMs * 1e6 < 2 ** 63)
+  assert.equal(new Date(maxMs).getUTCFullYear(), 2069)
+})
+
+test('a row accepts each value that it lists, and its parent is a label', () => {
+  for (const [label, { values, parse, parent }] of labelTable) {
+    for (const value of typeof values === 'string' ? [] : values)
+      assert.notEqual(parse(value), null, label)
+    assert.ok(parent === undefined || labelTable.has(parent.replace(/=.*/, '')), label)
+  }
+})
+
+test('a misspelled parent is reported before the labels that need it', () => {
+  const { problems } = parseMeshLabels({ 'mesh.sleep.timeout': '5s', 'mesh.slep': '5m' })
+  assert.deepEqual(
+    problems.map(({ kind }) => kind),
+    ['unknown', 'no-effect'],
+  )
 })

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nextRunMs, parseSchedule } from '#model/jobs/schedule.ts'
+import { nextRunMs, scheduleOf } from '#model/labels/schedule-labels.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 
 /** The next `count` times in UTC, without seconds and year. */
 function timesOf(pattern: string, timeZone: string, from: string, count: number): string[] {
-  const { schedule } = parseSchedule({
+  const schedule = scheduleOf({
     'mesh.schedule': pattern,
     'mesh.schedule.timezone': timeZone,
   })
@@ -33,7 +33,7 @@ test('runs a daily job once on the days on which the clocks change', () => {
 test('gives a later time for every moment of the hour that is repeated', () => {
   for (const pattern of ['30 2 * * *', '*/20 * * * *', '@hourly']) {
     const labels = { 'mesh.schedule': pattern, 'mesh.schedule.timezone': 'Europe/Berlin' }
-    const { schedule } = parseSchedule(labels)
+    const schedule = scheduleOf(labels)
     assert.ok(schedule)
     for (let minute = 0; minute < 180; minute += 5) {
       const nowMs = Date.UTC(2025, 9, 25, 23, 30 + minute)

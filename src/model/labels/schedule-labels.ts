@@ -2,6 +2,7 @@
 import { Cron } from 'croner'
 import QuickLRU from 'quick-lru'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { oneOf, readerOf, type LabelRow, type LabelValues, type ValueParser } from './label-row.ts'
 
 /** When a job runs. */
 export interface Schedule {
@@ -18,62 +19,69 @@ export interface Schedule {
 /** The fields of a schedule that select its times. */
 export type ScheduleTimes = Pick<Schedule, 'pattern' | 'timeZone'>
 
-/** A schedule, or an invalid label and its error message. Both are null without such labels. */
-export interface ParsedSchedule {
-  readonly schedule: Schedule | null
-  readonly problem: { readonly label: string; readonly text: string } | null
-}
-
 /** A run that starts later than this counts as missed. It is far longer than an election. */
 export const missedAfterMs = 60_000
 
 /** The label that holds the cron expression. */
 export const scheduleLabel = 'mesh.schedule'
-const timeZoneLabel = `${scheduleLabel}.timezone`
-const concurrencyLabel = `${scheduleLabel}.concurrency`
-const missedLabel = `${scheduleLabel}.missed`
 
-/** All labels of a schedule, with their descriptions for the reference of labels. */
-export const scheduleLabels: ReadonlyMap<string, string> = new Map([
-  [scheduleLabel, 'When the job runs: five cron fields, six with seconds first, or @daily etc.'],
-  [timeZoneLabel, 'A time zone such as Europe/Berlin. Default: UTC.'],
-  [concurrencyLabel, 'If the last run is still active: forbid (default), replace or allow.'],
-  [missedLabel, 'If a run was missed: run (default) or skip.'],
-])
+const cronValues = 'a cron expression such as "30 2 * * *"'
 
-const concurrencyPolicies = ['forbid', 'replace', 'allow'] as const
-const missedRules = ['run', 'skip'] as const
-
-/** Reads the schedule from a service's labels. It never throws. */
-export function parseSchedule(labels: Readonly<Record<string, string>>): ParsedSchedule {
-  const invalid = (label: string, reason: string): ParsedSchedule => ({
-    schedule: null,
-    problem: { label, text: `${label}=${labels[label]}: ${reason}` },
-  })
-  const { [scheduleLabel]: pattern, [timeZoneLabel]: timeZone = 'UTC' } = labels
-  if (pattern === undefined) {
-    const option = [...scheduleLabels.keys()].find((label) => labels[label] !== undefined)
-    if (option === undefined) return { schedule: null, problem: null }
-    return invalid(option, `has no effect without ${scheduleLabel}`)
-  }
-  const concurrency = choose(concurrencyPolicies, labels[concurrencyLabel])
-  if (concurrency === undefined)
-    return invalid(concurrencyLabel, 'must be forbid, replace or allow')
-  const missed = choose(missedRules, labels[missedLabel])
-  if (missed === undefined) return invalid(missedLabel, 'must be run or skip')
-  if (typeof compile('@daily', timeZone) === 'string') {
-    return invalid(timeZoneLabel, 'must be a time zone such as Europe/Berlin')
-  }
-  const cron = compile(pattern, timeZone)
-  if (typeof cron === 'string') {
-    return invalid(scheduleLabel, `must be a cron expression such as "30 2 * * *" (${cron})`)
-  }
-  return { schedule: { pattern, timeZone, concurrency, missed }, problem: null }
+/** Accepts a cron expression that some date matches. */
+export const cronPattern: ValueParser<string> = {
+  values: cronValues,
+  parse: (text) => (typeof compile(text, 'UTC') === 'string' ? null : text),
+  explain(text) {
+    const cron = compile(text, 'UTC')
+    return typeof cron === 'string' ? `must be ${cronValues} (${cron})` : null
+  },
 }
 
-/** The first choice is the default. */
-const choose = <Choice>(choices: readonly Choice[], text: string | undefined): Choice | undefined =>
-  choices.find((choice) => text === undefined || choice === text)
+/** Accepts the IANA name of a time zone. */
+export const timeZoneName: ValueParser<string> = {
+  values: 'a time zone such as Europe/Berlin',
+  parse: (text) => (typeof compile('@daily', text) === 'string' ? null : text),
+}
+
+const option = { section: 'Jobs', parent: scheduleLabel } as const
+
+/** The rows of these labels. */
+export const scheduleLabels = {
+  [scheduleLabel]: {
+    section: 'Jobs',
+    description: 'When the job runs: five cron fields, six with seconds first, or @daily etc.',
+    ...cronPattern,
+  },
+  'mesh.schedule.timezone': {
+    ...option,
+    description: 'The time zone of the schedule. Default: UTC.',
+    ...timeZoneName,
+  },
+  'mesh.schedule.concurrency': {
+    ...option,
+    description: 'What happens if the last run is still active. Default: forbid.',
+    ...oneOf('forbid', 'replace', 'allow'),
+  },
+  'mesh.schedule.missed': {
+    ...option,
+    description: 'What happens if a run was missed. Default: run.',
+    ...oneOf('run', 'skip'),
+  },
+} satisfies Record<string, LabelRow>
+
+const read = readerOf(scheduleLabels)
+
+/** Reads the labels, or returns null without a schedule. A malformed one counts as absent. */
+export function scheduleOf(labels: LabelValues | undefined): Schedule | null {
+  const pattern = read(labels, scheduleLabel)
+  if (pattern === null) return null
+  return {
+    pattern,
+    timeZone: read(labels, 'mesh.schedule.timezone') ?? 'UTC',
+    concurrency: read(labels, 'mesh.schedule.concurrency') ?? 'forbid',
+    missed: read(labels, 'mesh.schedule.missed') ?? 'run',
+  }
+}
 
 /** Returns the first time of a schedule after `afterMs`, or null if there is none. */
 export function nextRunMs({ pattern, timeZone }: ScheduleTimes, afterMs: number): number | null {

@@ -1,0 +1,28 @@
+// Refuses the features that a node of the previous release would mishandle.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import { conflict } from './api-error.ts'
+
+/** The labels that accept days since 0.7, and the edge's timeouts, which share their parsers. */
+const takesDaysSince07 =
+  /^mesh\.(?:drain|reschedule|update\.deadline|job\.timeout|ingress\..*-timeout)$|^[a-z-]+-timeout$/
+
+/**
+ * Refuses a duration in days while a node runs 0.6. That version would use the default in its place,
+ * or close the published port. Delete this guard in 0.9.
+ *
+ * @param settings - Valid `mesh.*` labels, or limits of the edge.
+ * @throws ApiError 409
+ */
+export function checkDays(catalog: CatalogReader, settings: readonly [string, string][]): void {
+  const found = settings.find(
+    ([name, value]) => takesDaysSince07.test(name) && /[\d.]d/.test(value),
+  )
+  const older = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
+  if (older.length === 0) return
+  throw conflict(
+    `${found?.join('=')} needs meshd 0.7 on every node`,
+    older[0],
+    'write the duration in hours, or upgrade that node',
+  )
+}

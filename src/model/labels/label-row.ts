@@ -1,0 +1,84 @@
+// The row that describes one `mesh.*` label, and the kinds of value that several labels share.
+import { parseGoDuration } from '../formats/units.ts'
+
+/** The labels of a service. */
+export type LabelValues = Readonly<Record<string, string>>
+
+/** A heading in the reference of labels. */
+export type LabelSection =
+  | 'Sites'
+  | 'Services'
+  | 'Published ports'
+  | 'Containers'
+  | 'Volumes'
+  | 'Backups'
+  | 'Jobs'
+  | 'Traffic'
+
+/** How the value of a label is read. */
+export interface ValueParser<Value> {
+  /** All valid values, or a description that completes the error message "must be …". */
+  readonly values: string | readonly string[]
+  /** Returns null for a malformed value. It never throws. */
+  readonly parse: (text: string) => Value | null
+  /** Returns a more exact error message for a malformed value than `values` gives, or null. */
+  readonly explain?: (text: string) => string | null
+}
+
+/** One label. Its validation, its readers and the reference of labels all use this row. */
+export interface LabelRow<Value = unknown> extends ValueParser<Value> {
+  readonly section: LabelSection
+  readonly description: string
+  /** The label without which it has no effect. For a port, it is `mesh.ingress.PORT.protocol=VALUE`. */
+  readonly parent?: string
+}
+
+/** Returns a function that reads a label of `rows`. It gives null if that is absent or malformed. */
+export const readerOf =
+  <Values>(rows: { readonly [Label in keyof Values]: LabelRow<Values[Label]> }) =>
+  <Label extends keyof Values & string>(
+    labels: LabelValues | undefined,
+    label: Label,
+  ): Values[Label] | null => {
+    const text = labels?.[label]
+    return text === undefined ? null : rows[label].parse(text)
+  }
+
+/** Returns the valid values as a phrase, such as `pause, stop or live`. */
+export const describeValues = ({ values }: ValueParser<unknown>): string =>
+  typeof values === 'string' ? values : values.join(', ').replace(/, (?!.*, )/, ' or ')
+
+/** Returns why a value is malformed, such as `must be true or false`. */
+export const explainMalformed = (parser: ValueParser<unknown>, text: string): string =>
+  parser.explain?.(text) ?? `must be ${describeValues(parser)}`
+
+/** Accepts exactly these words. */
+export const oneOf = <const Word extends string>(...values: Word[]): ValueParser<Word> => ({
+  values,
+  parse: (text) => values.find((word) => word === text) ?? null,
+})
+
+/** Accepts `true` and `false`. */
+export const trueOrFalse: ValueParser<boolean> = {
+  values: ['true', 'false'],
+  parse: (text) => (text === 'true' || text === 'false' ? text === 'true' : null),
+}
+
+/** Splits a list at its commas. Returns null if an item does not match, or if there are too many. */
+export function parseList(text: string, pattern: RegExp, maxItems = Infinity): string[] | null {
+  const items = text.split(',').map((item) => item.trim())
+  return items.length <= maxItems && items.every((item) => pattern.test(item)) ? items : null
+}
+
+/** A hundred years. A deadline that far away still fits a `Date`, and the engine's nanoseconds. */
+const maxDurationMs = 36_500 * 86_400_000
+
+/**
+ * Parses a duration such as `1m30s` or `2d`, as every label writes it.
+ *
+ * @returns Milliseconds, cut to a hundred years, or null if it is malformed or outside the range.
+ */
+export function parseDuration(text: string, minMs = 0, maxMs = Number.MAX_VALUE): number | null {
+  const ms = parseGoDuration(text, { allowDays: true })
+  return ms !== null && ms >= minMs && ms <= maxMs ? Math.min(ms, maxDurationMs) : null
+}

@@ -1,0 +1,108 @@
+// The labels that belong to no port, container, schedule, backup or traffic feature.
+import { parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
+import type { LabelRow, LabelValues } from './label-row.ts'
+
+/** Default of `mesh.update.deadline`, as `progressDeadlineSeconds` in Kubernetes. */
+export const defaultUpdateDeadlineMs = 600_000
+
+/** `meshctl import` and `service stop` set this label, and `service start` removes it. */
+export const stoppedLabel = 'mesh.stopped'
+
+/** The label that limits the time of a job's run. */
+export const jobTimeoutLabel = 'mesh.job.timeout'
+
+/** With `stay`, a drain does not move the volumes of a service. */
+export const onDrainLabel = 'mesh.volume.on-drain'
+
+const duration = { values: 'a duration such as 10s, 1m30s or 2d', parse: parseDuration }
+
+/** The rows of these labels. */
+export const serviceLabels = {
+  'mesh.drain': {
+    section: 'Services',
+    description: 'How long open connections may continue before a task is stopped. Default: 10s.',
+    ...duration,
+  },
+  'mesh.update.deadline': {
+    section: 'Services',
+    description: 'How long a new task may take to start in an update. Default: 10m.',
+    ...duration,
+  },
+  [jobTimeoutLabel]: {
+    section: 'Jobs',
+    description: 'How long a run of a job may take, with its retries. Default: no limit.',
+    ...duration,
+  },
+  'mesh.reschedule': {
+    section: 'Services',
+    description:
+      'How long a node must be silent before its tasks are replaced. Default: 15s, three periods of --dispatcher-heartbeat.',
+    values: 'never, or a duration such as 5s or 10m',
+    parse: (text) => (text === 'never' ? Infinity : parseDuration(text)),
+  },
+  'mesh.discovery': {
+    section: 'Services',
+    description:
+      'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
+    ...oneOf('healthy', 'started'),
+  },
+  'mesh.prefer': {
+    section: 'Services',
+    description:
+      "With local, virtual IPs, published ports and routes use a ready task on the caller's node if there is one. Default: any.",
+    ...oneOf('any', 'local'),
+  },
+  [routeLabel]: {
+    section: 'Sites',
+    description: 'Publishes a site over HTTPS.',
+    values: 'HOST[/PREFIX]:PORT, or several separated by commas',
+    parse(text) {
+      const parsed = parseMeshRoutes(text)
+      return parsed.kind === 'routes' ? parsed.routes : null
+    },
+    explain(text) {
+      const parsed = parseMeshRoutes(text)
+      return parsed.kind === 'routes' ? null : parsed.problem
+    },
+  },
+  [shareLabel]: {
+    section: 'Sites',
+    description: 'Their routes may take the requests, or use the tasks, of this service.',
+    values: 'names of stacks or services separated by commas, or *',
+    parse: (text) => parseList(text, /^(?:\*|\w[\w.-]*)$/),
+  },
+  [separatorsLabel]: {
+    section: 'Sites',
+    description:
+      'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
+    ...oneOf('allow', 'refuse'),
+  },
+  'mesh.volume.cache': {
+    section: 'Volumes',
+    description: 'Mounts whose data may be lost, so that they get no home.',
+    values: 'all, or mount targets such as /cache,/tmp/build',
+    parse: (text) =>
+      text === 'all'
+        ? text
+        : (parseList(text, /^\//)?.map((target) => target.replace(/(?<=.)\/$/, '')) ?? null),
+  },
+  [onDrainLabel]: {
+    section: 'Volumes',
+    description:
+      'With stay, a drain stops the task and leaves its volumes where they are. Default: move.',
+    ...oneOf('move', 'stay'),
+  },
+  [stoppedLabel]: {
+    section: 'Services',
+    description: 'With true, the service has no tasks. meshctl import and service stop set it.',
+    ...trueOrFalse,
+  },
+} satisfies Record<string, LabelRow>
+
+/** Reads one of `serviceLabels`. Returns null if it is absent or malformed. */
+export const readLabel = readerOf(serviceLabels)
+
+/** Whether a service with these labels is stopped. */
+export const isStopped = (labels?: LabelValues): boolean => readLabel(labels, stoppedLabel) === true
