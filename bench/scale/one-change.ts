@@ -7,7 +7,7 @@ import { silentLog } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import type { ApplyResult, CatalogDelta, Change } from '#mesh/catalog/types.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
-import type { LeaderView } from '#mesh/node/mesh-node.ts'
+import type { LeaderView, ProposeOptions } from '#mesh/node/mesh-node.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import { Leader } from '#manager/leader/leader.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -35,7 +35,10 @@ class InstantMesh extends FakeMesh {
   #publish: (records: readonly DiscoveryRecord[]) => void = () => {}
   readonly #nodeOfTask = new Map<string, NodeId>()
 
-  override async propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
+  override async propose(
+    changes: readonly Change[],
+    { request }: ProposeOptions = {},
+  ): Promise<ApplyResult> {
     return this.apply(changes, request)
   }
 

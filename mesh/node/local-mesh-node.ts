@@ -20,7 +20,7 @@ import { probeGossipPorts, type UdpProbeTarget } from './gossip/udp-probe.ts'
 import { ManagerProbe, type ProbeResult } from './manager-probe.ts'
 import type { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
-import type { LeaderView, MeshNode } from './mesh-node.ts'
+import type { LeaderView, MeshNode, ProposeOptions } from './mesh-node.ts'
 import { saveKnownPeers, type KnownPeers } from './node-state.ts'
 import { admitNode } from './pki/admit-node.ts'
 import { CaRotationDriver } from './pki/ca-rotation.ts'
@@ -165,19 +165,10 @@ export class LocalMeshNode implements MeshNode {
     return this.#components.registry.isMember(peer)
   }
 
-  propose(
-    changes: readonly Change[],
-    request?: string,
-    isEssential?: boolean,
-  ): Promise<ApplyResult> {
-    return this.#source.current.propose(
-      {
-        request: request ?? generateId(this.#deps.random),
-        atMs: this.#deps.clock.nowMs(),
-        changes,
-      },
-      isEssential,
-    )
+  propose(changes: readonly Change[], options: ProposeOptions = {}): Promise<ApplyResult> {
+    const { request = generateId(this.#deps.random), isEssential } = options
+    const transaction = { request, atMs: this.#deps.clock.nowMs(), changes }
+    return this.#source.current.propose(transaction, isEssential)
   }
 
   barrier(): Promise<void> {

@@ -22,6 +22,14 @@ export interface LeaderView {
   readonly term: number
 }
 
+/** The options of `MeshNode.propose`. */
+export interface ProposeOptions {
+  /** An id that makes retries idempotent. The default is a random one. */
+  readonly request?: string
+  /** The write keeps services running, so a leader with a nearly full disk takes it. */
+  readonly isEssential?: boolean
+}
+
 /**
  * The mesh as `src/` uses it: the catalog, gossiped records, membership and this node's identity.
  *
@@ -49,12 +57,10 @@ export interface MeshNode {
    * Proposes changes as one transaction, and resolves when it is applied or refused on this node. A
    * follower forwards it to the leader once.
    *
-   * @param request - An id that makes retries idempotent. The default is a random one.
-   * @param isEssential - It keeps services running, so a leader with a nearly full disk takes it.
    * @throws MeshError `raft/no-leader`, `raft/stopped` or `raft/not-a-manager` if nothing was
    *   written; `raft/outcome-unknown` if the proposal was sent. Retry that with the same `request`.
    */
-  propose(changes: readonly Change[], request?: string, isEssential?: boolean): Promise<ApplyResult>
+  propose(changes: readonly Change[], options?: ProposeOptions): Promise<ApplyResult>
   /**
    * A linearizable read. When it resolves, listeners have seen every write acknowledged before the
    * call.

@@ -91,7 +91,7 @@ export class ApiContext {
     this.requireManager()
     const { catalog } = this.localView()
     const request = generateId(this.deps.random)
-    const proposed = this.deps.node.propose(changes, request)
+    const proposed = this.deps.node.propose(changes, { request })
     const result = await this.#awaitConsensus(proposed, { code: 'raft/outcome-unknown', request })
     if (result.kind === 'refused') throw this.#toApiError(result.refusal, changes)
     this.deps.audit.noteChanges(changes, catalog)

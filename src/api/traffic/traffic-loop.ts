@@ -74,6 +74,6 @@ export class TrafficLoop implements Disposable {
   /** A change that loses against another write is decided again in the next round. */
   async #store(change: Change): Promise<void> {
     // A nearly full disk must not keep a bad canary in the routes.
-    await this.#context.deps.node.propose([change], undefined, true)
+    await this.#context.deps.node.propose([change], { isEssential: true })
   }
 }

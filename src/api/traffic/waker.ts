@@ -30,7 +30,7 @@ export async function storeWake(
   const reason = `for a client on ${nodeById(catalog, origin)?.name ?? origin}`
   const changes = service === undefined ? [] : planWake(catalog, service, reason, clock.nowMs())
   // A nearly full disk must not keep a service asleep.
-  if (changes.length > 0) await node.propose(changes, undefined, true)
+  if (changes.length > 0) await node.propose(changes, { isEssential: true })
 }
 
 /** Passes on the requests of this node's ingress, which repeats them while a client waits. */

@@ -107,7 +107,7 @@ class BackupLoop {
     for (const changes of transactions) {
       if (this.#isStopped) return
       // A nearly full disk must neither end the backups nor leave a volume held.
-      const result = await node.propose(changes, undefined, true)
+      const result = await node.propose(changes, { isEssential: true })
       if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
     }
   }

@@ -124,7 +124,7 @@ export class LeaderLoop {
     if (pass.changes.length === 0) return 'done'
     try {
       const changes = withFencing(pass.changes, current.catalog, this.#leaderView)
-      const result = await mesh.propose(changes, undefined, true)
+      const result = await mesh.propose(changes, { isEssential: true })
       if (result.kind === 'refused') {
         // A concurrent write won. The next pass starts from its result.
         log.debug({ refusal: result.refusal.code }, 'reconciliation conflicted with another write')

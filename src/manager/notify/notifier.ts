@@ -96,7 +96,7 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
         state: alertStateOf(catalog),
         async replace(state) {
           // The leader's own disk may be the one that is nearly full.
-          const result = await node.propose([changeTo(state)], undefined, true)
+          const result = await node.propose([changeTo(state)], { isEssential: true })
           if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
         },
       }

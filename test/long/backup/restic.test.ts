@@ -79,7 +79,7 @@ test('a node: a backup restores, and a worker reaches only the repository that i
   const streams = await network.add(worker)
   const mesh = new FakeMesh(systemClock)
   const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [worker] } }
-  await mesh.propose([{ kind: 'create', object: grant }], 'grant')
+  await mesh.propose([{ kind: 'create', object: grant }], { request: 'grant' })
   using scope = new DisposableStack()
   scope.use(
     serveBackupStore({

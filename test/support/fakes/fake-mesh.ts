@@ -10,7 +10,7 @@ import type { ApplyResult, CatalogDelta, Change, StoredObject } from '#mesh/cata
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
 import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
-import type { LeaderView, NodeRole } from '#mesh/node/mesh-node.ts'
+import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { routePortsOf } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
@@ -98,7 +98,10 @@ export class FakeMesh {
     if (this.fault !== null) throw this.fault
   }
 
-  async propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
+  async propose(
+    changes: readonly Change[],
+    { request }: ProposeOptions = {},
+  ): Promise<ApplyResult> {
     if (this.fault !== null) throw this.fault
     const result = this.apply(changes, request)
     this.#reconcile()

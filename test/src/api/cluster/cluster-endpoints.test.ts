@@ -155,11 +155,11 @@ function holdProposals({ mesh }: ApiServer, count: number): { readonly proposals
   const propose = mesh.propose.bind(mesh)
   const all = Promise.withResolvers<void>()
   let proposals = 0
-  mesh.propose = async (changes, request) => {
+  mesh.propose = async (changes, options) => {
     proposals += 1
     if (proposals === count) all.resolve()
     await all.promise
-    return propose(changes, request)
+    return propose(changes, options)
   }
   return { proposals: () => proposals }
 }

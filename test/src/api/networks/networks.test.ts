@@ -106,10 +106,10 @@ function holdProposals({ mesh }: ApiServer, count: number): void {
   const propose = mesh.propose.bind(mesh)
   const { promise, resolve } = Promise.withResolvers<void>()
   let arrived = 0
-  mesh.propose = async (changes, request) => {
+  mesh.propose = async (changes, options) => {
     if (++arrived === count) resolve()
     await promise
-    return propose(changes, request)
+    return propose(changes, options)
   }
 }
 
@@ -149,10 +149,10 @@ for (const [first, statuses] of [
     const remove = () => server.call('DELETE', '/networks/back')
     const [winner, loser] = first === 'create' ? [create, remove] : [remove, create]
     let won = 0
-    mesh.propose = async (changes, request) => {
+    mesh.propose = async (changes, options) => {
       mesh.propose = propose
       won = (await winner()).status
-      return propose(changes, request)
+      return propose(changes, options)
     }
     const lost = (await loser()).status
     assert.deepEqual(first === 'create' ? [won, lost] : [lost, won], statuses)

@@ -203,10 +203,10 @@ test('a removal and a service that needs the secret never both succeed', async (
     const use = () => server.call('POST', '/services/create', spec)
     const [overtaking, overtaken] = first === 'removal' ? [remove, use] : [use, remove]
     const propose = server.mesh.propose.bind(server.mesh)
-    server.mesh.propose = async (changes, request) => {
+    server.mesh.propose = async (changes, options) => {
       server.mesh.propose = propose
       assert.ok((await overtaking()).status < 300)
-      return propose(changes, request)
+      return propose(changes, options)
     }
     assert.ok((await overtaken()).status >= 400, first)
   }
@@ -218,10 +218,10 @@ test('a service is not stored with a version that was collected in the meantime'
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
   await client.putData('secret', { Name: 'pw', Data: btoa('two') }, {})
   const propose = server.mesh.propose.bind(server.mesh)
-  server.mesh.propose = async (changes, request) => {
+  server.mesh.propose = async (changes, options) => {
     server.mesh.propose = propose
-    await propose(deleteUnusedVersions(server.mesh.view().catalog), 'collection')
-    return propose(changes, request)
+    await propose(deleteUnusedVersions(server.mesh.view().catalog), { request: 'collection' })
+    return propose(changes, options)
   }
   const reply = await server.call('POST', '/services/create', serviceWith('web', { Secrets }))
   assert.match(statusOf(reply), /^400 secret not found: pw/)
@@ -288,9 +288,9 @@ test('the largest config rotates within the size of a Raft entry', async () => {
   await using server = await startApi()
   using client = clientOf(server)
   const propose = server.mesh.propose.bind(server.mesh)
-  server.mesh.propose = (changes, request) => {
+  server.mesh.propose = (changes, options) => {
     assert.ok(JSON.stringify(changes).length < maxTransactionBytes)
-    return propose(changes, request)
+    return propose(changes, options)
   }
   const Labels = { padding: 'x'.repeat(250_000) }
   for (const fill of 'ab')

@@ -151,13 +151,13 @@ test('scale takes several services, and retries after a version conflict', async
   }
   const propose = server.mesh.propose.bind(server.mesh)
   let isFirst = true
-  server.mesh.propose = async (changes, request) => {
+  server.mesh.propose = async (changes, options) => {
     const [change] = changes
     if (isFirst && change?.kind === 'update') {
       isFirst = false
       await propose([{ ...change, ifVersion: null }])
     }
-    return propose(changes, request)
+    return propose(changes, options)
   }
   const { code, out, err } = await meshctl(server.socketPath, ['service', 'scale', 'a=3', 'b=0'])
   assert.equal(code, 0, err)
