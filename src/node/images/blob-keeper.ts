@@ -7,7 +7,7 @@ import { blobsOf, imagesOf, type ImageBlob } from '#model/images/image.ts'
 import { isBlobExpired, planImageCollection } from '#model/images/retention.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { Controller } from '#platform/runtime/controller.ts'
 import type { ClusterBlobs } from './cluster-blobs.ts'
 
 interface BlobKeeperDeps {
@@ -17,8 +17,7 @@ interface BlobKeeperDeps {
   readonly log: Log
 }
 
-const passPeriodMs = 10_000
-const minPassIntervalMs = 200
+const spec = { name: 'the blob store', kinds: ['image'], resyncMs: 10_000, minIntervalMs: 200 }
 /** A copy that fails for lack of space has written much by then, so it is repeated rarely. */
 const maxRepairDelayMs = 900_000
 const searchPeriodMs = 300_000
@@ -32,10 +31,11 @@ const minFreeShare = 0.15
 export class BlobKeeper implements AsyncDisposable {
   readonly #blobs: ClusterBlobs
   readonly #deps: BlobKeeperDeps
-  readonly #passes: SerialLoop
-  readonly #stops: readonly (() => void)[]
+  readonly #controller: Controller
   /** By digest. When the last image with a blob was removed; infinite while there is one. */
   readonly #releasedAtMs = new Map<string, number>()
+  /** The catalog's list of images at the last pass. It is the same object until an image changes. */
+  #images: unknown
   #passCount = 0
   #repairFailures = 0
   #nextRepairMs = 0
@@ -44,36 +44,26 @@ export class BlobKeeper implements AsyncDisposable {
   constructor(blobs: ClusterBlobs, deps: BlobKeeperDeps) {
     this.#blobs = blobs
     this.#deps = deps
-    this.#passes = new SerialLoop(deps.clock, minPassIntervalMs, () =>
-      this.#pass().catch((error: unknown) => {
-        deps.log.debug({ reason: describeFault(error) }, 'cannot maintain the blob store')
-      }),
-    )
-    this.#stops = [
-      deps.clock.every(passPeriodMs, () => void this.run()),
-      deps.node.watchCatalog(({ reset, upserts, removals }) => {
-        if (!reset && ![...upserts, ...removals].some(({ kind }) => kind === 'image')) return
-        this.#nextRepairMs = 0
-        void this.run()
-      }),
-    ]
+    this.#controller = new Controller({ ...spec, pass: () => this.#pass() }, deps)
   }
 
   /** Resolves at the end of a pass that began after this call. */
   run(): Promise<void> {
-    return this.#passes.run()
+    return this.#controller.run()
   }
 
-  /** Also disposes the `ClusterBlobs`, which ends the transfers of the current pass. */
+  /** Stops the keeper and disposes the `ClusterBlobs`, which ends the transfers of the current pass. */
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const stop of this.#stops) stop()
+    this.#controller[Symbol.dispose]()
     this.#blobs[Symbol.dispose]()
     await this.run()
   }
 
   async #pass(): Promise<void> {
-    const { store, signal, usedAtMs } = this.#blobs
-    if (signal.aborted) return
+    const { store, usedAtMs } = this.#blobs
+    const images = this.#deps.view().catalog.list('image')
+    if (images !== this.#images) this.#nextRepairMs = 0
+    this.#images = images
     if (this.#passCount++ === 0) await store.removePartials()
     const sizes = await store.list()
     for (const times of [usedAtMs, this.#releasedAtMs])
@@ -81,10 +71,8 @@ export class BlobKeeper implements AsyncDisposable {
     const stored = Array.from(sizes, ([Digest, Size]) => ({ Digest, Size }))
     if (this.#deps.node.role !== 'manager') return this.#handOver(stored)
     if (stored.length === 0 && this.#wanted().length === 0) return
-    await this.#collect(stored).catch((error: unknown) => {
-      // Without a quorum nothing is removed, but the copies matter all the more.
-      this.#deps.log.debug({ reason: describeFault(error) }, 'cannot collect images')
-    })
+    // Without a quorum nothing is removed, but the copies matter all the more.
+    await this.#collect(stored).catch((error: unknown) => this.#controller.report(error))
     const wanted = this.#wanted()
     await this.#repair(wanted.filter(({ Digest }) => !sizes.has(Digest)))
     await this.#verify(wanted[this.#passCount % wanted.length])
@@ -141,7 +129,7 @@ export class BlobKeeper implements AsyncDisposable {
     }
     if (failure === null) return void (this.#repairFailures = 0)
     log.warn({ reason: describeFault(failure) }, 'cannot copy the blobs of pushed images')
-    const delayMs = backoffMs(this.#repairFailures++, passPeriodMs, maxRepairDelayMs)
+    const delayMs = backoffMs(this.#repairFailures++, spec.resyncMs, maxRepairDelayMs)
     this.#nextRepairMs = clock.monotonicMs() + delayMs
   }
 

@@ -16,6 +16,11 @@ export class SerialLoop {
     this.#pass = pass
   }
 
+  /** Resolves when the passes that have been requested so far have ended. */
+  get settled(): Promise<void> {
+    return this.#last
+  }
+
   /** Resolves at the end of a pass that began after this call. */
   run(): Promise<void> {
     if (this.#isQueued) return this.#last

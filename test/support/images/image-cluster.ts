@@ -82,13 +82,16 @@ export async function startImageCluster() {
     const deps = { node, view: mesh.view, clock, log }
     const measureSpace = async () => space
     const blobs = new ClusterBlobs({ ...deps, streams, dataDir, random, measureSpace })
-    const keeper = new BlobKeeper(blobs, deps)
+    // A keeper begins with a pass, so it is created only for the first one that the test asks for.
+    let keeper: BlobKeeper | undefined
     const pass = (): Promise<void> => {
       // Skips the pause between two passes.
       skippedMs += 200
+      keeper ??= new BlobKeeper(blobs, deps)
       return keeper.run()
     }
-    scope.defer(() => ((skippedMs += 200), keeper[Symbol.asyncDispose]()))
+    scope.use(blobs)
+    scope.defer(() => ((skippedMs += 200), keeper?.[Symbol.asyncDispose]()))
     const files = () => readdirSync(directory).sort()
     nodes.push({ id, blobs, streams, directory, space, files, pass })
   }

@@ -10,6 +10,7 @@ import { cutBackups, maxRunErrorLength, runRecordKey } from '#model/backup/run-r
 import type { RunRecord, RunResult } from '#model/backup/run-record.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { Controller } from '#platform/runtime/controller.ts'
 import { repositoryPassword } from '../repository.ts'
 import type { Restic } from '../restic.ts'
 import {
@@ -29,7 +30,7 @@ export interface BackupRunnerDeps extends RunDeps {
   readonly log: Log
 }
 
-const resyncPeriodMs = 2000
+const spec = { name: 'backup runs', kinds: [repositoryKind], resyncMs: 2000 }
 
 /**
  * Performs the runs that the catalog assigns to this node, and aborts those that it withdraws. It saves
@@ -37,7 +38,7 @@ const resyncPeriodMs = 2000
  */
 export class BackupRunner implements AsyncDisposable {
   readonly #deps: BackupRunnerDeps
-  readonly #stops: readonly (() => void)[]
+  readonly #controller: Controller
   /** The runs that this daemon has begun and that the catalog still has, with the keys of their records. */
   readonly #runs = new Map<string, { abort: AbortController; keys: Set<string> }>()
   /** Ends when the last run for a volume has. The cluster's state needs no disk, and does not wait. */
@@ -47,16 +48,11 @@ export class BackupRunner implements AsyncDisposable {
   constructor(deps: BackupRunnerDeps) {
     this.#deps = deps
     this.#queue = this.#cleanUp()
-    this.#stops = [
-      deps.clock.every(resyncPeriodMs, () => this.#reconcile()),
-      deps.node.watchCatalog(({ upserts, removals }) => {
-        if ([...upserts, ...removals].some(({ kind }) => kind === repositoryKind)) this.#reconcile()
-      }),
-    ]
+    this.#controller = new Controller({ ...spec, pass: () => this.#reconcile() }, deps)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const stop of this.#stops) stop()
+    this.#controller[Symbol.dispose]()
     for (const { abort } of this.#runs.values()) abort.abort()
     await Promise.all([this.#queue, this.#stateQueue])
   }
@@ -86,7 +82,10 @@ export class BackupRunner implements AsyncDisposable {
       keys.add(key)
       this.#deps.node.publish(key, record && toJson(record))
     }
-    const perform = (): Promise<void> => this.#perform(items, abort.signal, report)
+    const perform = (): Promise<void> =>
+      this.#perform(items, abort.signal, report).catch((error: unknown) =>
+        this.#controller.report(error),
+      )
     if (items[0]?.Volume === undefined) this.#stateQueue = this.#stateQueue.then(perform)
     else this.#queue = this.#queue.then(perform)
   }
@@ -152,7 +151,7 @@ export class BackupRunner implements AsyncDisposable {
   }
 }
 
-/** Also cuts the result to the bounds of a record. */
+/** Converts the outcome of a run to its result, cut to the bounds of a record. */
 function toResult(outcome: RunResult | Error): RunResult {
   const {
     Result,
