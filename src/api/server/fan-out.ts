@@ -1,14 +1,17 @@
+import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import QuickLRU from 'quick-lru'
 import type * as z from 'zod'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
-import { presenceOf } from '#model/observed.ts'
+import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
-import { readErrorMessage, requestFromNode } from './api-dialer.ts'
-import type { ApiDeps } from './deps.ts'
+import { readErrorMessage, requestFromNode, requestTo, type NodeEndpoint } from './api-dialer.ts'
 
 const maxReportBytes = 8 * 1024 * 1024
 /** A shared result serves all requests that arrive within this time after it. */
@@ -16,6 +19,23 @@ const freshMs = 1000
 /** For this long after a node has failed, no shared query waits for it. */
 const failureMemoryMs = 15_000
 const maxSharedResults = 16
+
+interface FanOutDeps {
+  readonly node: Pick<MeshNode, 'self' | 'role'>
+  readonly view: () => ClusterView
+  readonly dialApi: (node: NodeId) => NodeEndpoint
+  readonly dialStream: (node: NodeId) => NodeEndpoint
+  readonly clock: Clock
+}
+
+/** A request without a body that makes another node act. */
+interface RemoteCall {
+  readonly method: 'POST' | 'DELETE'
+  readonly path: string
+  readonly timeoutMs: number
+  /** The request may take long, so it uses the connections for streams. */
+  readonly isSlow?: boolean
+}
 
 /** A request without a body for a JSON document from another node. */
 interface RemoteQuery<Report> {
@@ -46,13 +66,13 @@ export interface NodeReports<Report> {
 
 /** Queries the nodes of the cluster concurrently. It needs no leader. */
 export class FanOut {
-  readonly #deps: ApiDeps
+  readonly #deps: FanOutDeps
   readonly #shared = new QuickLRU<string, { result: Promise<unknown>; staleAtMs: number }>({
     maxSize: maxSharedResults,
   })
   readonly #failures = new Map<NodeId, { error: string; atMs: number; isRetrying: boolean }>()
 
-  constructor(deps: ApiDeps) {
+  constructor(deps: FanOutDeps) {
     this.#deps = deps
   }
 
@@ -98,6 +118,22 @@ export class FanOut {
       if ('value' in result) return { ...result, sentAtMs, receivedAtMs }
       if (attempt === 2 || receivedAtMs - sentAtMs > retryWithinMs) return result
     }
+  }
+
+  /**
+   * Sends one request to another node, and resolves with the status and the error message of its
+   * response. A node that cannot be reached, or does not respond in time, gives the status 503.
+   */
+  async call(id: NodeId, call: RemoteCall): Promise<{ status: number; message: string }> {
+    const { clock, dialApi, dialStream } = this.#deps
+    const { method, path, timeoutMs, isSlow } = call
+    return withAbortTimeout(clock, timeoutMs, async (signal) => {
+      const request = requestTo(isSlow ? dialStream(id) : dialApi(id), path, { method, signal })
+      // An error after the response has begun is reported by the response.
+      request.on('error', () => {}).end()
+      const [response] = (await once(request, 'response')) as [IncomingMessage]
+      return { status: response.statusCode ?? 500, message: await readErrorMessage(response) }
+    }).catch((error: unknown) => ({ status: 503, message: describeFault(error) }))
   }
 
   #round<Report>(

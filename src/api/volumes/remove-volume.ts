@@ -1,10 +1,6 @@
 // Removes volumes: `DELETE /mesh/volumes/{reference}`, and Docker's `DELETE /volumes/{name}`.
-import { once } from 'node:events'
-import type { IncomingMessage } from 'node:http'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
@@ -20,7 +16,6 @@ import {
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
-import { readErrorMessage, requestTo } from '../server/api-dialer.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
@@ -209,22 +204,25 @@ async function removeCopies(
 const isReachable = ({ observed }: ClusterView, node: NodeId): boolean =>
   isPresent(presenceOf(observed, node))
 
-/** @throws ApiError 409 if a container uses the copy, or 503 if its node does not remove it. */
+/**
+ * Removes one node's copy of a volume.
+ *
+ * @throws ApiError 409 if a container uses the copy, or 503 if its node does not remove it.
+ */
 async function removeCopy(context: ApiContext, name: string, node: NodeId): Promise<true> {
-  const { node: mesh, clock, dialStream } = context.deps
-  if (node === mesh.self) return removeEngineVolume(context, name).then(() => true)
+  if (node === context.deps.node.self) return removeEngineVolume(context, name).then(() => true)
   const view = context.localView()
   const what = `volume ${name} was not removed from ${nameOfNode(view, node)}`
   if (!isReachable(view, node)) {
     const hint = `start the node; \`meshctl volume rm --force ${name}\` ends a home without removing its data`
     throw unavailable(what, 'the node is down', hint)
   }
-  const { status, message } = await withAbortTimeout(clock, removalTimeoutMs, async (signal) => {
-    const options = { method: 'DELETE', signal }
-    const request = requestTo(dialStream(node), `/mesh/volumes/self/${name}`, options)
-    const [response] = (await once(request.end(), 'response')) as [IncomingMessage]
-    return { status: response.statusCode, message: await readErrorMessage(response) }
-  }).catch((error: unknown) => ({ status: 503, message: describeFault(error) }))
+  const { status, message } = await context.fanOut.call(node, {
+    method: 'DELETE',
+    path: `/mesh/volumes/self/${name}`,
+    timeoutMs: removalTimeoutMs,
+    isSlow: true,
+  })
   if (status === 204) return true
   throw status === 409 ? conflict(what, message) : unavailable(what, message)
 }
