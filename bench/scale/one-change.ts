@@ -9,7 +9,7 @@ import type { ApplyResult, CatalogDelta, Change } from '#mesh/catalog/types.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { LeaderView, ProposeOptions } from '#mesh/node/mesh-node.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
-import { Leader } from '#manager/leader/leader.ts'
+import { manageTasks } from '#manager/leader/leader-loop.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { taskView } from '#model/task.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
@@ -128,8 +128,6 @@ export async function measureOneChange(tasks: number): Promise<number> {
   const common = { view, watchView, clock }
   const events = scope.use(new EventLog([], { ...common, node: mesh, store: { append() {} } }))
   const api = scope.use(await startApi({ node: mesh, view, watchView, events }))
-  const leader = new Leader({ ...common, mesh, random: new SeededRandom(1), log: silentLog })
-  scope.defer(() => leader.stop())
   const feed = scope.use(
     new TableFeed({
       self: mesh.self,
@@ -148,7 +146,7 @@ export async function measureOneChange(tasks: number): Promise<number> {
     table = next
   })
   const endpointsOf = (at: number) => table?.listeners[at]?.endpoints.length
-  leader.start()
+  scope.use(manageTasks({ ...common, node: mesh, random: new SeededRandom(1), log: silentLog }))
   feed.start()
   const isRouted = () => ids.every((_, at) => endpointsOf(at) === replicas)
   assert.ok(await clock.runUntil(isRouted, startTimeoutMs, 100), 'every task is routed')

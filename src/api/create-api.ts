@@ -23,8 +23,6 @@ import {
   type RequestContext,
 } from './server/request-context.ts'
 import { isTaskSessionPath, TaskSessions } from './task-sessions/task-sessions.ts'
-import { TrafficLoop } from './traffic/traffic-loop.ts'
-import { Waker } from './traffic/waker.ts'
 import { serveVolumeRequest } from './volumes/volumes.ts'
 
 /**
@@ -37,10 +35,6 @@ export interface Api {
   upgrade(caller: Caller, req: IncomingMessage, socket: Duplex, head: Buffer): void
   /** Completes `swarm init --force-new-cluster`, after the restart that it caused. */
   readonly applyInitSettings: (request: InitRequest) => Promise<void>
-  /** Starts to act on the traffic of services, whenever this node is the leader. */
-  controlTraffic(): Disposable
-  /** Wakes a service if it sleeps. A failure is only logged, because the ingress asks again. */
-  wake(serviceId: string): void
   /** Ends all connections to the engine, including upgraded ones. */
   close(): void
 }
@@ -51,7 +45,6 @@ export interface Api {
 export function createApi(deps: ApiDeps): Api {
   const context = new ApiContext(deps)
   const sessions = new TaskSessions(context)
-  const waker = new Waker(context)
   const log = deps.log.child('api')
   const describeError = (error: unknown, { method, url: path }: IncomingMessage): ErrorBody => {
     const expected = toErrorBody(error)
@@ -61,8 +54,6 @@ export function createApi(deps: ApiDeps): Api {
   }
   return {
     applyInitSettings: (request) => applyInitSettings(context, request),
-    controlTraffic: () => new TrafficLoop(context),
-    wake: (serviceId) => waker.wake(serviceId),
     request(caller, req, res) {
       res.setHeader('Api-Version', apiVersion)
       res.setHeader('Server', `meshd/${deps.version} (linux)`)

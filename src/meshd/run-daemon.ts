@@ -7,7 +7,9 @@ import { protectedFiles, loadNodeState } from '#mesh/node/node-state.ts'
 import { startMeshNode } from '#mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
-import { manageCertificates } from '#manager/acme/certificate-manager.ts'
+import { LocalEngine } from '#api/server/local-engine.ts'
+import { collectTraffic } from '#api/traffic/handlers.ts'
+import { Waker } from '#api/traffic/waker.ts'
 import { AuditLog } from '#api/recorders/audit-log.ts'
 import { SnapshotHistory } from '#api/cluster/snapshot-history.ts'
 import { AdvertiseAddress, hostNetwork } from './config/advertise-address.ts'
@@ -16,6 +18,7 @@ import { dataPathHostOf, isSettingGiven, type Config, type ConfigSources } from 
 import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
+import { repositoryPassword } from '#node/backup/repository.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
@@ -24,8 +27,8 @@ import { startImages } from '#node/images/start-images.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
-import { Leader } from '#manager/leader/leader.ts'
-import { startNotifier } from '#manager/notify/notifier.ts'
+import { createUsage } from '#node/usage/create-usage.ts'
+import { startLeader } from '#manager/start-leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
 import { meshPolicyFor } from '#model/cluster/mesh-policy.ts'
@@ -47,7 +50,7 @@ import { TableFeed } from '#node/state/table-feed.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
-import { createStreams, startApi } from './start-api.ts'
+import { connectPeers, createStreams, startApi } from './start-api.ts'
 import { startBackups } from './start-backups.ts'
 import { startTransfers } from './start-transfers.ts'
 
@@ -213,29 +216,18 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   )
 
   await readEdgeLabels(store.view.catalog)
-  const leader = new Leader({
-    mesh: node,
-    view: () => store.view,
-    watchView: (listener) => store.onChange(listener),
-    clock,
-    random,
-    log: log.child('leader'),
-  })
-  leader.start()
-  scope.defer(() => leader.stop())
-  scope.use(
-    manageCertificates({ node, view: () => store.view, clock, random, log: log.child('acme') }),
-  )
-  scope.use(
-    startNotifier({
-      node,
-      view: () => store.view,
-      certificatePem: () => node.identity.certificatePem,
-      explanations: () => leader.explanations(),
+  const shared = { node, view: () => store.view, clock, random, log }
+  const peers = connectPeers(node, store, scope)
+  const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
+  scope.defer(() => engine?.close())
+  const usage = createUsage(shared, engine)
+  const leader = scope.use(
+    startLeader({
+      ...shared,
       disk,
-      clock,
-      random,
-      log: log.child('notify'),
+      watchView: (listener) => store.onChange(listener),
+      derivePassword: repositoryPassword,
+      collect: (isFresh) => collectTraffic({ ...peers, ...usage }, isFresh),
     }),
   )
 
@@ -262,6 +254,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   ingress.onPeerStatus((peer, isReachable) => store.setDataPath(peer, isReachable))
   void stopped.promise.then(() => ingress.expectStop())
   ingress.onStopRequested(() => stopped.resolve(normalStop))
+  usage.follow(ingress)
+  const waker = new Waker({ ...shared, ...peers })
+  ingress.onWake((serviceId) => waker.wake(serviceId))
 
   // Stops after the agent, so that clients are routed to other nodes while the local tasks drain.
   const tables = scope.use(
@@ -320,8 +315,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),
   )
 
-  const history = { node, view: () => store.view, disk, clock, log, version: productVersion }
-  const snapshots = new SnapshotHistory(history)
+  const snapshots = new SnapshotHistory({ ...shared, disk, version: productVersion })
   scope.use(shutdown.withDeadline('snapshots', snapshots))
   void snapshots.run()
 
@@ -329,6 +323,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
   const api = await startApi({
     ...parts,
+    peers,
+    usage,
+    trafficController: leader.traffic,
     taskLogs: agent.taskLogs,
     taskAccess: agent.taskAccess,
     cleanup: agent.cleanup,

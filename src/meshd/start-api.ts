@@ -16,11 +16,8 @@ import {
   maxOperatorHeaderBytes,
 } from '#api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
-import { TrafficMeter } from '#node/usage/traffic-meter.ts'
-import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
-import { TrafficReporter } from '#node/usage/traffic-reporter.ts'
-import { UsageSampler } from '#node/usage/usage-sampler.ts'
-import { LocalEngine } from '#api/server/local-engine.ts'
+import { FanOut } from '#api/server/fan-out.ts'
+import type { UsageSources } from '#node/usage/create-usage.ts'
 import type { Config } from './config/config.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '#node/ingress-control/port-status.ts'
@@ -49,6 +46,9 @@ export interface StartApiOptions {
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
   readonly cleanup: ApiDeps['cleanup']
+  readonly trafficController: ApiDeps['trafficController']
+  readonly usage: UsageSources
+  readonly peers: Pick<ApiDeps, 'dialApi' | 'dialStream' | 'fanOut'>
   readonly socket: OperatorSocket
   readonly logTail: LogTail
   readonly eventLoopDelayMs: () => number
@@ -69,25 +69,15 @@ export async function startApi(
 ): Promise<AsyncDisposable & Pick<Api, 'applyInitSettings'>> {
   await using scope = new AsyncDisposableStack()
   const { config, node, store, runtime, ingress, log } = options
-  const dialer = scope.use(new ApiDialer(node, clock))
-  // A log stream occupies its connection, so streams get their own pool and never delay a request.
-  const streamDialer = scope.use(new ApiDialer(node, clock, maxStreamsPerNode))
   const view = (): ClusterView => store.view
   const watchView: ApiDeps['watchView'] = (listener) => store.onChange(listener)
   const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
   const shared = { node, view, watchView, clock }
   const events = scope.use(new EventLog(await eventFile.read(), { ...shared, store: eventFile }))
-  const traffic = new TrafficRecorder(shared)
-  ingress.onCounts((source, counts) => traffic.record(source, counts))
-  const meter = new TrafficMeter({ clock, random })
-  ingress.onCounts((source, counts) => meter.record(source, counts))
-  const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
-  scope.defer(() => engine?.close())
-  const sampler = new UsageSampler({ ...shared, log }, engine)
-  const reporter = new TrafficReporter({ ...shared, meter, sampler })
-  reporter.networks = () => ingress.networks
   const api = createApi({
     ...shared,
+    ...options.usage,
+    ...options.peers,
     random,
     log,
     events,
@@ -105,8 +95,6 @@ export async function startApi(
       return options.advertiseAddr()
     },
     dataPathPort: config.dataPathPort,
-    dialApi: (to) => dialer.endpoint(to, controlAddressOf(store, to)),
-    dialStream: (to) => streamDialer.endpoint(to, controlAddressOf(store, to)),
     membership: options.membership,
     diagnostics: {
       dataDir: config.dataDir,
@@ -121,10 +109,7 @@ export async function startApi(
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
-    traffic,
-    meter,
-    reporter,
-    sampler,
+    trafficController: options.trafficController,
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),
@@ -169,11 +154,7 @@ export async function startApi(
     { clock, log: log.child('control') },
   )
   scope.defer(() => control.close())
-  node.onIdentity((identity) => {
-    control.useIdentity(identity)
-    dialer.renew()
-    streamDialer.renew()
-  })
+  node.onIdentity((identity) => control.useIdentity(identity))
   if (config.metricsAddr !== null) {
     const metricsServer = createHttpServer(() => ({ kind: 'scraper' }))
     scope.use(await listenOnAddress(metricsServer, config.metricsAddr))
@@ -187,9 +168,19 @@ export async function startApi(
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
   scope.use(options.streams)
-  scope.use(api.controlTraffic())
-  ingress.onWake((serviceId) => api.wake(serviceId))
   return Object.assign(scope.move(), { applyInitSettings: api.applyInitSettings })
+}
+
+/** Creates the clients for the APIs of other nodes. `scope` closes their connections. */
+export function connectPeers(node: MeshNode, store: ClusterStore, scope: AsyncDisposableStack) {
+  const openPool = (maxSockets?: number): ApiDeps['dialApi'] => {
+    const dialer = scope.use(new ApiDialer(node, clock, maxSockets))
+    node.onIdentity(() => dialer.renew())
+    return (to) => dialer.endpoint(to, controlAddressOf(store, to))
+  }
+  // A log stream occupies its connection, so streams get their own pool and never delay a request.
+  const pools = { dialApi: openPool(), dialStream: openPool(maxStreamsPerNode) }
+  return { ...pools, fanOut: new FanOut({ ...pools, node, view: () => store.view, clock }) }
 }
 
 /** Creates this node's streams to other nodes. `startApi` accepts theirs, and ends them. */

@@ -3,8 +3,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes } from '#api/cluster/snapshot-file.ts'
 import { stateFileName, takeSnapshot } from '#api/cluster/snapshot-file.ts'
-import { manageBackups } from '#manager/backup/backup-loop.ts'
-import { repositoryPassword, toRepository } from '#node/backup/repository.ts'
+import { toRepository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
@@ -13,7 +12,6 @@ import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
-import { systemRandom as random } from '#platform/runtime/system-random.ts'
 import type { Config } from './config/config.ts'
 import type { RunningAgent } from './start-agent.ts'
 
@@ -30,45 +28,43 @@ export interface StartBackupsOptions {
   readonly log: Log
 }
 
-/** The leader's loop and this node's runner. Disposal stops both, and thaws any paused task. */
+/** This node's runner of backups. Disposal stops it, and thaws any paused task. */
 export interface RunningBackups extends AsyncDisposable {
   readonly openRepository: BackupRunnerDeps['openRepository']
 }
 
-/** Starts to schedule backups whenever this node leads, and to perform those assigned to it. */
+/** Starts to perform the backups that are assigned to this node. */
 export function startBackups(options: StartBackupsOptions): RunningBackups {
   const { config, docker: client, node, store, pausedForBackup: paused } = options
   const { taskAccess, pulls, volumes } = options.agent
   const { dataDir } = config
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
-  const shared = { node, catalog, clock, log: options.log.child('backup') }
   const openRepository: RunningBackups['openRepository'] = (access, signal) =>
     new Restic(toRepository(access, options.streams), {
       cacheDir: join(dataDir, 'restic-cache'),
       signal,
     })
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
-  const scope = new AsyncDisposableStack()
-  scope.use(manageBackups({ ...shared, random, derivePassword: repositoryPassword }))
-  scope.use(
-    new BackupRunner({
-      ...shared,
-      self,
-      clusterId,
-      taskAccess,
-      openRepository,
-      engine: volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes }),
-      state: {
-        name: stateFileName,
-        maxBytes: maxSnapshotBytes,
-        encode: () =>
-          encodeSnapshot(
-            takeSnapshot(catalog(), { clusterId, takenAtMs: clock.nowMs() }, productVersion),
-          ),
-        check: (content) => void decodeSnapshot(content),
-      },
-    }),
-  )
-  return Object.assign(scope, { openRepository })
+  const runner = new BackupRunner({
+    node,
+    catalog,
+    clock,
+    log: options.log.child('backup'),
+    self,
+    clusterId,
+    taskAccess,
+    openRepository,
+    engine: volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes }),
+    state: {
+      name: stateFileName,
+      maxBytes: maxSnapshotBytes,
+      encode: () =>
+        encodeSnapshot(
+          takeSnapshot(catalog(), { clusterId, takenAtMs: clock.nowMs() }, productVersion),
+        ),
+      check: (content) => void decodeSnapshot(content),
+    },
+  })
+  return Object.assign(runner, { openRepository })
 }

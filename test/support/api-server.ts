@@ -9,16 +9,14 @@ import { AuditLog } from '#api/recorders/audit-log.ts'
 import { createApi, type Api } from '#api/create-api.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
-import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import { FanOut } from '#api/server/fan-out.ts'
+import { createUsage } from '#node/usage/create-usage.ts'
 import { toRepository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
-import { TrafficMeter } from '#node/usage/traffic-meter.ts'
-import { TrafficReporter } from '#node/usage/traffic-reporter.ts'
-import { UsageSampler } from '#node/usage/usage-sampler.ts'
 
 /** The API of a fake cluster on a real unix socket. */
 export interface ApiServer extends AsyncDisposable {
@@ -65,10 +63,7 @@ export async function startApi(
     random: systemRandom,
     log: silentLog,
   })
-  const meter = new TrafficMeter({ clock: systemClock, random: systemRandom })
-  const usageDeps = { ...eventDeps, log: silentLog, ...overrides }
-  const sampler = new UsageSampler(usageDeps, null)
-  const deps: ApiDeps = {
+  const deps: Omit<ApiDeps, 'fanOut'> = {
     node: mesh,
     view: mesh.view,
     watchView,
@@ -94,10 +89,8 @@ export async function startApi(
     version: '0.1.0',
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],
-    traffic: new TrafficRecorder({ view: mesh.view, clock: systemClock }),
-    meter,
-    reporter: new TrafficReporter({ meter, sampler, ...usageDeps }),
-    sampler,
+    ...createUsage({ ...eventDeps, random: systemRandom, log: silentLog, ...overrides }, null),
+    trafficController: () => null,
     routeTable: () => null,
     routeCounts: () => [],
     failingServers: () => new Map(),
@@ -122,7 +115,7 @@ export async function startApi(
     ...overrides,
   }
   const caller = options.caller ?? { kind: 'local' }
-  const api = createApi(deps)
+  const api = createApi({ fanOut: new FanOut(deps), ...deps })
   const server = createServer((req, res) => api.request(caller, req, res))
   server.on('upgrade', (req, socket, head) => api.upgrade(caller, req, socket, head))
   const socketPath = join(directory, 'meshd.sock')

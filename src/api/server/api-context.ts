@@ -14,7 +14,7 @@ import { serviceById } from '#model/service.ts'
 import { LocalEngine } from './local-engine.ts'
 import { ApiError, conflict, notFound, notManagerError } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
-import { FanOut } from './fan-out.ts'
+import type { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import { listObjects, type Stored } from './lookup.ts'
 import { apiAddress } from './render.ts'
@@ -43,7 +43,7 @@ export class ApiContext {
   constructor(deps: ApiDeps) {
     this.deps = deps
     this.denials = new RejectionLog('API request denied', deps)
-    this.fanOut = new FanOut(deps)
+    this.fanOut = deps.fanOut
     const { socketPath } = deps.engine
     this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock)
   }

@@ -16,10 +16,9 @@ import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
 import type { EventLog } from '../recorders/event-log.ts'
 import type { Metric } from './exposition.ts'
-import type { TrafficMeter } from '#node/usage/traffic-meter.ts'
-import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
-import type { TrafficReporter } from '#node/usage/traffic-reporter.ts'
-import type { UsageSampler } from '#node/usage/usage-sampler.ts'
+import type { UsageSources } from '#node/usage/create-usage.ts'
+import type { TrafficController } from '#manager/traffic/traffic-controller.ts'
+import type { FanOut } from './fan-out.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
 /** Commands that stop this node. Both resolve after this API has been closed. */
@@ -40,7 +39,7 @@ export interface SnapshotSource {
   read(id: string): Promise<Uint8Array | null>
 }
 
-export interface ApiDeps {
+export interface ApiDeps extends UsageSources {
   readonly node: Pick<
     MeshNode,
     | 'self'
@@ -87,12 +86,8 @@ export interface ApiDeps {
   readonly routeCounts: () => readonly KeyedHttpCount[]
   /** Why servers of the dynamic file fail this node's health checks, by their ids. */
   readonly failingServers: () => ReadonlyMap<string, string>
-  /** The recent traffic of this node's ingress. */
-  readonly traffic: TrafficRecorder
-  /** This node's figures of the services whose traffic the leader acts on. */
-  readonly meter: TrafficMeter
-  readonly reporter: TrafficReporter
-  readonly sampler: UsageSampler
+  /** Returns what decides about traffic in this term. Null unless this node leads. */
+  readonly trafficController: () => TrafficController | null
   /** The route table of this node's ingress. Null until it has one. */
   readonly routeTable: () => RouteTable | null
   /** The address at which other nodes reach this one. */
@@ -102,6 +97,7 @@ export interface ApiDeps {
   readonly dialApi: (node: NodeId) => NodeEndpoint
   /** Like `dialApi`, with a separate pool, so that long streams do not block short requests. */
   readonly dialStream: (node: NodeId) => NodeEndpoint
+  readonly fanOut: FanOut
   readonly membership: MembershipCommands
   readonly diagnostics: DiagnosticSources
   readonly clock: Clock

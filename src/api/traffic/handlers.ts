@@ -1,7 +1,7 @@
 // The extensions of `/services` that concern traffic, and each node's report to the leader.
 import { hash } from 'node:crypto'
 import { assert } from '#mesh/base/assert.ts'
-import { generateId } from '#mesh/base/ids.ts'
+import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { movableTasksOf } from '#manager/traffic/rebalancer.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { EmptyResult, WriteResult } from '#model/responses/objects.ts'
@@ -18,13 +18,14 @@ import {
 import { endStep } from '#model/traffic/canary.ts'
 import { findMoveObstacle } from '#model/traffic/conflicts.ts'
 import type { TrafficReport } from '#model/traffic/figures.ts'
+import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { previewName } from '#wire/tables/route-table.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
+import type { ApiDeps } from '../server/deps.ts'
 import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { renderTraffic } from './render-traffic.ts'
-import { controllerOf } from './traffic-loop.ts'
 import { storeWake } from './waker.ts'
 
 /** Maximum number of preview tokens. A new one replaces the oldest. */
@@ -43,11 +44,30 @@ export async function reportTraffic(context: ApiContext, request: RequestContext
   sendJson<TrafficReport>(request, 200, await context.deps.reporter.report(isFresh))
 }
 
+/** Collects `GET /mesh/traffic/self` of all nodes that respond. */
+export async function collectTraffic(
+  { fanOut, reporter }: Pick<ApiDeps, 'fanOut' | 'reporter'>,
+  isFresh: boolean,
+): Promise<ReadonlyMap<NodeId, TrafficReport>> {
+  const { reports } = await fanOut.collect({
+    path: `/mesh/traffic/self?fresh=${isFresh}`,
+    schema: trafficReportSchema,
+    // A node may wait 2 s for the CPU of its tasks.
+    timeoutMs: 3000,
+    local: () => reporter.report(isFresh),
+  })
+  return reports
+}
+
 /** `POST /mesh/traffic/wake/{service id}`. It is the only request that a worker may send. */
 export async function wakeService(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const { caller, reference } = request
-  await storeWake(context, reference, caller.kind === 'peer' ? caller.node : context.deps.node.self)
+  await storeWake(
+    context.deps,
+    reference,
+    caller.kind === 'peer' ? caller.node : context.deps.node.self,
+  )
   sendJson<EmptyResult>(request, 200, {})
 }
 
@@ -86,7 +106,7 @@ export function inspectTraffic(context: ApiContext, request: RequestContext): vo
     Decisions: [],
     Missing: [],
     ...renderTraffic(view.catalog, service),
-    ...controllerOf(context)?.figuresOf(view.catalog, service),
+    ...context.deps.trafficController()?.figuresOf(view.catalog, service),
   })
 }
 

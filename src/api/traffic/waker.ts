@@ -1,17 +1,15 @@
 // Wakes a sleeping service for a client that the ingress of any node holds.
-import { once } from 'node:events'
-import type { IncomingMessage } from 'node:http'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
 import { managersOf, nodeById } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { planWake } from '#model/traffic/sleep.ts'
 import { isAsleep, trafficStateOf } from '#model/traffic/state.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import { requestTo } from '../server/api-dialer.ts'
+import type { ApiDeps } from '../server/deps.ts'
 
-const requestTimeoutMs = 2000
+type WakerDeps = Pick<ApiDeps, 'node' | 'view' | 'fanOut' | 'clock' | 'log'>
+
+const timeoutMs = 2000
 
 /**
  * Stores the wake of a service and of those that it needs, if this manager sees it asleep. A write
@@ -20,12 +18,11 @@ const requestTimeoutMs = 2000
  * @throws MeshError without a quorum.
  */
 export async function storeWake(
-  context: ApiContext,
+  { node, view, clock }: WakerDeps,
   serviceId: string,
   origin: NodeId,
 ): Promise<void> {
-  const { node, clock } = context.deps
-  const { catalog } = context.localView()
+  const { catalog } = view()
   const service = serviceById(catalog, serviceId)
   const reason = `for a client on ${nodeById(catalog, origin)?.name ?? origin}`
   const changes = service === undefined ? [] : planWake(catalog, service, reason, clock.nowMs())
@@ -35,18 +32,18 @@ export async function storeWake(
 
 /** Passes on the requests of this node's ingress, which repeats them while a client waits. */
 export class Waker {
-  readonly #context: ApiContext
+  readonly #deps: WakerDeps
   /** The ids of the services with a request in flight. */
   readonly #inFlight = new Set<string>()
   #failures = 0
 
-  constructor(context: ApiContext) {
-    this.#context = context
+  constructor(deps: WakerDeps) {
+    this.#deps = deps
   }
 
-  /** Does nothing unless the service sleeps, so the id needs no trust. */
+  /** Wakes a service if it sleeps, so the id needs no trust. A failure is only logged. */
   wake(serviceId: string): void {
-    const { catalog } = this.#context.localView()
+    const { catalog } = this.#deps.view()
     const service = serviceById(catalog, serviceId)
     if (service === undefined || this.#inFlight.has(serviceId)) return
     if (!isAsleep(trafficStateOf(catalog, serviceId), service)) return
@@ -54,25 +51,20 @@ export class Waker {
     void this.#send(serviceId)
       .catch((error: unknown) => {
         this.#failures += 1
-        this.#context.deps.log.debug({ service: service.name, err: error }, 'cannot wake a service')
+        this.#deps.log.debug({ service: service.name, err: error }, 'cannot wake a service')
       })
       .finally(() => this.#inFlight.delete(serviceId))
   }
 
   async #send(serviceId: string): Promise<void> {
-    const { node, clock, dialApi } = this.#context.deps
-    if (this.#context.isManager) return storeWake(this.#context, serviceId, node.self)
-    const { catalog, observed } = this.#context.localView()
+    const { node, view, fanOut } = this.#deps
+    if (node.role === 'manager') return storeWake(this.#deps, serviceId, node.self)
+    const { catalog, observed } = view()
     const managers = managersOf(catalog).filter(({ id }) => presenceOf(observed, id) === 'alive')
     const manager = managers[this.#failures % managers.length]
     if (manager === undefined) throw new Error('no manager responds')
-    await withAbortTimeout(clock, requestTimeoutMs, async (signal) => {
-      const path = `/mesh/traffic/wake/${serviceId}`
-      const request = requestTo(dialApi(manager.id), path, { method: 'POST', signal })
-      const [response] = (await once(request.on('error', () => {}).end(), 'response')) as [
-        IncomingMessage,
-      ]
-      if (response.resume().statusCode !== 200) throw new Error(`status ${response.statusCode}`)
-    })
+    const path = `/mesh/traffic/wake/${serviceId}`
+    const { status, message } = await fanOut.call(manager.id, { method: 'POST', path, timeoutMs })
+    if (status !== 200) throw new Error(message)
   }
 }

@@ -14,7 +14,7 @@ import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { deleteCertificate } from '#model/certificates/certificate.ts'
 import { accountKeyOf, haveHoldersChanged, refreshKeys } from '#model/certificates/edge-keys.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
-import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { whileLeader, type LeaderTerm } from '../leader/while-leader.ts'
 import { AcmeSession } from './acme-session.ts'
 import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
 import { keyGenerator } from './key-pairs.ts'
@@ -30,26 +30,21 @@ export interface CertificateManagerDeps extends ReceiptDeps {
 
 const maxConcurrentOrders = 4
 const maxRemovalsPerPass = 100
-const minPassIntervalMs = 250
-/** Retries and renewals become due with time. They start at the next of these passes. */
-const resyncPeriodMs = 5000
 const writeRetryMs = 1000
+/** A run that fails on a bug may have made requests first, and CAs limit those. */
+const bugRetryMs = 15 * 60_000
+
+const spec = {
+  name: 'certificates',
+  kinds: (kind: string) => kind !== 'task',
+  // Retries and renewals become due with time. They start at the next resync.
+  resyncMs: 5000,
+  minIntervalMs: 250,
+}
 
 /** Generates the edge's keys, and orders and renews certificates, whenever this node leads. */
-export function manageCertificates(deps: CertificateManagerDeps): Disposable {
-  let current: { readonly term: number; readonly loop: CertificateLoop } | null = null
-  const stopWatching = deps.node.watchLeader(({ isSelf, term }) => {
-    if (isSelf && current?.term === term) return
-    current?.loop.stop()
-    current = isSelf ? { term, loop: new CertificateLoop(deps) } : null
-  })
-  return {
-    [Symbol.dispose]: () => {
-      stopWatching()
-      current?.loop.stop()
-    },
-  }
-}
+export const manageCertificates = (deps: CertificateManagerDeps): Disposable =>
+  whileLeader(spec, deps, (term) => new CertificateLoop(term, deps))
 
 /** The account for one version of the settings. Aborting it also ends the orders that use it. */
 interface OpenAccount {
@@ -61,60 +56,30 @@ interface OpenAccount {
 /** The work of one Raft term. */
 class CertificateLoop {
   readonly #deps: CertificateManagerDeps
-  readonly #passes: SerialLoop
-  readonly #stops: readonly (() => void)[]
+  readonly #term: LeaderTerm
   /** By name. An entry without an account is a cancellation. */
   readonly #runs = new Map<string, { abort: AbortController; account: OpenAccount | null }>()
   #account: OpenAccount | null = null
-  /** Whether the local catalog is known to include all writes of the leaders so far. */
-  #isCurrent = false
-  #isStopped = false
 
-  constructor(deps: CertificateManagerDeps) {
+  constructor(term: LeaderTerm, deps: CertificateManagerDeps) {
+    this.#term = term
     this.#deps = deps
-    this.#passes = new SerialLoop(deps.clock, minPassIntervalMs, () =>
-      this.#pass().catch((error: unknown) => this.#onWriteFailure(error)),
-    )
-    this.#stops = [
-      deps.clock.every(resyncPeriodMs, () => this.#schedule()),
-      deps.node.watchCatalog(({ reset, upserts, removals }) => {
-        const isRelevant = [...upserts, ...removals].some(({ kind }) => kind !== 'task')
-        if (reset || isRelevant) this.#schedule()
-      }),
-    ]
+    term.scope.defer(() => {
+      for (const { abort } of this.#runs.values()) abort.abort()
+      this.#account?.abort.abort()
+    })
   }
 
-  stop(): void {
-    this.#isStopped = true
-    for (const stop of this.#stops) stop()
-    for (const { abort } of this.#runs.values()) abort.abort()
-    this.#account?.abort.abort()
-  }
-
-  #schedule(): void {
-    if (!this.#isStopped && !this.#isIdle()) void this.#passes.run()
-  }
-
-  #isIdle(): boolean {
-    const { catalog } = this.#deps.view()
-    const hasOrders = catalog.list(orderKind).length > 0
-    return edgeSettingsOf(catalog) === null && !hasOrders && !haveHoldersChanged(catalog)
-  }
-
-  async #pass(): Promise<void> {
-    const { node, view, clock } = this.#deps
-    // A run that ends during the barrier may have written after it.
-    while (!this.#isCurrent && !this.#isStopped) {
-      this.#isCurrent = true
-      await node.barrier()
-    }
-    if (this.#isStopped) return
+  async pass(): Promise<void> {
+    const { view, clock } = this.#deps
     const { catalog } = view()
+    const isEnabled = edgeSettingsOf(catalog) !== null
+    const needsKeys = isEnabled || haveHoldersChanged(catalog)
+    if (!needsKeys && catalog.list(orderKind).length === 0) return
     const demand = demandOf(catalog)
     const plan = planOrders(catalog, demand, clock.nowMs())
     this.#cancelOrders(plan)
-    const isEnabled = edgeSettingsOf(catalog) !== null
-    if (!isEnabled && !haveHoldersChanged(catalog)) return
+    if (!needsKeys) return
     if (demand.acme !== null) this.#startOrders(plan, demand.acme, catalog)
     const changes = [
       ...refreshKeys(catalog, clock.nowMs(), keyGenerator),
@@ -150,7 +115,7 @@ class CertificateLoop {
     }
   }
 
-  /** Does nothing if the name has a run, or if the limit of runs is reached. */
+  /** Starts a run in the background, unless the name has one or the limit of runs is reached. */
   #start(name: string, account: OpenAccount | null, work: (run: OrderRun) => Promise<void>): void {
     if (this.#runs.has(name) || this.#runs.size >= maxConcurrentOrders) return
     const { view, clock, random, log } = this.#deps
@@ -168,16 +133,15 @@ class CertificateLoop {
     this.#runs.set(name, { abort, account })
     // An aborted run frees its place at once. It writes nothing after its pending request.
     const aborted = new Promise((resolve) => abort.signal.addEventListener('abort', resolve))
-    // It rejects only on a bug, and the unhandled rejection then ends the process.
     void Promise.race([work(run), aborted])
       .catch((error: unknown) => {
-        if (!signal.aborted) this.#onWriteFailure(error)
-        return sleep(clock, writeRetryMs, signal)
+        if (!signal.aborted) this.#term.controller.report(error)
+        return sleep(clock, error instanceof MeshError ? writeRetryMs : bugRetryMs, signal)
       })
       .then(() => {
         this.#runs.delete(name)
-        this.#isCurrent = false
-        this.#schedule()
+        this.#term.requireBarrier()
+        return this.#term.controller.run()
       })
   }
 
@@ -185,12 +149,5 @@ class CertificateLoop {
     const result = await this.#deps.node.propose(changes)
     if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
     return result.index
-  }
-
-  /** The next pass starts again from what the catalog has. */
-  #onWriteFailure(error: unknown): void {
-    if (!(error instanceof MeshError)) throw error
-    this.#isCurrent = false
-    this.#deps.log.debug({ fault: error.fault }, 'cannot store the state of certificates')
   }
 }

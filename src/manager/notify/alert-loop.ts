@@ -1,14 +1,12 @@
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
-import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { AlertState } from '#model/notify/alert.ts'
 import { dueEvents, withOutcome, withReceivers } from '#model/notify/delivery.ts'
 import type { AlertEvent, DeliveryOutcome } from '#model/notify/delivery.ts'
 import type { NotifyReceiver } from '#model/notify/receiver.ts'
-import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import type { Controller } from '#platform/runtime/controller.ts'
 import type { AlertCondition } from '../alerts/condition.ts'
 import { toNotifyEvent, type NotifyEvent } from '../alerts/message.ts'
 import { advanceTimers, trackAlerts, type ConditionTimers } from '../alerts/tracker.ts'
@@ -23,7 +21,7 @@ export interface StoredAlerts {
 /** What a loop reports on, and where it keeps its state. */
 export interface AlertSource {
   /**
-   * Returns null while this node is not the one to report.
+   * Returns null while this node has nothing to report.
    *
    * @throws MeshError if the current state is not known.
    */
@@ -45,46 +43,32 @@ export interface AlertLoopDeps {
   readonly log: Log
 }
 
-const passPeriodMs = 2000
+/** The time between two passes. Conditions depend on time and on gossip, and not only on the catalog. */
+export const alertPeriodMs = 2000
 /** A longer pause, as of a suspended process, says nothing about how long a condition has held. */
-const maxElapsedMs = 3 * passPeriodMs
+const maxElapsedMs = 3 * alertPeriodMs
 const maxSliceMs = 10
 
 /** Tracks the conditions of one source, and sends their events to all receivers. */
-export class AlertLoop implements Disposable {
+export class AlertLoop {
   readonly #source: AlertSource
   readonly #deps: AlertLoopDeps
-  readonly #passes: SerialLoop
-  readonly #stopTimer: () => void
-  readonly #stopped = new AbortController()
+  readonly #controller: Controller
   /** By receiver: null for a message in flight, and then its result until that is stored. */
   readonly #outcomes = new Map<string, DeliveryOutcome | null>()
   #timers: ConditionTimers = new Map()
   #trackedAtMs: number
 
-  constructor(source: AlertSource, deps: AlertLoopDeps) {
+  /** @param controller - The one that calls `pass`. */
+  constructor(source: AlertSource, controller: Controller, deps: AlertLoopDeps) {
     this.#source = source
+    this.#controller = controller
     this.#deps = deps
     this.#trackedAtMs = deps.clock.monotonicMs()
-    const throttle = new LogThrottle(deps.clock)
-    this.#passes = new SerialLoop(deps.clock, 0, () =>
-      this.#pass().catch((err: unknown) => {
-        // A bug in a rule must not end this leader, and then each of its successors.
-        if (err instanceof MeshError) deps.log.debug({ err }, 'cannot store the state of alerts')
-        else if (throttle.shouldLog('pass')) deps.log.error({ err }, 'cannot evaluate alerts')
-      }),
-    )
-    this.#stopTimer = deps.clock.every(passPeriodMs, () => void this.#passes.run())
   }
 
-  [Symbol.dispose](): void {
-    this.#stopTimer()
-    this.#stopped.abort()
-  }
-
-  async #pass(): Promise<void> {
-    const { signal } = this.#stopped
-    const stored = signal.aborted ? null : await this.#source.load()
+  async pass(signal: AbortSignal): Promise<void> {
+    const stored = await this.#source.load()
     if (stored === null) {
       this.#timers = new Map()
       return
@@ -102,7 +86,11 @@ export class AlertLoop implements Disposable {
     for (const receiver of receivers) {
       if (signal.aborted || this.#outcomes.has(receiver.ID)) continue
       const events = dueEvents(state, receiver.ID, this.#deps.clock.nowMs())
-      if (events.length > 0) void this.#deliver(receiver, events)
+      if (events.length === 0) continue
+      this.#deliver(receiver, events).catch((error: unknown) => {
+        this.#outcomes.delete(receiver.ID)
+        this.#controller.report(error)
+      })
     }
   }
 
@@ -138,7 +126,7 @@ export class AlertLoop implements Disposable {
 
   async #deliver(receiver: NotifyReceiver, events: readonly AlertEvent[]): Promise<void> {
     const { send, clock, log } = this.#deps
-    const { signal } = this.#stopped
+    const { signal } = this.#controller
     this.#outcomes.set(receiver.ID, null)
     const error = await send(receiver, events.map(toNotifyEvent), signal)
     if (signal.aborted) return
@@ -147,6 +135,6 @@ export class AlertLoop implements Disposable {
     else log.warn({ ...fields, reason: error }, 'cannot send a notification')
     const seq = events.at(-1)?.Seq ?? null
     this.#outcomes.set(receiver.ID, { receiver: receiver.ID, seq, error, atMs: clock.nowMs() })
-    await this.#passes.run()
+    await this.#controller.run()
   }
 }

@@ -1,9 +1,7 @@
 // The two sources of alerts on a node: the cluster, while it leads, and the manager itself.
 import { X509Certificate } from 'node:crypto'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
 import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
-import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
@@ -15,28 +13,26 @@ import { nodeById } from '#model/node.ts'
 import { alertStateOf, alertStateWriter, noAlerts, type AlertState } from '#model/notify/alert.ts'
 import { receiverKind, receiversOf } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { Controller } from '#platform/runtime/controller.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { clusterConditions } from '../alerts/cluster-conditions.ts'
 import { managerConditions, type ManagerFacts } from '../alerts/manager-conditions.ts'
+import { whileLeader, type WhileLeaderDeps } from '../leader/while-leader.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import { AlertLoop, type AlertLoopDeps, type AlertSource } from './alert-loop.ts'
+import { AlertLoop, alertPeriodMs, type AlertLoopDeps, type AlertSource } from './alert-loop.ts'
 import { sendMessage } from './send.ts'
 
 /** What notifications need of the daemon. */
-export interface NotifierDeps {
-  readonly node: Pick<
-    MeshNode,
-    'self' | 'clusterId' | 'role' | 'leader' | 'propose' | 'barrier' | 'stallError'
-  >
+export interface NotifierDeps extends WhileLeaderDeps {
+  readonly node: WhileLeaderDeps['node'] &
+    Pick<MeshNode, 'self' | 'clusterId' | 'role' | 'leader' | 'propose' | 'stallError'>
   readonly view: () => ClusterView
   /** The node's current certificate. */
   readonly certificatePem: () => string
-  /** See `Leader.explanations`. */
+  /** See `LeaderLoop.explanations`. */
   readonly explanations: () => ReadonlyMap<string, Explanation>
   readonly disk: Pick<Disk, 'read' | 'replace'>
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
   /** Tests replace the HTTP request. */
   readonly send?: typeof sendMessage
 }
@@ -52,9 +48,15 @@ export function startNotifier(deps: NotifierDeps): Disposable {
       return send(receiver, { cluster: node.clusterId, sender, events }, { clock, signal })
     },
   }
+  const spec = { name: 'alerts', kinds: [], resyncMs: alertPeriodMs }
   const scope = new DisposableStack()
-  scope.use(new AlertLoop(clusterSource(deps), shared))
-  scope.use(new AlertLoop(managerSource(deps), shared))
+  scope.use(
+    whileLeader(spec, deps, (term) => new AlertLoop(clusterSource(deps), term.controller, shared)),
+  )
+  const controller = scope.use(
+    new Controller({ ...spec, pass: (signal) => own.pass(signal) }, deps),
+  )
+  const own: AlertLoop = new AlertLoop(managerSource(deps), controller, shared)
   return scope
 }
 
@@ -86,10 +88,9 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
       const isUsed =
         known.list(receiverKind).length > 0 ||
         Object.keys(alertStateOf(known).Deliveries).length > 0
-      if (!isUsed || !node.leader().isSelf) return null
+      if (!isUsed) return null
       // A leader that is cut off must not send what its successor sends.
       await node.barrier()
-      if (!node.leader().isSelf) return null
       const { catalog } = view()
       const changeTo = alertStateWriter(catalog)
       return {
@@ -113,10 +114,10 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
   }
 }
 
-/** It lets a manager resolve its alert after a restart, such as that of `--force-new-cluster`. */
+/** The file of a manager's own alerts. With it, the manager can resolve an alert after a restart, such as that of `--force-new-cluster`. */
 const statePath = 'alerts.json'
 
-/** The file is written in the background, because the disk may be what is to be reported. */
+/** Returns the source of a manager's own alerts. It saves them in the background, because the disk may be the problem. */
 function managerSource(deps: NotifierDeps): AlertSource {
   const { node, view, certificatePem, disk, clock, log } = deps
   const validityOf = validityReader()
@@ -152,7 +153,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
   }
 }
 
-/** A file that is missing, damaged or from an earlier cluster has no alerts. */
+/** Reads the saved alerts. A file that is missing, damaged or from an earlier cluster has none. */
 function decodeState(file: Uint8Array | null, clusterId: string): AlertState {
   const saved = file && tryParseJson(Buffer.from(file).toString())
   const isOwn = isJsonObject(saved) && saved['cluster'] === clusterId

@@ -45,6 +45,8 @@ type SocketCounts = Map<string, { readonly open: number | null; readonly atMs: n
 interface TrafficReporterDeps {
   readonly node: Pick<MeshNode, 'self'>
   readonly view: () => ClusterView
+  /** Returns the table of this node's ingress, or null until it has one. */
+  readonly networks: () => NetworkTable | null
   readonly meter: TrafficMeter
   readonly sampler: UsageSampler
   readonly clock: Clock
@@ -54,8 +56,6 @@ interface TrafficReporterDeps {
 export class TrafficReporter {
   /** The id of the local task that each open task session reaches, by the session's socket. */
   readonly sessionTasks = new Map<object, string>()
-  /** Returns the table of this node's ingress, or null until it has one. */
-  networks: () => NetworkTable | null = () => null
   readonly #deps: TrafficReporterDeps
   /** By task id: the counts of the last report. */
   #lastCounts: SocketCounts = new Map()
@@ -66,7 +66,7 @@ export class TrafficReporter {
 
   /** @param isFresh - A service is about to sleep, so nothing may be older than this request. */
   async report(isFresh: boolean): Promise<TrafficReport> {
-    const networks = this.networks()
+    const networks = this.#deps.networks()
     const [tasks, virtualIps] = await Promise.all([
       this.#readTasks(networks, isFresh),
       isFresh ? readVirtualIps(networks) : [],

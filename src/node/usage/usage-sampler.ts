@@ -42,7 +42,8 @@ const maxEngineMs = 10_000
 
 const noUsage: NodeUsage = { machine: null, tasks: new Map() }
 
-interface SamplerDeps {
+/** What a measurement needs of the daemon. */
+export interface SamplerDeps {
   readonly node: Pick<MeshNode, 'self'>
   readonly view: () => ClusterView
   readonly clock: Clock
@@ -50,7 +51,7 @@ interface SamplerDeps {
 }
 
 /** This node's Docker engine. */
-interface StatsEngine {
+export interface StatsEngine {
   /** Resolves with the response to a GET of `url`, or with null if the engine does not give it promptly. */
   optionalJson(url: string): Promise<unknown>
 }

@@ -15,7 +15,7 @@ import { defaultMaxLogBytes, segmentBytesOf } from '#mesh/node/consensus/snapsho
 import { Watchers } from '#mesh/node/watchers.ts'
 import { RaftStorage } from '#mesh/storage/raft-storage.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { Leader } from '#manager/leader/leader.ts'
+import { manageTasks } from '#manager/leader/leader-loop.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { Reconciler } from '#manager/orchestrator/reconcile.ts'
@@ -175,11 +175,12 @@ export class RaftCluster implements Disposable {
       watchMembers: (listener) => members.add(listener, () => []),
       watchRecords: (listener) => records.add(listener, () => []),
     })
-    new Leader({
+    manageTasks({
       clock,
       random,
       log,
-      mesh: {
+      node: {
+        watchCatalog: (listener) => consensus.watchCatalog(listener),
         propose: (changes) => this.#propose(consensus, changes),
         barrier: () => consensus.barrier(),
         watchLeader: (listener) => consensus.watchLeader(listener),
@@ -187,7 +188,7 @@ export class RaftCluster implements Disposable {
       view: () => store.view,
       watchView: (listener) => store.onChange(listener),
       createReconciler: () => this.createReconciler(),
-    }).start()
+    })
     this.managers.push({ name, thread, consensus, storage, store, members, records })
   }
 

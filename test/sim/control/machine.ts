@@ -6,7 +6,7 @@ import type { Random } from '#mesh/base/random.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
 import type { DiskFault } from '#model/observed.ts'
 import { Agent } from '#node/agent/agent.ts'
-import { Leader } from '#manager/leader/leader.ts'
+import { manageTasks } from '#manager/leader/leader-loop.ts'
 import { feedAgent } from '#node/state/agent-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
@@ -46,7 +46,7 @@ interface Incarnation {
   readonly clock: MachineClock
   readonly session: EngineSession
   readonly store: ClusterStore
-  readonly leader: Leader | null
+  readonly leader: Disposable | null
   readonly daemon: TransferDaemon
 }
 
@@ -105,7 +105,7 @@ export class ControlMachine {
     this.#incarnation = null
     incarnation.clock.end()
     incarnation.session.end()
-    incarnation.leader?.stop()
+    incarnation.leader?.[Symbol.dispose]()
     incarnation.store[Symbol.dispose]()
     const { feeds, gossip, membership, raft, connectivity } = this.#world
     for (const part of [feeds, gossip, membership, raft]) part.onCrash(this.id)
@@ -119,11 +119,12 @@ export class ControlMachine {
     this.engine.exitAll()
   }
 
-  #startLeader(store: ClusterStore, clock: MachineClock): Leader {
+  #startLeader(store: ClusterStore, clock: MachineClock): Disposable {
     const world = this.#world
     const { raft, random } = world
-    const leader = new Leader({
-      mesh: {
+    return manageTasks({
+      node: {
+        watchCatalog: () => () => {},
         propose: (changes) => this.#propose(store, clock, changes),
         barrier: () => raft.barrier(this.id),
         watchLeader: (listener) => raft.watch(this.id, listener),
@@ -135,8 +136,6 @@ export class ControlMachine {
       log: silentLog,
       createReconciler: () => new CheckedReconciler((detail) => world.report('passes', detail)),
     })
-    leader.start()
-    return leader
   }
 
   /** The leader proposes synchronously after its pass, so the store still holds what it read. */

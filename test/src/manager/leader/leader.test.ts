@@ -6,18 +6,21 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
 import type { LeaderView } from '#mesh/node/mesh-node.ts'
-import { Leader } from '#manager/leader/leader.ts'
+import { manageTasks } from '#manager/leader/leader-loop.ts'
+import { Reconciler } from '#manager/orchestrator/reconcile.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** Each leader gets its own seed, so that two leaders never generate the same ids. */
 let nextSeed = 1
 
-/** A `Leader` on a fake mesh whose writes can be delayed, rejected or lost. */
+/** `manageTasks` on a fake mesh whose writes can be delayed, rejected or lost. */
 class FakeManager {
   readonly cluster: FakeCluster
   readonly clock: FakeClock
   readonly writtenAtMs: number[] = []
+  readonly errors: unknown[] = []
+  createReconciler = (): Reconciler => new Reconciler()
   barriers = 0
   outstanding = 0
   maxOutstanding = 0
@@ -30,7 +33,7 @@ class FakeManager {
   barrierFault: MeshError | null = null
   /** Faults for the next proposals, in order; null lets one through. */
   faults: (MeshError | 'refuse' | null)[] = []
-  readonly leader: Leader
+  readonly leader: ReturnType<typeof manageTasks>
   #localCatalog: FakeCluster['catalog']
   #onLeaderChange: (view: LeaderView) => void = () => {}
   #onViewChange: () => void = () => {}
@@ -40,8 +43,9 @@ class FakeManager {
     this.cluster = cluster
     this.clock = clock
     this.#localCatalog = cluster.catalog
-    this.leader = new Leader({
-      mesh: {
+    this.leader = manageTasks({
+      node: {
+        watchCatalog: () => () => {},
         propose: (changes) => this.#propose(changes),
         barrier: () => this.#barrier(),
         watchLeader: (listener) => {
@@ -56,9 +60,9 @@ class FakeManager {
       },
       clock: this.clock,
       random: new SeededRandom(nextSeed++),
-      log: silentLog,
+      log: { ...silentLog, error: ({ err }) => void this.errors.push(err) },
+      createReconciler: () => this.createReconciler(),
     })
-    this.leader.start()
   }
 
   elect(term: number, isSelf = true): void {
@@ -230,6 +234,22 @@ test('backs off without a quorum, and continues when there is one', async () => 
   assert.equal(mesh.cluster.tasks.length, 2)
 })
 
+test('logs a bug in a pass, and repeats the pass with a new reconciler', async () => {
+  const mesh = meshWithService()
+  const bug = new TypeError('a rule is wrong')
+  const broken = Object.assign(new Reconciler(), {
+    pass: () => {
+      throw bug
+    },
+  })
+  const reconcilers: Reconciler[] = [broken]
+  mesh.createReconciler = () => reconcilers.pop() ?? new Reconciler()
+  mesh.elect(1)
+  await mesh.clock.run(1000)
+  assert.deepEqual(mesh.errors, [bug])
+  assert.equal(mesh.cluster.tasks.length, 2)
+})
+
 test('fencing rejects the pass of a deposed leader', async () => {
   const former = meshWithService()
   const next = new FakeManager(former.cluster, former.clock)
@@ -259,7 +279,7 @@ test('fencing rejects a write of the same leader that is applied late', async ()
 test('proposes nothing after it is deposed or stopped', async () => {
   for (const end of [
     (mesh: FakeManager): void => mesh.elect(2, false),
-    (mesh: FakeManager): void => mesh.leader.stop(),
+    (mesh: FakeManager): void => mesh.leader[Symbol.dispose](),
   ]) {
     const mesh = meshWithService()
     mesh.elect(1)
@@ -268,7 +288,7 @@ test('proposes nothing after it is deposed or stopped', async () => {
     mesh.change(() => mesh.cluster.scale('web', 9))
     await mesh.clock.run(5000)
     assert.equal(mesh.cluster.tasks.length, 2)
-    assert.equal(mesh.leader.explanations().size, 0)
+    assert.equal(mesh.leader.current, null)
   }
 })
 
@@ -290,5 +310,5 @@ test('explains why a service is pending', async () => {
   mesh.elect(1)
   await mesh.clock.run(1000)
   const { id } = mesh.cluster.service('web')
-  assert.match(mesh.leader.explanations().get(id)?.hint ?? '', /join-token/)
+  assert.match(mesh.leader.current?.explanations.get(id)?.hint ?? '', /join-token/)
 })

@@ -28,7 +28,6 @@ export class NotifiedCluster extends FakeCluster {
   readonly messages: SentMessage[] = []
   /** By the name of the manager. The default is a new one. */
   readonly certificates = new Map<string, string>()
-  leader: string | null = 'n1'
   isLeaderStalled = false
   /** Proposals fail, although the leader stays. */
   rejectsWrites = false
@@ -40,6 +39,8 @@ export class NotifiedCluster extends FakeCluster {
   readonly #ids = new SeededRandom(3)
   readonly #daemons = new Map<string, Disposable>()
   readonly #files = new Map<string, Uint8Array>()
+  readonly #leaderListeners = new Set<() => void>()
+  #leader: string | null = 'n1'
   #taken = 0
 
   constructor() {
@@ -52,6 +53,15 @@ export class NotifiedCluster extends FakeCluster {
 
   get receivers() {
     return reportReceivers(this.catalog, clusterId)
+  }
+
+  get leader(): string | null {
+    return this.#leader
+  }
+
+  set leader(name: string | null) {
+    this.#leader = name
+    for (const listener of this.#leaderListeners) listener()
   }
 
   put(kind: string, id: string, body: object): void {
@@ -125,14 +135,23 @@ export class NotifiedCluster extends FakeCluster {
       if (this.leader === null || this.isLeaderStalled)
         throw new MeshError({ code: 'raft/no-leader' })
     }
+    const leader = () => ({
+      leader: this.leader === null ? null : idOf(this.leader),
+      isSelf: this.leader === name,
+      term: 1,
+    })
     return {
       self: idOf(name),
       clusterId,
       role: 'manager',
-      leader: () => {
-        const leader = this.leader === null ? null : idOf(this.leader)
-        return { leader, isSelf: this.leader === name, term: 1 }
+      leader,
+      watchLeader: (listener) => {
+        const notify = (): void => listener(leader())
+        this.#leaderListeners.add(notify)
+        notify()
+        return () => void this.#leaderListeners.delete(notify)
       },
+      watchCatalog: () => () => {},
       stallError: () =>
         this.isLeaderStalled && this.leader === name
           ? new MeshError({ code: 'storage/full' })
