@@ -20,6 +20,7 @@ test('leaders, agents and engines keep the invariants under faults, and converge
   assert.ok(search.passes > seeds * 100, `${search.passes} passes`)
   assert.ok(search.starts > seeds * 30, `${search.starts} containers`)
   assert.ok(search.handovers > 0, `${search.handovers} starts on earlier data`)
+  assert.ok(search.backups > 0, `${search.backups} backups of stopped volumes`)
   assert.ok(search.elections > seeds * 3, `${search.elections} elections`)
   assert.ok(search.faults.total > seeds * 50, `${search.faults.total} faults`)
 })

@@ -19,7 +19,7 @@ interface Replica {
   /** The index that this node has applied. It survives a restart. */
   index: number
   isDue: boolean
-  listener: ((delta: CatalogDelta) => void) | null
+  readonly listeners: Set<(delta: CatalogDelta) => void>
   waiting: { readonly index: number; readonly resolve: () => void }[]
 }
 
@@ -35,7 +35,7 @@ export class CatalogFeeds {
     this.#deps = deps
     const { connectivity, log } = deps
     for (const node of connectivity.nodes) {
-      this.#replicas.set(node, { index: 0, isDue: false, listener: null, waiting: [] })
+      this.#replicas.set(node, { index: 0, isDue: false, listeners: new Set(), waiting: [] })
     }
     log.onCommit(() => this.#feedAll())
     connectivity.onChange(() => this.#feedAll())
@@ -43,15 +43,15 @@ export class CatalogFeeds {
 
   watch(node: NodeId, listener: (delta: CatalogDelta) => void): () => void {
     const replica = this.#replicaOf(node)
-    replica.listener = listener
+    replica.listeners.add(listener)
     listener(this.#snapshotFor(node, replica.index))
-    return () => (replica.listener = null)
+    return () => void replica.listeners.delete(listener)
   }
 
   /** Drops the subscriptions of a node whose daemon has stopped. */
   onCrash(node: NodeId): void {
     const replica = this.#replicaOf(node)
-    replica.listener = null
+    replica.listeners.clear()
     replica.waiting = []
   }
 
@@ -93,11 +93,11 @@ export class CatalogFeeds {
     const upTo = isCurrent ? log.index : Math.max(replica.index, ...sources)
     if (!isManager && upTo > replica.index) {
       replica.index = upTo
-      replica.listener?.(this.#snapshotFor(node, upTo))
+      for (const listener of replica.listeners) listener(this.#snapshotFor(node, upTo))
     }
     while (isManager && replica.index < upTo) {
       const delta = log.delta(++replica.index)
-      if (delta !== undefined) replica.listener?.(delta)
+      if (delta !== undefined) for (const listener of replica.listeners) listener(delta)
     }
     const done = replica.waiting.filter(({ index }) => index <= replica.index)
     replica.waiting = replica.waiting.filter(({ index }) => index > replica.index)

@@ -7,6 +7,7 @@ import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
 import type { Trace } from '../digest.ts'
 import type { ReportViolation } from '../seed-search.ts'
+import { BackupChecker } from './backup-checker.ts'
 import type { CommittedLog, Commit } from './committed-log.ts'
 import type { Connectivity } from './connectivity.ts'
 import type { FaultyEngine } from './faulty-engine.ts'
@@ -49,6 +50,7 @@ export class ControlChecker {
   readonly #abandoned = new Set<string>()
   readonly #stopRequestedAtMs = new Map<string, number>()
   readonly volumes = new VolumeChecker((rule, detail) => this.#report(rule, detail))
+  readonly backups = new BackupChecker((rule, detail) => this.#report(rule, detail))
   passes = 0
   starts = 0
 
@@ -77,7 +79,9 @@ export class ControlChecker {
     }
   }
 
-  onCommit({ before, after, transaction }: Commit): void {
+  onCommit(commit: Commit): void {
+    this.backups.onCommit(commit)
+    const { before, after, transaction } = commit
     const { trace, raft } = this.#world
     trace.record(transaction.request)
     trace.mix(after.index, transaction.changes.length)

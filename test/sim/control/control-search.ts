@@ -7,16 +7,25 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
   starts = 0
   handovers = 0
   moves = 0
+  backups = 0
   slowestMs = 0
 
   protected simulate(seed: number): Promise<ControlOutcome> {
     return simulateControl(seed)
   }
 
-  protected count({ passes, starts, handovers, moves, convergedMs }: ControlOutcome): void {
+  protected count({
+    passes,
+    starts,
+    handovers,
+    moves,
+    backups,
+    convergedMs,
+  }: ControlOutcome): void {
     this.passes += passes
     this.starts += starts
     this.moves += moves
+    this.backups += backups
     this.handovers += handovers
     this.slowestMs = Math.max(this.slowestMs, convergedMs ?? 0)
   }
@@ -26,6 +35,7 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
       `${this.passes} passes of ${this.elections} leaders, ${this.starts} containers started`,
       `${this.handovers} containers started on the data of an earlier one`,
       `${this.moves} containers started on a volume that had moved`,
+      `${this.backups} backups of stopped volumes`,
       `converged at most ${Math.round(this.slowestMs / 1000)} s after the last fault`,
       `${this.faults.total} faults and operator actions:`,
     ]

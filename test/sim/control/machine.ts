@@ -1,11 +1,12 @@
 import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId, NodeRole } from '#mesh/base/ids.ts'
 import { isJsonObject } from '#mesh/base/json.ts'
-import { silentLog } from '#mesh/base/log.ts'
+import { silentLog, type Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
 import type { DiskFault } from '#model/observed.ts'
 import { Agent } from '#node/agent/agent.ts'
+import { manageBackups, type BackupLoopDeps } from '#manager/backup/backup-loop.ts'
 import { manageTasks } from '#manager/leader/leader-loop.ts'
 import { feedAgent } from '#node/state/agent-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
@@ -19,6 +20,7 @@ import type { ControlChecker } from './checker.ts'
 import type { CommittedLog } from './committed-log.ts'
 import type { Connectivity } from './connectivity.ts'
 import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
+import { performBackups } from './simulated-backups.ts'
 import type { SimulatedGossip } from './simulated-gossip.ts'
 import type { SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
@@ -120,22 +122,36 @@ export class ControlMachine {
   }
 
   #startLeader(store: ClusterStore, clock: MachineClock): Disposable {
-    const world = this.#world
-    const { raft, random } = world
-    return manageTasks({
-      node: {
-        watchCatalog: () => () => {},
-        propose: (changes) => this.#propose(store, clock, changes),
-        barrier: () => raft.barrier(this.id),
-        watchLeader: (listener) => raft.watch(this.id, listener),
+    const { raft, feeds, gossip, random, report } = this.#world
+    const { id } = this
+    const node: BackupLoopDeps['node'] = {
+      self: id,
+      propose: (changes) => {
+        const request = `backup ${id} ${this.#proposals++}`
+        return raft.propose(id, { request, atMs: clock.nowMs(), changes })
       },
-      view: () => store.view,
-      watchView: (listener) => store.onChange(listener),
-      clock,
-      random,
-      log: silentLog,
-      createReconciler: () => new CheckedReconciler((detail) => world.report('passes', detail)),
-    })
+      barrier: () => raft.barrier(id),
+      watchLeader: (listener) => raft.watch(id, listener),
+      watchCatalog: (listener) => feeds.watch(id, listener),
+      watchRecords: (listener) => gossip.watch(id, listener),
+    }
+    // A controller survives a bug in a pass, and only logs it.
+    const log: Log = {
+      ...silentLog,
+      error: ({ err }, message) => report('no bugs', `${message}: ${(err as Error).stack}`),
+    }
+    const shared = { view: () => store.view, clock, random, log }
+    const scope = new DisposableStack()
+    scope.use(
+      manageTasks({
+        ...shared,
+        node: { ...node, propose: (changes) => this.#propose(store, clock, changes) },
+        watchView: (listener) => store.onChange(listener),
+        createReconciler: () => new CheckedReconciler((detail) => report('passes', detail)),
+      }),
+    )
+    scope.use(manageBackups({ ...shared, node, derivePassword: (_password, name) => name }))
+    return scope
   }
 
   /** The leader proposes synchronously after its pass, so the store still holds what it read. */
@@ -200,6 +216,12 @@ export class ControlMachine {
       },
       publish: (key, value) => gossip.publish(id, key, value),
       onChanged: (name) => volumes.refresh(name),
+    })
+    performBackups({
+      ...daemon,
+      clock,
+      random,
+      publish: (key, value) => gossip.publish(id, key, value),
     })
     await agent.start()
     agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })

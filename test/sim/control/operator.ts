@@ -1,7 +1,10 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change, StoredObject } from '#mesh/catalog/types.ts'
-import { typedBody } from '#model/catalog-object.ts'
+import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
+import { withRequest } from '#model/backup/planning/plan.ts'
+import { targetKind, type BackupTarget } from '#model/backup/target.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
@@ -28,6 +31,22 @@ const actions = [
 ] as const
 const zones = ['a', 'b', 'c']
 
+const target: BackupTarget = {
+  Name: 'offsite',
+  Address: 's3:backups.test/cluster',
+  Password: 'secret',
+  Schedule: '0 3 * * *',
+  TimeZone: 'UTC',
+}
+const backupPeriodMs = 20_000
+
+const targetObject = (body: BackupTarget) => ({
+  kind: targetKind,
+  id: body.Name,
+  claims: [],
+  body: toJson(body),
+})
+
 /** Makes a random change to a service or a node every few seconds. */
 export class Operator {
   readonly #world: ControlWorld
@@ -41,7 +60,8 @@ export class Operator {
   }
 
   start(): void {
-    this.#write(createNetwork)
+    this.#write(createNetwork, { kind: 'create', object: targetObject(target) })
+    this.#world.clock.every(backupPeriodMs, () => this.#requestBackup())
     for (const spec of specs) this.#create(spec)
     this.#scheduleNext()
   }
@@ -49,6 +69,9 @@ export class Operator {
   /** Sets the final desired state: working images, and all nodes active and eligible. */
   stop(): void {
     this.#isStopped = true
+    // The runs that have begun must end. No other may start, because it would be a write of a stable cluster.
+    const object = targetObject({ ...target, IsReadOnly: true })
+    this.#write({ kind: 'update', object, ifVersion: null })
     for (const node of this.#objects('node')) {
       this.#write(updateNode(node, { Availability: 'active', Labels: { zone: 'a' } }))
     }
@@ -142,6 +165,13 @@ export class Operator {
     const fields = { Id: generateId(random), To, StartedAt: formatRfc3339(clock.nowMs()) }
     const bodies = startTransfer(groupOf(log.catalog, volume), { ...fields, Cause: 'move' })
     this.#write(...bodies.map(([member, body]) => updateVolume(member, body)))
+  }
+
+  #requestBackup(): void {
+    const subjects = backupSubjectsOf(this.#world.log.catalog).filter(({ volume }) => volume)
+    if (this.#isStopped || subjects.length === 0) return
+    const subject = this.#world.pick(subjects)
+    this.#write(...putRepository(subject, withRequest(subject.body, 'backup')))
   }
 
   #prune({ name }: VolumeView): void {

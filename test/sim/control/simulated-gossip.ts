@@ -22,7 +22,7 @@ interface NodeRecords {
 interface Receiver {
   readonly known: Map<NodeId, NodeRecords>
   isDue: boolean
-  listener: ((records: readonly DiscoveryRecord[]) => void) | null
+  readonly listeners: Set<(records: readonly DiscoveryRecord[]) => void>
 }
 
 const spreadMs = 120
@@ -36,7 +36,7 @@ export class SimulatedGossip {
   constructor(deps: SimulatedGossipDeps) {
     this.#deps = deps
     for (const node of deps.connectivity.nodes) {
-      this.#receivers.set(node, { known: new Map(), isDue: false, listener: null })
+      this.#receivers.set(node, { known: new Map(), isDue: false, listeners: new Set() })
     }
     deps.connectivity.onChange(() => this.#scheduleAll())
   }
@@ -50,7 +50,7 @@ export class SimulatedGossip {
   }
 
   onCrash(node: NodeId): void {
-    this.#receiverOf(node).listener = null
+    this.#receiverOf(node).listeners.clear()
   }
 
   publish(node: NodeId, key: string, value: Json | null): void {
@@ -64,10 +64,10 @@ export class SimulatedGossip {
 
   watch(node: NodeId, listener: (records: readonly DiscoveryRecord[]) => void): () => void {
     const receiver = this.#receiverOf(node)
-    receiver.listener = listener
+    receiver.listeners.add(listener)
     for (const [writer, records] of receiver.known)
       listener(changesBetween(writer, noRecords, records))
-    return () => (receiver.listener = null)
+    return () => void receiver.listeners.delete(listener)
   }
 
   /** The records of `writer` as the node `by` knows them. */
@@ -111,7 +111,7 @@ export class SimulatedGossip {
   #apply(receiver: Receiver, writer: NodeId, now: NodeRecords): void {
     const changes = changesBetween(writer, receiver.known.get(writer) ?? noRecords, now)
     receiver.known.set(writer, now)
-    if (changes.length > 0) receiver.listener?.(changes)
+    if (changes.length > 0) for (const listener of receiver.listeners) listener(changes)
   }
 }
 

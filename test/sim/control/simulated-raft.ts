@@ -34,7 +34,7 @@ const noLeader: LeaderView = { leader: null, isSelf: false, term: 0 }
 export class SimulatedRaft {
   readonly #deps: SimulatedRaftDeps
   readonly #views = new Map<NodeId, LeaderView>()
-  readonly #watchers = new Map<NodeId, (view: LeaderView) => void>()
+  readonly #watchers = new Map<NodeId, Set<(view: LeaderView) => void>>()
   #leader: NodeId | null = null
   #term = 0
   #silentSinceMs: number | null = null
@@ -56,9 +56,9 @@ export class SimulatedRaft {
   }
 
   watch(node: NodeId, listener: (view: LeaderView) => void): () => void {
-    this.#watchers.set(node, listener)
+    const listeners = this.#watchers.getOrInsert(node, new Set()).add(listener)
     listener(this.view(node))
-    return () => this.#watchers.delete(node)
+    return () => void listeners.delete(listener)
   }
 
   /** Drops the state of a node whose daemon has stopped. */
@@ -174,7 +174,7 @@ export class SimulatedRaft {
 
   #setView(node: NodeId, view: LeaderView): void {
     this.#views.set(node, view)
-    this.#watchers.get(node)?.(view)
+    for (const listener of this.#watchers.get(node) ?? []) listener(view)
   }
 
   #networkDelay(): Promise<void> {

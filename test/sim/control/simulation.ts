@@ -4,6 +4,7 @@ import { servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
 import type { SeedResult } from '../seed-search.ts'
+import { findOpenBackup } from './backup-checker.ts'
 import { describeTask } from './checker.ts'
 import { FaultInjector } from './fault-injector.ts'
 import { findViolatedConstraint } from './placement-checks.ts'
@@ -27,6 +28,8 @@ export interface ControlOutcome extends SeedResult {
   readonly handovers: number
   /** Those of them whose data had moved to another machine. */
   readonly moves: number
+  /** Backups of volumes, for which the leader stopped their tasks. */
+  readonly backups: number
   readonly entries: number
 }
 
@@ -53,6 +56,7 @@ export async function simulateControl(
     starts: world.checker.starts,
     handovers: world.checker.volumes.handovers,
     moves: world.checker.volumes.moves,
+    backups: world.checker.backups.stored,
     elections: world.raft.elections,
     entries: world.log.index,
     faults: world.eventCounts,
@@ -88,6 +92,8 @@ async function converge(world: ControlWorld): Promise<number | null> {
  */
 function findDivergence(world: ControlWorld): string | null {
   const { catalog } = world.log
+  const openBackup = findOpenBackup(catalog)
+  if (openBackup !== null) return openBackup
   const tasks = tasksOf(catalog)
   for (const service of servicesOf(catalog)) {
     const isBatch = service.name === 'batch'

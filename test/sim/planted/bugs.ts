@@ -7,6 +7,8 @@ export interface PlantedBug {
   readonly replace: string
   /** The control simulation must find it by a rule for data. Other bugs are for that of Raft. */
   readonly isAboutData?: true
+  /** The control simulation must find it by a rule for backups. */
+  readonly isAboutBackups?: true
   /** The simulation with a hostile worker must find it. */
   readonly isAboutTrust?: true
 }
@@ -122,6 +124,20 @@ export const plantedBugs: readonly PlantedBug[] = [
     find: "    other.desired === 'remove' ||\n",
     replace: '',
     isAboutData: true,
+  },
+  {
+    name: 'a volume stays held after its backup',
+    file: 'src/model/backup/planning/plan.ts',
+    find: 'if (IsHeldForBackup === held.has(volume.id)) return []',
+    replace: 'if (IsHeldForBackup || !held.has(volume.id)) return []',
+    isAboutBackups: true,
+  },
+  {
+    name: 'a late write about a backup replaces a newer one',
+    file: 'src/model/backup/planning/coverage.ts',
+    find: 'ifVersion: stored.version',
+    replace: 'ifVersion: null',
+    isAboutBackups: true,
   },
   {
     name: 'a signature does not cover the kind of a statement',

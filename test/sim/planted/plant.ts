@@ -36,7 +36,8 @@ export async function searchForBug(
     }
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
-    const simulation = bug.isAboutData ? 'control' : bug.isAboutTrust ? 'hostile' : 'raft'
+    const isControl = bug.isAboutData ?? bug.isAboutBackups
+    const simulation = isControl ? 'control' : bug.isAboutTrust ? 'hostile' : 'raft'
     return await runSearch(folder, options, simulation)
   } finally {
     await rm(folder, { recursive: true })
