@@ -7,7 +7,6 @@ import { protectedFiles, loadNodeState } from '#mesh/node/node-state.ts'
 import { startMeshNode } from '#mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
-import { LocalEngine } from '#api/server/local-engine.ts'
 import { collectTraffic } from '#api/traffic/handlers.ts'
 import { Waker } from '#api/traffic/waker.ts'
 import { AuditLog } from '#api/recorders/audit-log.ts'
@@ -218,9 +217,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   await readEdgeLabels(store.view.catalog)
   const shared = { node, view: () => store.view, clock, random, log }
   const peers = connectPeers(node, store, scope)
-  const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
-  scope.defer(() => engine?.close())
-  const usage = createUsage(shared, engine)
+  const docker = new DockerClient(config.dockerSocket)
+  const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(
     startLeader({
       ...shared,
@@ -277,7 +275,6 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     if (!ingress.isServing) tables.stopWaiting()
   })
 
-  const docker = new DockerClient(config.dockerSocket)
   const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
     tables.setNameServers(dns.servers),
   )

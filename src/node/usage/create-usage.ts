@@ -1,9 +1,13 @@
 import type { Random } from '#mesh/base/random.ts'
+import { DockerCalls } from '../containers/docker/calls.ts'
+import type { DockerClient } from '../containers/docker/docker-client.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { TrafficMeter } from './traffic-meter.ts'
 import { TrafficRecorder } from './traffic-recorder.ts'
 import { TrafficReporter } from './traffic-reporter.ts'
-import { UsageSampler, type SamplerDeps, type StatsEngine } from './usage-sampler.ts'
+import { UsageSampler, type SamplerDeps } from './usage-sampler.ts'
+
+const statsTimeoutMs = 3000
 
 /** The parts that measure one node. */
 export interface UsageSources {
@@ -19,16 +23,16 @@ export interface UsageSources {
  * Creates the parts that measure a node. They exist before its ingress, because the leader's
  * controllers do. Until `follow` is called, their reports say that they are incomplete.
  *
- * @param engine - Null with the `process` runtime.
+ * @param client - Null with the `process` runtime.
  */
 export function createUsage(
   deps: SamplerDeps & { readonly random: Random },
-  engine: StatsEngine | null,
+  client: DockerClient | null,
 ) {
   let followed: Pick<IngressSupervisor, 'networks' | 'onCounts'> | null = null
   const traffic = new TrafficRecorder(deps)
   const meter = new TrafficMeter(deps)
-  const sampler = new UsageSampler(deps, engine)
+  const sampler = new UsageSampler(deps, client && statsOf(client, new DockerCalls(deps.clock)))
   const networks = () => followed?.networks ?? null
   const reporter = new TrafficReporter({ ...deps, meter, sampler, networks })
   const follow = (ingress: IngressSupervisor): void => {
@@ -38,3 +42,12 @@ export function createUsage(
   }
   return { traffic, meter, sampler, reporter, follow }
 }
+
+const statsOf =
+  ({ docker }: DockerClient, calls: DockerCalls) =>
+  (id: string) => {
+    const options = { stream: false, 'one-shot': true } as const
+    const read = (abortSignal: AbortSignal) =>
+      docker.getContainer(id).stats({ ...options, abortSignal } as typeof options)
+    return calls.run(read, statsTimeoutMs).catch(() => null)
+  }

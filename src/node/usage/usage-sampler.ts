@@ -50,22 +50,19 @@ export interface SamplerDeps {
   readonly log: Log
 }
 
-/** This node's Docker engine. */
-export interface StatsEngine {
-  /** Resolves with the response to a GET of `url`, or with null if the engine does not give it promptly. */
-  optionalJson(url: string): Promise<unknown>
-}
+/** Resolves with the engine's statistics of a container, or with null if it does not give them promptly. */
+type EngineStats = (containerId: string) => Promise<unknown>
 
 /** Measures CPU and memory when it is asked, and at no other time. */
 export class UsageSampler {
   readonly #deps: SamplerDeps
-  readonly #engine: StatsEngine | null
+  readonly #engine: EngineStats | null
   #last: UsageSample | null = null
   #usage = noUsage
   #measuring: Promise<void> | null = null
 
   /** @param engine - Null with the `process` runtime. */
-  constructor(deps: SamplerDeps, engine: StatsEngine | null) {
+  constructor(deps: SamplerDeps, engine: EngineStats | null) {
     this.#deps = deps
     this.#engine = engine
   }
@@ -127,8 +124,7 @@ export class UsageSampler {
     const deadlineMs = clock.monotonicMs() + maxEngineMs
     while (records.length > 0 && clock.monotonicMs() < deadlineMs) {
       const requests = records.splice(0, maxEngineRequests).map(async ([task, { containerId }]) => {
-        const url = `/containers/${containerId}/stats?stream=false&one-shot=true`
-        add(task, parseEngineStats(await this.#engine?.optionalJson(url)))
+        add(task, parseEngineStats(await this.#engine?.(containerId)))
       })
       await Promise.all(requests)
     }

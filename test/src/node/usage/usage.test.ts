@@ -62,7 +62,7 @@ test('asks the engine about a container that it cannot see, once for all callers
   const view = () => ({ catalog, observed: { ...observed, tasks } })
   let calls = 0
   let isHung = false
-  const optionalJson = async () => {
+  const readStats = async () => {
     calls++
     if (isHung) await new Promise(() => {})
     return {
@@ -70,7 +70,7 @@ test('asks the engine about a container that it cannot see, once for all callers
       memory_stats: { usage: 5000, stats: { inactive_file: 1000 } },
     }
   }
-  const sampler = new UsageSampler({ clock, node, view, log: silentLog }, { optionalJson })
+  const sampler = new UsageSampler({ clock, node, view, log: silentLog }, readStats)
   const expected = { Cpus: 0.25, MemoryBytes: 4000 }
   const reads = Promise.all([sampler.read(), sampler.read()])
   await clock.run(600)
