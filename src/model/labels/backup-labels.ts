@@ -1,5 +1,5 @@
 // The `mesh.backup` labels of a service, which apply to its kept volumes.
-import { oneOf, readerOf, type LabelRow, type LabelValues, type ValueParser } from './label-row.ts'
+import { oneOf, readerOf, type LabelRows, type LabelValues, type ValueParser } from './label-row.ts'
 import { cronPattern, timeZoneName } from './schedule-labels.ts'
 
 /** How the files of a volume are read while tasks use it. */
@@ -36,8 +36,7 @@ const shellCommand: ValueParser<string> = {
   parse: (text) => (text.trim() === '' ? null : text),
 }
 
-/** The rows of these labels. They need no parent, because a target has a schedule too. */
-export const backupLabels = {
+const rows = {
   [backupLabel]: {
     section,
     description: "When to back up, as for mesh.schedule, or off. Default: the target's schedule.",
@@ -80,9 +79,11 @@ export const backupLabels = {
     description: "Checks a trial restore, in the service's image.",
     ...shellCommand,
   },
-} satisfies Record<string, LabelRow>
+} satisfies LabelRows
 
-const read = readerOf(backupLabels)
+/** The rows of these labels. They need no parent, because a target has a schedule too. */
+export const backupLabels: LabelRows = rows
+const read = readerOf(rows)
 
 /** Whether a label is one of `backupLabels`. */
 export const isBackupLabel = (label: string): boolean => Object.hasOwn(backupLabels, label)

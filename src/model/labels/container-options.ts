@@ -3,7 +3,7 @@ import { canonicalIp, isBindableIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 import { parseByteSize } from '../formats/units.ts'
 import type { HostModePort } from '../docker.ts'
-import { oneOf, readerOf, trueOrFalse, type LabelRow, type LabelValues } from './label-row.ts'
+import { oneOf, readerOf, trueOrFalse, type LabelRows, type LabelValues } from './label-row.ts'
 
 /** A device of the node in a container, as in the engine's `HostConfig.Devices`. */
 export interface DeviceMapping {
@@ -60,8 +60,7 @@ export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
 const section = 'Containers'
 
-/** The rows of these labels. */
-export const containerLabelRows = {
+const rows = {
   'mesh.container.shm-size': {
     section,
     description: 'The size of /dev/shm.',
@@ -113,9 +112,11 @@ export const containerLabelRows = {
     description: 'As docker run --privileged. The cluster must allow it.',
     ...trueOrFalse,
   },
-} satisfies Record<string, LabelRow>
+} satisfies LabelRows
 
-const read = readerOf(containerLabelRows)
+/** The rows of these labels. */
+export const containerLabelRows: LabelRows = rows
+const read = readerOf(rows)
 
 /** Reads the labels. A malformed one, which the API rejects, counts as absent. */
 export function containerOptionsOf(labels: LabelValues): ContainerOptions {

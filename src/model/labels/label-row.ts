@@ -33,13 +33,21 @@ export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly parent?: string
 }
 
-/** Returns a function that reads a label of `rows`. It gives null if that is absent or malformed. */
+/** Rows by label. `Values` has the type of each label's value. */
+export type LabelRows<Values = Record<string, unknown>> = {
+  readonly [Label in keyof Values]: LabelRow<Values[Label]>
+}
+
+/** Reads one label of a service. Returns null if it is absent or malformed. */
+export type LabelReader<Values> = <Label extends keyof Values & string>(
+  labels: LabelValues | undefined,
+  label: Label,
+) => Values[Label] | null
+
+/** Returns the reader of these rows. */
 export const readerOf =
-  <Values>(rows: { readonly [Label in keyof Values]: LabelRow<Values[Label]> }) =>
-  <Label extends keyof Values & string>(
-    labels: LabelValues | undefined,
-    label: Label,
-  ): Values[Label] | null => {
+  <Values>(rows: LabelRows<Values>): LabelReader<Values> =>
+  (labels, label) => {
     const text = labels?.[label]
     return text === undefined ? null : rows[label].parse(text)
   }

@@ -2,7 +2,7 @@
 import { Cron } from 'croner'
 import QuickLRU from 'quick-lru'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { oneOf, readerOf, type LabelRow, type LabelValues, type ValueParser } from './label-row.ts'
+import { oneOf, readerOf, type LabelRows, type LabelValues, type ValueParser } from './label-row.ts'
 
 /** When a job runs. */
 export interface Schedule {
@@ -45,8 +45,7 @@ export const timeZoneName: ValueParser<string> = {
 
 const option = { section: 'Jobs', parent: scheduleLabel } as const
 
-/** The rows of these labels. */
-export const scheduleLabels = {
+const rows = {
   [scheduleLabel]: {
     section: 'Jobs',
     description: 'When the job runs: five cron fields, six with seconds first, or @daily etc.',
@@ -67,9 +66,11 @@ export const scheduleLabels = {
     description: 'What happens if a run was missed. Default: run.',
     ...oneOf('run', 'skip'),
   },
-} satisfies Record<string, LabelRow>
+} satisfies LabelRows
 
-const read = readerOf(scheduleLabels)
+/** The rows of these labels. */
+export const scheduleLabels: LabelRows = rows
+const read = readerOf(rows)
 
 /** Reads the labels, or returns null without a schedule. A malformed one counts as absent. */
 export function scheduleOf(labels: LabelValues | undefined): Schedule | null {

@@ -1,8 +1,8 @@
 // The labels that belong to no port, container, schedule, backup or traffic feature.
-import { parseMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/mesh-route.ts'
 import { separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
-import type { LabelRow, LabelValues } from './label-row.ts'
+import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
 /** Default of `mesh.update.deadline`, as `progressDeadlineSeconds` in Kubernetes. */
 export const defaultUpdateDeadlineMs = 600_000
@@ -18,8 +18,23 @@ export const onDrainLabel = 'mesh.volume.on-drain'
 
 const duration = { values: 'a duration such as 10s, 1m30s or 2d', parse: parseDuration }
 
-/** The rows of these labels. */
-export const serviceLabels = {
+interface ServiceLabelValues {
+  readonly 'mesh.drain': number
+  readonly 'mesh.update.deadline': number
+  readonly 'mesh.job.timeout': number
+  readonly 'mesh.reschedule': number
+  readonly 'mesh.discovery': 'healthy' | 'started'
+  readonly 'mesh.prefer': 'any' | 'local'
+  readonly 'mesh.route': readonly MeshRoute[]
+  readonly 'mesh.edge.share-with': readonly string[]
+  readonly 'mesh.edge.escaped-separators': 'allow' | 'refuse'
+  readonly 'mesh.volume.cache': 'all' | readonly string[]
+  readonly 'mesh.volume.on-drain': 'move' | 'stay'
+  readonly 'mesh.stopped': boolean
+}
+
+/** The rows of these labels. Durations are in milliseconds. */
+export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.drain': {
     section: 'Services',
     description: 'How long open connections may continue before a task is stopped. Default: 10s.',
@@ -99,10 +114,10 @@ export const serviceLabels = {
     description: 'With true, the service has no tasks. meshctl import and service stop set it.',
     ...trueOrFalse,
   },
-} satisfies Record<string, LabelRow>
+}
 
 /** Reads one of `serviceLabels`. Returns null if it is absent or malformed. */
-export const readLabel = readerOf(serviceLabels)
+export const readLabel: LabelReader<ServiceLabelValues> = readerOf(serviceLabels)
 
 /** Whether a service with these labels is stopped. */
 export const isStopped = (labels?: LabelValues): boolean => readLabel(labels, stoppedLabel) === true

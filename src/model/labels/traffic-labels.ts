@@ -1,6 +1,6 @@
 // The labels with which the orchestrator acts on a service's traffic.
 import { parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
-import type { LabelRow, LabelValues } from './label-row.ts'
+import type { LabelRows, LabelValues } from './label-row.ts'
 
 /** One step of `mesh.canary`. */
 export interface CanaryStep {
@@ -66,8 +66,9 @@ export const scaleLabel = 'mesh.scale'
 export const rebalanceLabel = 'mesh.rebalance'
 
 /** Returns the label with the target of a metric. */
-export const scaleTargetLabel = <Metric extends ScaleMetric>(metric: Metric) =>
-  `${scaleLabel}.${metric}` as const
+export const scaleTargetLabel = <Metric extends ScaleMetric>(
+  metric: Metric,
+): `mesh.scale.${Metric}` => `${scaleLabel}.${metric}`
 
 const section = 'Traffic'
 const period = { values: 'a duration of at least 1s, such as 90s or 15m', parse: parsePeriod }
@@ -78,8 +79,7 @@ const maxReplicas = 10_000
 const defaultHoldMs = 60_000
 const defaultCpuShare = 0.7
 
-/** The rows of these labels. */
-export const trafficLabels = {
+const rows = {
   [canaryLabel]: {
     section,
     description:
@@ -156,9 +156,11 @@ export const trafficLabels = {
       "With true, tasks move to emptier nodes by themselves. Default: the cluster's --rebalance, which is off.",
     ...trueOrFalse,
   },
-} satisfies Record<string, LabelRow>
+} satisfies LabelRows
 
-const read = readerOf(trafficLabels)
+/** The rows of these labels. */
+export const trafficLabels: LabelRows = rows
+const read = readerOf(rows)
 
 /** Reads the labels. A malformed one, which the API rejects, counts as absent. */
 export function trafficSettingsOf(labels: LabelValues): TrafficSettings {
