@@ -289,8 +289,9 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const images = startImages(config.dataDir, { node, store, streams, disk, log })
   scope.use(shutdown.withDeadline('images', images))
   const parts = { config, runtime, node, store, ingress, streams, images, pausedForBackup, log }
-  const catalog = () => store.view.catalog
-  scope.use(serveBackupStore({ streams, catalog, dataDir: config.dataDir, log }))
+  const watchView = (listener: () => void) => store.onChange(listener)
+  const { dataDir } = config
+  scope.use(serveBackupStore({ streams, view: () => store.view, watchView, dataDir, clock, log }))
   const agent = await startAgent({
     ...parts,
     docker,

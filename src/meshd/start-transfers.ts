@@ -8,13 +8,15 @@ import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerImages } from '#node/containers/docker/images.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
-import { waitForView, type TransferContext } from '#node/transfer/transfer-context.ts'
+import { waitForView } from '#node/state/wait-for-view.ts'
+import type { TransferContext } from '#node/transfer/transfer-context.ts'
 import type { BackupFill } from '#node/transfer/incoming-transfer.ts'
 import { copyFault } from '#node/copy/programs.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import type { RunningAgent } from './start-agent.ts'
 import type { RunningBackups } from './start-backups.ts'
 
@@ -70,8 +72,8 @@ async function fillFromBackup(
 ): Promise<void> {
   const id = repositoryId(source.Target, source.Repository)
   const granted = () => grantedAccess(context.view().catalog, id, context.self)
-  const waiting = AbortSignal.any([fill.signal, AbortSignal.timeout(grantTimeoutMs)])
-  await waitForView(context, waiting, () => granted() !== undefined).catch(() => {})
+  using limit = deadline(context.clock, grantTimeoutMs, fill.signal)
+  await waitForView(context, limit.signal, () => granted() !== undefined).catch(() => {})
   const access = granted()
   if (access === undefined) throw copyFault(`this node has no access to target ${source.Target}`)
   await restoreInto(openRepository(access, fill.signal), { ...fill, snapshot: source.Snapshot })

@@ -167,6 +167,15 @@ describe('imports', () => {
     ])
   })
 
+  test('only one file of the daemon builds deadlines, so that all use the injected clock', () => {
+    const builder =
+      /AbortSignal\.timeout\(|(?:\.after|setTimeout)\([^;{}]{0,80}?=>\s*[\w.#]+\.abort\(/
+    assert.deepEqual(
+      pathsMatching(builder).filter((path) => /^src\/(?!clients\/|ingress\/)/.test(path)),
+      ['src/platform/runtime/deadline.ts'],
+    )
+  })
+
   test('only one file locates the files of the product', () => {
     assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
       'src/platform/runtime/paths.ts',

@@ -18,6 +18,7 @@ import { cronPattern, timeZoneName } from '#model/labels/schedule-labels.ts'
 import { nodesOf } from '#model/node.ts'
 import type { AddedBackupTarget, ApiBackupTarget } from '#model/responses/backups.ts'
 import { dataByName, touchName } from '#model/secrets/data-object.ts'
+import { deadline, DeadlineError } from '#platform/runtime/deadline.ts'
 import { newTargetPassword, repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
@@ -94,7 +95,8 @@ async function checkAndStore(
     Password: Password ?? newTargetPassword(),
   }
   const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
-  const restic = context.deps.openRepository(access, AbortSignal.timeout(checkTimeoutMs))
+  using limit = deadline(context.deps.clock, checkTimeoutMs)
+  const restic = context.deps.openRepository(access, limit.signal)
   const hadBackups = await checked(restic.exists(), wanted)
   if (!hadBackups) await checked(restic.ensure(), wanted)
   const object = { kind: targetKind, id: target.Name, claims: [], body: toJson(target) }
@@ -149,7 +151,7 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
         '`meshctl cluster recover` restores them; to add to them, give their password with --password-file',
       )
     }
-    const isTimedOut = error instanceof DOMException && error.name === 'TimeoutError'
+    const isTimedOut = error instanceof DeadlineError
     if (!isTimedOut && !(error instanceof MeshError)) throw error
     throw badRequest(
       `cannot use ${Address} for backups`,

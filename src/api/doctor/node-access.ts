@@ -1,6 +1,6 @@
 // What the doctor and the debug bundle share: this node's parts, and the limits of slow queries.
 import { json } from 'node:stream/consumers'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { ObservedParts } from '#node/doctor/node-parts.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -19,7 +19,7 @@ export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
   const readEngine =
     engine &&
     ((path: string) =>
-      withAbortTimeout(
+      withDeadline(
         clock,
         engineTimeoutMs,
         async (signal) => (await json(await engine.get(path, signal))) as JsonFields,

@@ -1,5 +1,6 @@
 import { createInterface } from 'node:readline'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../server/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */
@@ -58,21 +59,16 @@ export class EngineEvents {
     const { sinceNs, untilNs } = this.#query
     let nextNs = sinceNs !== null && sinceNs > this.#nowNs ? sinceNs : this.#nowNs + 1n
     if (untilNs !== null && untilNs < nextNs) return
-    const timeout = new AbortController()
-    const signal = AbortSignal.any([closed, timeout.signal])
     const remainingMs = untilNs === null ? Infinity : Number(untilNs - this.#nowNs) / 1e6
-    const cancel = this.#clock.after(remainingMs + optionalTimeoutMs, () => timeout.abort())
-    try {
-      while (!signal.aborted) {
-        for await (const line of this.#read(nextNs, untilNs, signal)) {
-          if (line.timeNs >= nextNs) nextNs = line.timeNs + 1n
-          yield line
-        }
-        if (untilNs !== null && this.#timeNs() + 1_000_000n >= untilNs) return
-        await sleep(this.#clock, reconnectMs, signal)
+    using limit = deadline(this.#clock, remainingMs + optionalTimeoutMs, closed)
+    const { signal } = limit
+    while (!signal.aborted) {
+      for await (const line of this.#read(nextNs, untilNs, signal)) {
+        if (line.timeNs >= nextNs) nextNs = line.timeNs + 1n
+        yield line
       }
-    } finally {
-      cancel()
+      if (untilNs !== null && this.#timeNs() + 1_000_000n >= untilNs) return
+      await sleep(this.#clock, reconnectMs, signal)
     }
   }
 

@@ -1,7 +1,7 @@
 // Finds networks: those of the cluster, and those of this node's engine.
 import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { Network } from '#model/docker.ts'
 import { overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -58,7 +58,7 @@ export async function listEngineNetworks(
     const networks = (await json(await engine.get(url, signal))) as ApiNetwork[] | null
     return (networks ?? []).filter(({ Labels }) => Labels?.[overlayLabel] === undefined)
   }
-  return withAbortTimeout(deps.clock, engineTimeoutMs, read).catch(() => null)
+  return withDeadline(deps.clock, engineTimeoutMs, read).catch(() => null)
 }
 
 /** Looks up one of the engine's networks by its name, its id or a prefix of its id. */

@@ -10,6 +10,7 @@ import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { volumeById } from '#model/volumes/volume.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ResticSnapshot } from '#node/backup/restic.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -95,7 +96,8 @@ async function list(
   }
   const access = accessTo(view.catalog, target, repository.Name, repositoryPassword)
   try {
-    const restic = context.deps.openRepository(access, AbortSignal.timeout(listTimeoutMs))
+    using limit = deadline(context.deps.clock, listTimeoutMs)
+    const restic = context.deps.openRepository(access, limit.signal)
     return { repository, backups: goodBackups(repository, await restic.snapshots()) }
   } catch (error) {
     return { ...stored, error: describeFault(error) }

@@ -8,6 +8,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
@@ -118,7 +119,8 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
         Credentials: Buffer.from(credentials).toString('base64'),
       }),
     }
-    const restic = context.deps.openRepository(access, AbortSignal.timeout(readTimeoutMs))
+    using limit = deadline(context.deps.clock, readTimeoutMs)
+    const restic = context.deps.openRepository(access, limit.signal)
     const backups = goodBackups({ Backups: [], Outcomes: {} }, await restic.snapshots())
     const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
     if (backup === undefined)

@@ -10,7 +10,7 @@ import { nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import { readErrorMessage, requestFromNode, requestTo, type NodeEndpoint } from './api-dialer.ts'
 
 const maxReportBytes = 8 * 1024 * 1024
@@ -110,7 +110,7 @@ export class FanOut {
     for (let attempt = 1; ; attempt++) {
       const endpoint = dialApi(id)
       const sentAtMs = clock.nowMs()
-      const result = await withAbortTimeout(clock, timeoutMs, async (timeout) => {
+      const result = await withDeadline(clock, timeoutMs, async (timeout) => {
         const signal = AbortSignal.any([timeout, query.signal ?? timeout])
         return readReport(await requestFromNode(endpoint, { method, path, signal, clock }), schema)
       }).catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
@@ -127,7 +127,7 @@ export class FanOut {
   async call(id: NodeId, call: RemoteCall): Promise<{ status: number; message: string }> {
     const { clock, dialApi, dialStream } = this.#deps
     const { method, path, timeoutMs, isSlow } = call
-    return withAbortTimeout(clock, timeoutMs, async (signal) => {
+    return withDeadline(clock, timeoutMs, async (signal) => {
       const request = requestTo(isSlow ? dialStream(id) : dialApi(id), path, { method, signal })
       // An error after the response has begun is reported by the response.
       request.on('error', () => {}).end()

@@ -7,7 +7,7 @@ import {
 import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '#mesh/base/clock.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
 import { readErrorMessage } from './api-dialer.ts'
@@ -103,7 +103,7 @@ export class LocalEngine {
   async json(url: string, method = 'GET'): Promise<unknown> {
     const read = async (signal: AbortSignal): Promise<unknown> =>
       json(await this.#call(clampVersion(url, await this.#probe(signal)), signal, method))
-    return withAbortTimeout(this.#clock, probeTimeoutMs, read).catch((error: Error) => {
+    return withDeadline(this.#clock, probeTimeoutMs, read).catch((error: Error) => {
       throw engineUnreachable(error.message)
     })
   }
@@ -114,7 +114,7 @@ export class LocalEngine {
    * @throws Error if the engine does not confirm it.
    */
   async remove(url: string): Promise<void> {
-    await withAbortTimeout(this.#clock, probeTimeoutMs, async (signal) =>
+    await withDeadline(this.#clock, probeTimeoutMs, async (signal) =>
       (await this.#call(url, signal, 'DELETE')).resume(),
     )
   }
@@ -125,7 +125,7 @@ export class LocalEngine {
    * @throws ApiError 503 if the engine does not respond within `timeoutMs`.
    */
   delete(url: string, timeoutMs: number): Promise<{ status: number; message: string }> {
-    return withAbortTimeout(this.#clock, timeoutMs, async (signal) => {
+    return withDeadline(this.#clock, timeoutMs, async (signal) => {
       const response = await this.#send(url, signal, 'DELETE')
       return { status: response.statusCode ?? 500, message: await readErrorMessage(response) }
     }).catch((error: Error) => {
@@ -148,7 +148,7 @@ export class LocalEngine {
   optionalJson(url: string): Promise<JsonFields | null> {
     const read = async (signal: AbortSignal): Promise<JsonFields> =>
       (await json(await this.get(url, signal))) as JsonFields
-    return withAbortTimeout(this.#clock, optionalTimeoutMs, read).catch(() => null)
+    return withDeadline(this.#clock, optionalTimeoutMs, read).catch(() => null)
   }
 
   /**
@@ -175,7 +175,7 @@ export class LocalEngine {
   }
 
   #probeWithin(timeoutMs: number): Promise<EngineStatus> {
-    return withAbortTimeout(this.#clock, timeoutMs, (signal) => this.#probe(signal))
+    return withDeadline(this.#clock, timeoutMs, (signal) => this.#probe(signal))
   }
 
   /**

@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { taskById, type TaskView } from '#model/task.ts'
 import { destroyWhenSilent } from '#wire/task-session/link.ts'
@@ -121,7 +121,7 @@ export class TaskSessions {
           .end()
       })
     const isUp = isPresent(presenceOf(deps.view().observed, node))
-    return withAbortTimeout(deps.clock, isUp ? relayTimeoutMs : downNodeTimeoutMs, send).catch(
+    return withDeadline(deps.clock, isUp ? relayTimeoutMs : downNodeTimeoutMs, send).catch(
       (error: Error) => {
         if (error instanceof ApiError) throw error
         const what = `node ${name}, which runs task ${fullTaskName(task)}, cannot be reached`

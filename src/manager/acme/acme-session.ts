@@ -49,7 +49,7 @@ export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
   /** P-256, PKCS#8. */
   readonly accountKeyPem: string
-  readonly clock: Pick<Clock, 'nowMs'>
+  readonly clock: Clock
   readonly signal: AbortSignal
 }
 
@@ -190,10 +190,10 @@ export class AcmeSession {
   }
 
   async #send(method: string, url: string, json?: object): Promise<HttpCallResult> {
-    const { acme, signal } = this.#options
+    const { acme, clock, signal } = this.#options
     if (!url.startsWith('https:')) throw orderError('rejected', `the CA's URL ${url} is not HTTPS`)
     const headers = json === undefined ? {} : { 'content-type': 'application/jose+json' }
-    return callHttp({ method, url, headers, json, caPem: acme.CaPem, signal })
+    return callHttp({ method, url, headers, json, caPem: acme.CaPem, clock, signal })
   }
 
   #accept(response: HttpCallResult): HttpCallResult {

@@ -1,11 +1,13 @@
 // HTTP requests to the CA and to DNS providers.
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
+import type { Clock } from '#mesh/base/clock.ts'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
 import type { OrderFault } from '#model/certificates/order-machine.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 
 /** A request. `json` becomes its body. */
 export interface HttpCall {
@@ -15,6 +17,7 @@ export interface HttpCall {
   readonly json?: unknown
   /** The roots to trust. The default is the public roots. */
   readonly caPem?: string | undefined
+  readonly clock: Clock
   readonly signal: AbortSignal
 }
 
@@ -47,9 +50,9 @@ export const orderError = (
  * @throws MeshError `acme/failed` if no complete response arrives within 30 s.
  */
 export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
-  const timeout = AbortSignal.timeout(timeoutMs)
+  using limit = deadline(call.clock, timeoutMs, call.signal)
   try {
-    const response = await send(call, AbortSignal.any([call.signal, timeout]))
+    const response = await send(call, limit.signal)
     const body = await readAtMost(response, maxResponseBytes)
     if (body === null) throw new Error('the response is too large')
     const json = tryParseJson(body.toString())
@@ -58,7 +61,7 @@ export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
   } catch (error) {
     // A failure to connect to several addresses is an AggregateError without a message.
     const cause: unknown = error instanceof AggregateError ? error.errors[0] : error
-    const why = timeout.aborted ? `no response in ${timeoutMs / 1000} s` : errorMessage(cause)
+    const why = limit.isExpired ? `no response in ${timeoutMs / 1000} s` : errorMessage(cause)
     throw orderError('unavailable', `the request to ${URL.parse(call.url)?.host} failed: ${why}`)
   }
 }

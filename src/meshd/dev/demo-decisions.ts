@@ -4,6 +4,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { canaryLabel, sleepLabel } from '#model/labels/traffic-labels.ts'
 import type { DecisionKind } from '#model/traffic/state.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { createSite, isSiteUp } from './demo-sites.ts'
 
 const pauseMs = 150
@@ -25,7 +27,8 @@ export async function showDecisions(
   print: (line: string) => void,
   stopping: AbortSignal,
 ): Promise<void> {
-  const signal = AbortSignal.any([stopping, AbortSignal.timeout(maxDurationMs)])
+  using limit = deadline(systemClock, maxDurationMs, stopping)
+  const { signal } = limit
   const follow = async (name: string, last: DecisionKind, act: (isAsleep: boolean) => unknown) => {
     for (let seen = 0; ; await sleep(pauseMs, undefined, { signal })) {
       const { Decisions, IsAsleep = false } = await client.traffic.status(name)

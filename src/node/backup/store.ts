@@ -3,12 +3,14 @@
 import { mkdir } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Duplex } from 'node:stream'
-import { setTimeout } from 'node:timers/promises'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { mayUseRepository } from '#model/backup/access.ts'
 import { nodeById } from '#model/node.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { usableBytes } from '../copy/programs.ts'
+import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { requireProgram } from './program.ts'
@@ -17,31 +19,32 @@ import { requireProgram } from './program.ts'
 export const storeService = 'backup-store'
 
 /** What the store needs from the daemon. */
-export interface BackupStoreDeps {
-  readonly streams: NodeStreams
-  readonly catalog: () => CatalogReader
+export interface BackupStoreDeps extends WatchedView<{ readonly catalog: CatalogReader }> {
+  readonly streams: Pick<NodeStreams, 'serve'>
+  readonly clock: Clock
   readonly dataDir: string
   readonly log: Log
 }
 
 const spaceCheckIntervalMs = 250
-const grantPollMs = 100
-const maxGrantPolls = 30
+const grantTimeoutMs = 3000
 
 /** Serves repositories to managers, and to a node those that the catalog grants it. */
 export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
   deps.streams.serve(storeService, (request) => admit(deps, request))
 
 async function admit(
-  { catalog, dataDir, log }: BackupStoreDeps,
-  { peer, params }: StreamRequest,
+  deps: BackupStoreDeps,
+  { peer, params, signal }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
+  const { view, dataDir, clock, log } = deps
   const { repository = '', adds } = params
   const isAllowed = (): boolean =>
-    nodeById(catalog(), peer)?.body.Spec.Role === 'manager' ||
-    mayUseRepository(catalog(), repository, peer)
+    nodeById(view().catalog, peer)?.body.Spec.Role === 'manager' ||
+    mayUseRepository(view().catalog, repository, peer)
   // The peer may have received a new grant before this node.
-  for (let poll = 0; poll < maxGrantPolls && !isAllowed(); poll++) await setTimeout(grantPollMs)
+  using limit = deadline(clock, grantTimeoutMs, signal)
+  await waitForView(deps, limit.signal, isAllowed).catch(() => {})
   if (!/^\w[\w.-]*$/.test(repository) || !isAllowed()) {
     throw new Error('the calling node may not use this repository')
   }
@@ -56,10 +59,10 @@ async function admit(
     const stopIfFull = async (): Promise<void> => {
       if (await isFull().catch(() => false)) stream.destroy()
     }
-    const timer = setInterval(() => void stopIfFull(), spaceCheckIntervalMs)
+    const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
     const args = ['serve', 'restic', '--stdio', '--config', '/dev/null', join(root, repository)]
     void serveProgram(stream, rclone, args, { env: { HOME: root } }).then((reason) => {
-      clearInterval(timer)
+      stopChecks()
       if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
     })
   }

@@ -11,6 +11,7 @@ import type { ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory } from '#model/images/report.ts'
 import type { NodeView } from '#model/node.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { failOnStall, imageFault } from './blob-codec.ts'
 import { blobName, parseBlobName } from './blob-store.ts'
@@ -84,8 +85,8 @@ export class BlobPeers {
   /** Returns null if the node does not respond. */
   async inventory(node: NodeId, signal: AbortSignal): Promise<BlobInventory | null> {
     try {
-      const bounded = AbortSignal.any([signal, AbortSignal.timeout(responseTimeoutMs)])
-      const stream = await this.#deps.streams.open(node, blobServices.inventory, {}, bounded)
+      using limit = deadline(this.#deps.clock, responseTimeoutMs, signal)
+      const stream = await this.#deps.streams.open(node, blobServices.inventory, {}, limit.signal)
       const text = String(await readAtMost(stream, maxInventoryBytes))
       const { blobs, error } = inventorySchema.parse(JSON.parse(text))
       const parsed = blobs.flatMap((name) => parseBlobName(name) ?? [])
@@ -144,22 +145,14 @@ export class BlobPeers {
   }
 
   /** The timeout covers only the opening. */
-  async #open(
+  #open(
     node: NodeId,
     service: string,
     params: Readonly<Record<string, string>>,
     signal: AbortSignal,
   ): Promise<Duplex> {
-    const timeout = new AbortController()
-    const cancel = this.#deps.clock.after(responseTimeoutMs, () => timeout.abort())
-    try {
-      const bounded = AbortSignal.any([signal, timeout.signal])
-      return await this.#deps.streams.open(node, service, params, bounded)
-    } catch (error) {
-      if (!timeout.signal.aborted) throw error
-      throw imageFault('image/unavailable', `no response within ${responseTimeoutMs / 1000} s`)
-    } finally {
-      cancel()
-    }
+    const { streams, clock } = this.#deps
+    const open = (bounded: AbortSignal) => streams.open(node, service, params, bounded)
+    return withDeadline(clock, responseTimeoutMs, open, signal)
   }
 }

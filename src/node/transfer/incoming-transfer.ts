@@ -13,6 +13,7 @@ import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
 import { copyFault, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
+import { waitForView } from '../state/wait-for-view.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { readMarker, volumePaths, writeMarker, type VolumePaths } from '../volumes/volume-files.ts'
@@ -21,7 +22,6 @@ import {
   descriptionSchema,
   finalCopySchema,
   transferService,
-  waitForView,
   type TransferContext,
 } from './transfer-context.ts'
 import {

@@ -6,13 +6,11 @@ import type { Log } from '#mesh/base/log.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ImagePullOptions } from '../containers/docker/images.ts'
 import type { EngineVolumes } from '../containers/engine-volumes.ts'
+import type { WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 
-export interface TransferContext {
+export interface TransferContext extends WatchedView<ClusterView> {
   readonly self: NodeId
-  readonly view: () => ClusterView
-  /** Calls the listener after each change of the view. Returns a function that unsubscribes. */
-  readonly watchView: (listener: () => void) => () => void
   readonly streams: Pick<NodeStreams, 'open' | 'serve'>
   readonly engine: Omit<EngineVolumes, 'list' | 'watch'>
   /** @throws EngineFault if the engine cannot get the image. */
@@ -42,25 +40,3 @@ export const finalCopySchema = z.object({
   largeFiles: z.array(z.string()),
   passes: z.array(z.enum(['changed', 'changed-sparse', 'rest'])),
 })
-
-/**
- * Resolves as soon as `condition` holds for the view.
- *
- * @throws The reason of `signal`.
- */
-export async function waitForView(
-  { view, watchView }: TransferContext,
-  signal: AbortSignal,
-  condition: (view: ClusterView) => boolean,
-): Promise<void> {
-  signal.throwIfAborted()
-  if (condition(view())) return
-  const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const abort = (): void => reject(signal.reason)
-  signal.addEventListener('abort', abort)
-  const unwatch = watchView(() => condition(view()) && resolve())
-  await promise.finally(() => {
-    unwatch()
-    signal.removeEventListener('abort', abort)
-  })
-}

@@ -16,12 +16,12 @@ import {
 } from '../copy/changed-files.ts'
 import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
+import { waitForView } from '../state/wait-for-view.ts'
 import type { StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { readMarker, volumePaths } from '../volumes/volume-files.ts'
 import {
   transferService,
-  waitForView,
   type descriptionSchema,
   type finalCopySchema,
   type TransferContext,

@@ -84,7 +84,9 @@ test('a node: a backup restores, and a worker reaches only the repository that i
   scope.use(
     serveBackupStore({
       streams: await network.add(StoreNode),
-      catalog: () => mesh.view().catalog,
+      view: () => mesh.view(),
+      watchView: (listener) => mesh.watchCatalog(listener),
+      clock: systemClock,
       dataDir: join(temp.path, 'data'),
       log: silentLog,
     }),

@@ -7,6 +7,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { callHttp } from '#manager/acme/http-call.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '../eventually.ts'
 
 interface Program extends AsyncDisposable {
@@ -76,7 +77,9 @@ export async function startPebble(host: string, dnsServer: string): Promise<Pebb
   const program = await startProgram(command, { host, port: 14000 }, dir, env)
   const url = `https://${host}:15000/roots/0`
   const signal = new AbortController().signal
-  const { data } = await eventually(() => callHttp({ method: 'GET', url, caPem, signal }))
+  const { data } = await eventually(() =>
+    callHttp({ method: 'GET', url, caPem, clock: systemClock, signal }),
+  )
   const flags = ['--acme-directory', `https://${host}:14000/dir`, '--acme-ca', certificate]
   return { ...program, flags, rootPem: String(data) }
 }

@@ -24,12 +24,12 @@ const listing = z.array(z.object({ id: z.string(), content: z.string().optional(
 export function cloudflareProvider(
   endpoint: string | undefined,
   token: string,
-  { signal }: DnsCallContext,
+  { clock, signal }: DnsCallContext,
 ): DnsProvider {
   const call = async (method: string, path: string, json?: object): Promise<unknown> => {
     const url = `${(endpoint ?? publicEndpoint).replace(/\/$/, '')}${path}`
     const headers = { authorization: `Bearer ${token}` }
-    const { status, data } = await callHttp({ method, url, headers, json, signal })
+    const { status, data } = await callHttp({ method, url, headers, json, clock, signal })
     const body = envelope.safeParse(data).data
     if (body?.success === true) return body.result
     const errors = (body?.errors ?? [])

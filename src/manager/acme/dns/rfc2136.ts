@@ -5,6 +5,7 @@ import { connect } from 'node:net'
 import dnsPacket from 'dns-packet'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { orderError } from '../http-call.ts'
 import {
   enclosingNames,
@@ -46,7 +47,7 @@ interface TsigKey {
 export function rfc2136Provider(
   server: string,
   credentials: string,
-  { clock, signal }: DnsCallContext,
+  context: DnsCallContext,
 ): DnsProvider {
   const [, hash = 'sha256', name, secret] = keyPattern.exec(credentials) ?? []
   if (name === undefined || secret === undefined) {
@@ -55,7 +56,7 @@ export function rfc2136Provider(
   }
   const key = { hash: hash.toLowerCase(), name, secret: Buffer.from(secret, 'base64') }
   const update = async (fqdn: string, value: string, recordClass: number, ttl: number) => {
-    const zone = await findZone(server, fqdn, signal)
+    const zone = await findZone(server, fqdn, context)
     const text = Buffer.concat([Buffer.of(value.length), Buffer.from(value)])
     const message = Buffer.concat([
       words(randomInt(0x10000), updateOpcode << 11, 1, 0, 1, 0),
@@ -63,7 +64,11 @@ export function rfc2136Provider(
       words(types.soa, classes.internet),
       encodeRecord(fqdn, [types.txt, recordClass, 0, ttl], text),
     ])
-    const response = await exchange(server, signMessage(message, key, clock.nowMs()), signal)
+    const response = await exchange(
+      server,
+      signMessage(message, key, context.clock.nowMs()),
+      context,
+    )
     const code = (response[3] ?? 1) & 0xf
     if (code === 0) return
     const why = responseCodes[code] ?? `response code ${code}`
@@ -77,12 +82,12 @@ export function rfc2136Provider(
 }
 
 /** An authoritative server names the zone in its SOA record, also if the name does not exist. */
-async function findZone(server: string, fqdn: string, signal: AbortSignal): Promise<string> {
+async function findZone(server: string, fqdn: string, context: DnsCallContext): Promise<string> {
   const query = dnsPacket.encode({
     id: randomInt(0x10000),
     questions: [{ type: 'SOA', name: fqdn }],
   })
-  const response = dnsPacket.decode(await exchange(server, query, signal))
+  const response = dnsPacket.decode(await exchange(server, query, context))
   const zone = [...(response.answers ?? []), ...(response.authorities ?? [])].find(
     ({ type, name }) => type === 'SOA' && enclosingNames(fqdn).includes(name.toLowerCase()),
   )
@@ -120,10 +125,14 @@ const words = (...values: number[]): Buffer =>
   Buffer.from(values.flatMap((value) => [value >> 8, value & 0xff]))
 
 /** Sends one message and reads one, each after its length (RFC 1035 §4.2.2). */
-async function exchange(server: string, message: Buffer, signal: AbortSignal): Promise<Buffer> {
-  const timeout = AbortSignal.timeout(timeoutMs)
+async function exchange(
+  server: string,
+  message: Buffer,
+  { clock, signal }: DnsCallContext,
+): Promise<Buffer> {
+  using limit = deadline(clock, timeoutMs, signal)
   const address = parseHostPort(server) ?? { host: server, port: 53 }
-  const socket = connect({ ...address, signal: AbortSignal.any([signal, timeout]) })
+  const socket = connect({ ...address, signal: limit.signal })
   try {
     socket.write(Buffer.concat([words(message.length), message]))
     let received = Buffer.alloc(0)
@@ -135,7 +144,7 @@ async function exchange(server: string, message: Buffer, signal: AbortSignal): P
     }
     throw new Error('it closed the connection')
   } catch (error) {
-    const why = timeout.aborted ? `no response in ${timeoutMs / 1000} s` : errorMessage(error)
+    const why = limit.isExpired ? `no response in ${timeoutMs / 1000} s` : errorMessage(error)
     throw orderError('unavailable', `the request to the name server ${server} failed: ${why}`)
   } finally {
     socket.destroy()

@@ -9,7 +9,7 @@ import type { DnsCallContext, DnsProvider } from './dns-provider.ts'
 export function webhookProvider(
   endpoint: string,
   credentials: string,
-  { signal }: DnsCallContext,
+  { clock, signal }: DnsCallContext,
 ): DnsProvider {
   const authorization = credentials.includes(':')
     ? `Basic ${Buffer.from(credentials).toString('base64')}`
@@ -18,7 +18,7 @@ export function webhookProvider(
   const post = async (action: string, fqdn: string, value: string): Promise<void> => {
     const url = `${endpoint.replace(/\/$/, '')}/${action}`
     const json = { fqdn: `${fqdn}.`, value }
-    const { status } = await callHttp({ method: 'POST', url, headers, json, signal })
+    const { status } = await callHttp({ method: 'POST', url, headers, json, clock, signal })
     if (status >= 200 && status < 300) return
     // The body is not quoted, because it may repeat the credentials.
     const message = `the DNS webhook responded to ${action} with status ${status}`

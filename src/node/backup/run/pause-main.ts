@@ -6,6 +6,8 @@ import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { requireEngineNotStopped } from '../../containers/socket-activation.ts'
 
 const requestTimeoutMs = 15_000
@@ -61,7 +63,8 @@ async function waitWhileEngineIsStopped(): Promise<void> {
 /** Resolves with the engine's error, or null. */
 async function post(call: string): Promise<string | null> {
   try {
-    const signal = AbortSignal.timeout(requestTimeoutMs)
+    using limit = deadline(systemClock, requestTimeoutMs)
+    const { signal } = limit
     const sent = request({ socketPath, method: 'POST', path: `/containers/${call}`, signal }).end()
     const [response] = (await once(sent, 'response')) as [IncomingMessage]
     const body = await text(response)

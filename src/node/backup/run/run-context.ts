@@ -6,6 +6,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
+import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { usableBytes } from '../../copy/programs.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
@@ -62,23 +63,15 @@ export function requireEngine({ engine }: RunDeps): VolumeEngine {
   return engine
 }
 
-/** Returns a signal that aborts with the run, after `limitMs` with an error about `step`, and on disposal. */
-export function limitTime(
-  context: BackupContext,
+/** Returns the deadline of a step of the run. Its error names the step. */
+export const stepDeadline = (
+  { clock, signal }: BackupContext,
   limitMs: number,
   step: string,
-): Disposable & { readonly signal: AbortSignal } {
-  const abort = new AbortController()
-  const timeout = runFault(`${step} did not end within ${limitMs / 60_000} minutes`)
-  const cancel = context.clock.after(limitMs, () => abort.abort(timeout))
-  return {
-    signal: AbortSignal.any([context.signal, abort.signal]),
-    [Symbol.dispose]() {
-      cancel()
-      abort.abort()
-    },
-  }
-}
+): Deadline =>
+  deadline(clock, limitMs, signal, () =>
+    runFault(`${step} did not end within ${limitMs / 60_000} minutes`),
+  )
 
 /** The folder beside a volume's data that holds the scratch folders of runs. */
 export const scratchRoot = (dataRoot: string, volume: string): string =>

@@ -13,7 +13,7 @@ import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import {
   createScratch,
   emptyFault,
-  limitTime,
+  stepDeadline,
   requireEngine,
   requireSpace,
   runFault,
@@ -213,7 +213,7 @@ async function whileStopped(
     return (await writersOf(sources, context)).length === 0 || undefined
   }
   await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
-  using limit = limitTime(context, maxStopWaitMs, 'the copy of the stopped volume')
+  using limit = stepDeadline(context, maxStopWaitMs, 'the copy of the stopped volume')
   await finish(limit.signal)
   if (!(await isStopped())) throw runFault('a task was started during the copy')
 }
@@ -266,8 +266,11 @@ async function runDump(
   path: string,
   context: BackupContext,
 ): Promise<number> {
-  using limit = limitTime(context, maxDumpMs, 'mesh.backup.dump')
-  const { signal } = limit
+  using limit = stepDeadline(context, maxDumpMs, 'mesh.backup.dump')
+  // An early failure, such as a full disk, also closes the connection to the command.
+  using scope = new DisposableStack()
+  const ended = scope.adopt(new AbortController(), (it) => it.abort())
+  const signal = AbortSignal.any([limit.signal, ended.signal])
   await using file = await open(path, 'wx', 0o644)
   const spec = { Cmd: ['/bin/sh', '-c', command], Env: [], User: '', WorkingDir: '' }
   const access = await context.taskAccess(task.id)

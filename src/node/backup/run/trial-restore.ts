@@ -4,7 +4,13 @@ import { join } from 'node:path'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { createScratch, limitTime, requireEngine, requireSpace, runFault } from './run-context.ts'
+import {
+  createScratch,
+  stepDeadline,
+  requireEngine,
+  requireSpace,
+  runFault,
+} from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** One service's check of one restored volume. */
@@ -76,7 +82,7 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
   const mounts = restored.map(({ folder, check: { Target } }) => ({ Source: folder, Target }))
   const input = `exec <'${check.Target.replaceAll("'", String.raw`'\''`)}/dump'\n`
   const Command = check.IsDump ? input + check.Command : check.Command
-  using limit = limitTime(context, maxCheckMs, 'mesh.backup.verify')
+  using limit = stepDeadline(context, maxCheckMs, 'mesh.backup.verify')
   const [code, line] = await requireEngine(context).check(
     { ...check, Command, mounts },
     limit.signal,

@@ -2,6 +2,7 @@ import { pipeline } from 'node:stream'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
 import { describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
 /** Timeout of a request that does not wait for a container. */
@@ -25,29 +26,17 @@ export class DockerCalls {
     action: (signal: AbortSignal) => Promise<T>,
     timeoutMs: number = callTimeoutMs,
   ): Promise<T> {
-    const deadline = new AbortController()
-    const cancel = this.#clock.after(timeoutMs, () =>
-      deadline.abort(engineFault('engine/unreachable', `no response within ${timeoutMs / 1000} s`)),
+    using limit = deadline(this.#clock, timeoutMs, undefined, () =>
+      engineFault('engine/unreachable', `no response within ${timeoutMs / 1000} s`),
     )
-    try {
-      return await this.runUntil(deadline.signal, action)
-    } finally {
-      cancel()
-    }
+    return await this.runUntil(limit.signal, action)
   }
 
-  /** Runs a call without a timeout. Rejects with the reason of `deadline` if that aborts first. */
-  async runUntil<T>(
-    deadline: AbortSignal,
-    action: (signal: AbortSignal) => Promise<T>,
-  ): Promise<T> {
-    const { promise: aborted, reject } = Promise.withResolvers<never>()
-    deadline.addEventListener('abort', () => reject(deadline.reason), { once: true })
-    try {
-      return await Promise.race([action(deadline), aborted])
-    } catch (error) {
+  /** Runs a call without a timeout. Rejects with the reason of `signal` if that aborts first. */
+  runUntil<T>(signal: AbortSignal, action: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    return untilAborted(signal, action).catch((error: unknown) => {
       throw toEngineFault(error)
-    }
+    })
   }
 
   /** Like `run`, but returns null for status 404. */

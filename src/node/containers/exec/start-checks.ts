@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
-import { withAbortTimeout } from '#platform/runtime/abort-timeout.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { ContainerState } from '../container-engine.ts'
 import type { TaskAccess } from '../task-access.ts'
 
@@ -79,7 +79,7 @@ export class StartChecks {
     const Cmd = kind === 'CMD-SHELL' ? [...(Shell ?? ['/bin/sh', '-c']), ...words] : words
     const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
     const timeoutMs = (Healthcheck?.Timeout || defaultTimeoutNs) / 1e6
-    return withAbortTimeout(this.#deps.clock, timeoutMs, async (signal) => {
+    return withDeadline(this.#deps.clock, timeoutMs, async (signal) => {
       const command = await (await this.#deps.access(info)).exec(spec, signal)
       await finished(Readable.from(command.output).resume())
       return (await command.exitCode()) === 0

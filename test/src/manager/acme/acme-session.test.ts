@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { AcmeSession } from '#manager/acme/acme-session.ts'
 import { keyGenerator } from '#manager/acme/key-pairs.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
+import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { StubCa } from '#test/support/acme/stub-ca.ts'
 
 const accountKeyPem = keyGenerator.privateKey()
-const clock = { nowMs: () => Date.now() }
 const open = (acme: AcmeSettings): AcmeSession =>
   new AcmeSession({ acme, accountKeyPem, clock, signal: new AbortController().signal })
 
@@ -19,7 +19,7 @@ test('a key authorization ends with the thumbprint of RFC 7638', async () => {
 })
 
 test('gives up after 20 retries of a rejected nonce, and registers at the next call', async () => {
-  await using ca = new StubCa(clock.nowMs)
+  await using ca = new StubCa(Date.now)
   const session = open(await ca.listen())
   ca.intercept = () => ({ status: 400, type: 'badNonce' })
   const fault = { code: 'acme/failed', reason: 'unavailable', message: 'badNonce: stub' }
@@ -30,7 +30,7 @@ test('gives up after 20 retries of a rejected nonce, and registers at the next c
 })
 
 test('registers again when the CA has lost the account', async () => {
-  await using ca = new StubCa(clock.nowMs)
+  await using ca = new StubCa(Date.now)
   const session = open(await ca.listen())
   const url = await session.createOrder('a.test')
   ca.intercept = () => ({ status: 400, type: 'accountDoesNotExist' })
