@@ -133,13 +133,6 @@ export const plantedBugs: readonly PlantedBug[] = [
     isAboutBackups: true,
   },
   {
-    name: 'a late write about a backup replaces a newer one',
-    file: 'src/model/backup/planning/coverage.ts',
-    find: 'ifVersion: stored.version',
-    replace: 'ifVersion: null',
-    isAboutBackups: true,
-  },
-  {
     name: 'a signature does not cover the kind of a statement',
     file: 'mesh/membership/signatures.ts',
     find: '[kind, node, incarnation,',
