@@ -11,6 +11,9 @@ import { jobsOfShard, parseShard } from './shard.ts'
 const jobsOf = (plan: readonly (readonly TestLane[])[]): Job[] =>
   plan.flat().flatMap((lane) => lane.jobs)
 const namesOf = (jobs: readonly Job[]): string[] => jobs.map(({ name }) => name).toSorted()
+const exists = (path: string): boolean => allFiles.some((file) => file.startsWith(`test/${path}`))
+const result = (file: string, outcome: 'passed' | 'failed') =>
+  ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
 
 test('every test file runs in CI or in the long tier', () => {
   const jobs = [...jobsOf(ciPlan(() => true, null)), ...jobsOf(longPlan('1', () => true))]
@@ -19,7 +22,6 @@ test('every test file runs in CI or in the long tier', () => {
 
 test('npm test keeps one cluster of real processes, and every slow test exists', () => {
   assert.ok(namesOf(jobsOf(defaultPlan())).includes('test/smoke/cluster.test.ts'))
-  const exists = (path: string): boolean => allFiles.some((file) => file.startsWith(`test/${path}`))
   assert.deepEqual(
     slowTests.filter((path) => !exists(path)),
     [],
@@ -50,8 +52,6 @@ test('a folder is reported once, after its last job, with the tests of its own f
   const [template = assert.fail()] = jobsOf(defaultPlan())
   const first = { ...template, files: ['test/a/x.test.ts', 'test/b/x.test.ts'] }
   const second = { ...template, files: ['test/b/y.test.ts'] }
-  const result = (file: string, outcome: 'passed' | 'failed') =>
-    ({ file, root: file, name: 'a test', outcome, reason: '' }) as const
   const progress = new FolderProgress([first, second])
   const tests = [result('test/a/x.test.ts', 'passed'), result('test/b/x.test.ts', 'failed')]
   assert.deepEqual(progress.add({ job: first, tests }), [

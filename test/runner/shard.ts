@@ -15,13 +15,13 @@ export function parseShard(text: string): TestShard | null {
 
 /** The time that is assumed for a job without a recorded one. */
 const defaultSeconds = 120
+const secondsOf = ({ name }: Job): number => recordedSeconds[name] ?? defaultSeconds
 
 /**
  * Returns the jobs of one shard. Each job goes, the slowest first, to the shard with the least time so
  * far, so every machine computes the same shards and they take about equally long.
  */
 export function jobsOfShard(jobs: readonly Job[], { index, count }: TestShard): Set<Job> {
-  const secondsOf = ({ name }: Job): number => recordedSeconds[name] ?? defaultSeconds
   const totals = Array<number>(count).fill(0)
   const chosen = new Set<Job>()
   for (const job of jobs.toSorted((a, b) => secondsOf(b) - secondsOf(a))) {
