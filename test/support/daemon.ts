@@ -237,8 +237,20 @@ export class DaemonCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.daemons.map((daemon) => daemon.stop()))
+    const bugs = this.daemons.flatMap(loggedBugsOf)
     rmSync(this.dir, { recursive: true, force: true })
+    if (bugs.length > 0) throw new Error(`a controller has logged a bug:\n${bugs.join('\n')}`)
   }
+}
+
+/**
+ * Returns the errors that the daemon's controllers have logged, except those of a disk that a test made
+ * fail. A bug in a controller does not end the daemon, so a test would otherwise not notice it.
+ */
+function loggedBugsOf(daemon: Daemon): string[] {
+  const lines = existsSync(daemon.logPath) ? daemon.log().split('\n') : []
+  const bug = /(?:"level":50\b| ERROR ).*cannot reconcile/
+  return lines.filter((line) => bug.test(line) && !/\b(?:ENOSPC|EIO|EROFS)\b/.test(line))
 }
 
 export async function joinLine(manager: Daemon, role: Role): Promise<string> {
