@@ -2,7 +2,6 @@
 import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
-import type { MemberAddress } from '../catalog/policy.ts'
 import { encodeIdentity, identityFile, type NodeIdentity } from '../identity/node-identity.ts'
 import type { ProtectedFiles } from '../storage/autolock-disk.ts'
 import { storageKeyPath } from '../storage/storage-key.ts'
@@ -15,13 +14,6 @@ import { removeCatalogCache } from './replica/catalog-cache.ts'
 export interface NodeState {
   readonly identity: NodeIdentity
   readonly knownPeers: KnownPeers
-}
-
-/** The content of `members.json`: what a node needs to reach its peers before it has a catalog. */
-export interface KnownPeers {
-  /** AES-256 keys in base64. The first one encrypts. */
-  readonly gossipKeys: readonly string[]
-  readonly members: readonly MemberAddress[]
 }
 
 const identityPath = 'identity.json'
@@ -38,10 +30,14 @@ export const protectedFiles: ProtectedFiles = {
   pendingMarker: transitionMarkerPath,
 }
 
-const knownPeersFile: z.ZodType<KnownPeers> = z.strictObject({
-  gossipKeys: z.array(z.base64()).min(1).max(16),
-  members: z.array(memberAddress).max(10_000),
+const knownPeersFile = z.strictObject({
+  /** AES-256 keys in base64. The first one encrypts. */
+  gossipKeys: z.array(z.base64()).min(1).max(16).readonly(),
+  members: z.array(memberAddress).max(10_000).readonly(),
 })
+
+/** The content of `members.json`: what a node needs to reach its peers before it has a catalog. */
+export type KnownPeers = Readonly<z.infer<typeof knownPeersFile>>
 
 /**
  * Returns the saved state, or null if the node is not a member.

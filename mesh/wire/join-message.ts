@@ -1,8 +1,7 @@
 /** The request and reply with which a node joins a cluster, on a manager's control port. */
 import * as z from 'zod'
-import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
-import type { JsonObject } from '../base/json.ts'
-import type { MemberAddress } from '../catalog/policy.ts'
+import { isId } from '../base/ids.ts'
+import { isJsonObject, type JsonObject } from '../base/json.ts'
 import { hostPortText, memberAddress, nodeIdText } from './member-address.ts'
 import { encodeJson, isNestedWithin } from './frames.ts'
 
@@ -13,77 +12,6 @@ export const maxJoinReplyBytes = 1024 * 1024
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
-/**
- * Requests a node certificate and proves possession of the TLS key and the libp2p key. Both proofs
- * sign the same statement (see `mesh/identity`). Binary fields are base64.
- */
-export interface CertificateRequest {
-  readonly peerId: string
-  /** SubjectPublicKeyInfo of the TLS key, DER. */
-  readonly publicKey: string
-  readonly tlsProof: string
-  readonly peerProof: string
-  /** The TLS key's signature of a PKCS#10 request, for an external CA. */
-  readonly pkcs10Proof: string
-}
-
-/**
- * A node's request to join. Addresses are `host:port`. If the host is empty (`:7946`), the manager
- * fills in the source address of the connection.
- */
-export interface JoinRequest {
-  readonly version: 1
-  readonly secret: string
-  readonly certificateRequest: CertificateRequest
-  readonly name: string
-  readonly gossipAddress: string
-  readonly controlAddress: string
-  readonly dataPathAddress: string
-  readonly availability: 'active' | 'pause' | 'drain'
-  /** A nonce of 32 hex digits that the node's ports return to reachability probes. */
-  readonly nonce: string
-  /** The node's platform and resources, which the mesh does not interpret. */
-  readonly description: JsonObject
-  /** The node's wall-clock time, for detecting clock skew. */
-  readonly nowMs?: number
-  /** Asks to be refused with `dataPathPort` if the cluster uses another port. */
-  readonly adoptsDataPathPort?: boolean
-}
-
-/** The identity, credentials and member list for a node that was admitted. */
-export interface JoinAccepted {
-  readonly kind: 'accepted'
-  readonly nodeId: NodeId
-  readonly clusterId: string
-  readonly role: NodeRole
-  /** The node's certificate, followed by any intermediates. */
-  readonly certificatePem: string
-  /** The root that the join token pins and, during a rotation, the next root. */
-  readonly caCertificatesPem: readonly string[]
-  /** AES-256 keys in base64. The first one encrypts. */
-  readonly gossipKeys: readonly string[]
-  readonly members: readonly MemberAddress[]
-  /** The manager's wall-clock time. */
-  readonly nowMs: number
-  /** The source address of the request, as the manager saw it. */
-  readonly yourAddress: string
-}
-
-/** Why a node was not admitted. */
-export interface JoinRefused {
-  readonly kind: 'refused'
-  readonly reason: string
-  /** The clock skew between the node and the manager is too large. */
-  readonly isClockSkew?: boolean
-  /** The failure is temporary, so the same request may be retried. */
-  readonly isTemporary?: boolean
-  /** The cluster's data path port, with which the node should ask again. */
-  readonly dataPathPort?: number
-}
-
-/** A manager's reply to a `JoinRequest`. */
-export type JoinReply = JoinAccepted | JoinRefused
-
 const base64 = (maxLength: number): z.ZodString =>
   z
     .string()
@@ -92,25 +20,31 @@ const base64 = (maxLength: number): z.ZodString =>
 
 const jsonObject = z.custom<JsonObject>(
   (value) =>
-    typeof value === 'object' &&
-    value !== null &&
-    !Array.isArray(value) &&
+    isJsonObject(value) &&
     isNestedWithin(value, maxDescriptionLevels) &&
     encodeJson(value).length <= maxDescriptionBytes,
   `must be an object of at most ${maxDescriptionBytes} bytes and ${maxDescriptionLevels} levels`,
 )
 
 /** The schema of `CertificateRequest`. */
-export const certificateRequest: z.ZodType<CertificateRequest> = z.object({
+export const certificateRequest = z.object({
   peerId: z.string().regex(/^12D3Koo[A-Za-z0-9]{40,60}$/, 'must be an Ed25519 peer id'),
+  /** SubjectPublicKeyInfo of the TLS key, DER. */
   publicKey: base64(400),
   tlsProof: base64(200),
   peerProof: base64(200),
+  /** The TLS key's signature of a PKCS#10 request, for an external CA. */
   pkcs10Proof: base64(200),
 })
 
+/**
+ * Requests a node certificate and proves possession of the TLS key and the libp2p key. Both proofs
+ * sign the same statement (see `mesh/identity`). Binary fields are base64.
+ */
+export type CertificateRequest = Readonly<z.infer<typeof certificateRequest>>
+
 /** The schema of `JoinRequest`. */
-export const joinRequest: z.ZodType<JoinRequest> = z.object({
+export const joinRequest = z.object({
   version: z.literal(1),
   secret: z.string().max(100),
   certificateRequest,
@@ -122,11 +56,21 @@ export const joinRequest: z.ZodType<JoinRequest> = z.object({
   controlAddress: hostPortText,
   dataPathAddress: hostPortText,
   availability: z.enum(['active', 'pause', 'drain']),
+  /** A nonce of 32 hex digits that the node's ports return to reachability probes. */
   nonce: z.string().regex(/^[0-9a-f]{32}$/),
+  /** The node's platform and resources, which the mesh does not interpret. */
   description: jsonObject,
+  /** The node's wall-clock time, for detecting clock skew. */
   nowMs: z.number().exactOptional(),
+  /** Asks to be refused with `dataPathPort` if the cluster uses another port. */
   adoptsDataPathPort: z.boolean().exactOptional(),
 })
+
+/**
+ * A node's request to join. Addresses are `host:port`. If the host is empty (`:7946`), the manager
+ * fills in the source address of the connection.
+ */
+export type JoinRequest = Readonly<z.infer<typeof joinRequest>>
 
 /** One certificate in PEM. */
 export const pem = z.string().min(1).max(8192)
@@ -134,27 +78,44 @@ export const pem = z.string().min(1).max(8192)
 export const chainText = z.string().min(1).max(40_000)
 
 /** The schema of `JoinReply`. */
-export const joinReply: z.ZodType<JoinReply> = z.discriminatedUnion('kind', [
+export const joinReply = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('accepted'),
     nodeId: nodeIdText,
     clusterId: z.string().refine(isId, 'must be a cluster id'),
     role: z.enum(['manager', 'worker']),
+    /** The node's certificate, followed by any intermediates. */
     certificatePem: chainText,
-    caCertificatesPem: z.array(pem).min(1).max(4),
-    gossipKeys: z.array(base64(44)).min(1).max(8),
-    members: z.array(memberAddress).max(1000),
+    /** The root that the join token pins and, during a rotation, the next root. */
+    caCertificatesPem: z.array(pem).min(1).max(4).readonly(),
+    /** AES-256 keys in base64. The first one encrypts. */
+    gossipKeys: z.array(base64(44)).min(1).max(8).readonly(),
+    members: z.array(memberAddress).max(1000).readonly(),
+    /** The manager's wall-clock time. */
     nowMs: z.number(),
+    /** The source address of the request, as the manager saw it. */
     yourAddress: z.string().max(300),
   }),
   z.object({
     kind: z.literal('refused'),
     reason: z.string().max(1000),
+    /** The clock skew between the node and the manager is too large. */
     isClockSkew: z.boolean().exactOptional(),
+    /** The failure is temporary, so the same request may be retried. */
     isTemporary: z.boolean().exactOptional(),
+    /** The cluster's data path port, with which the node should ask again. */
     dataPathPort: z.int().min(1).max(65_535).exactOptional(),
   }),
 ])
+
+/** A manager's reply to a `JoinRequest`. */
+export type JoinReply = Readonly<z.infer<typeof joinReply>>
+
+/** The identity, credentials and member list for a node that was admitted. */
+export type JoinAccepted = Extract<JoinReply, { kind: 'accepted' }>
+
+/** Why a node was not admitted. */
+export type JoinRefused = Extract<JoinReply, { kind: 'refused' }>
 
 /** Fills in the host of an address such as `:7946`. Complete addresses are unchanged. */
 function withHost(address: string, host: string): string {

@@ -1,7 +1,6 @@
 /** The messages with which a node renews its certificate and reports on a CA rotation. */
 import * as z from 'zod'
-import type { NodeId, NodeRole } from '../base/ids.ts'
-import { certificateRequest, chainText, pem, type CertificateRequest } from './join-message.ts'
+import { certificateRequest, chainText, pem } from './join-message.ts'
 import { nodeIdText } from './member-address.ts'
 import type { Json } from '../base/json.ts'
 import type { RotationMark } from '../catalog/policy.ts'
@@ -11,60 +10,46 @@ export const maxRenewalRequestBytes = 4096
 /** Enough for a certificate chain and the trusted roots. */
 export const maxRenewalReplyBytes = 128 * 1024
 
-/**
- * A member's request for a certificate with its current role. It is authenticated by the proofs in
- * the request and not by the connection, because a node with an expired certificate or a removed
- * node also needs a reply. The certificate is useless without the node's private keys.
- */
-export interface RenewalRequest {
-  readonly version: 1
-  readonly node: NodeId
-  readonly certificateRequest: CertificateRequest
-}
-
-/** A successful renewal. */
-export interface RenewalIssued {
-  readonly kind: 'issued'
-  /** The node's role in the catalog. */
-  readonly role: NodeRole
-  /** The Raft id that the node uses as a manager. */
-  readonly raftId: number
-  /** The node's certificate, followed by any intermediates. */
-  readonly certificatePem: string
-  readonly caCertificatesPem: readonly string[]
-}
-
-/** A manager's reply to a `RenewalRequest`. */
-export type RenewalReply =
-  | RenewalIssued
-  /** The node is not in the catalog, because it was removed from the cluster. */
-  | { readonly kind: 'removed' }
-  /** The manager cannot issue the certificate yet. The node should retry soon. */
-  | { readonly kind: 'wait'; readonly reason: string }
-  | { readonly kind: 'refused'; readonly reason: string }
-
 /** The schema of `RenewalRequest`. */
-export const renewalRequest: z.ZodType<RenewalRequest> = z.object({
+export const renewalRequest = z.object({
   version: z.literal(1),
   node: nodeIdText,
   certificateRequest,
 })
 
+/**
+ * A member's request for a certificate with its current role. It is authenticated by the proofs in
+ * the request and not by the connection, because a node with an expired certificate or a removed
+ * node also needs a reply. The certificate is useless without the node's private keys.
+ */
+export type RenewalRequest = Readonly<z.infer<typeof renewalRequest>>
+
 const reason = z.string().max(1000)
 
 /** The schema of `RenewalReply`. */
-export const renewalReply: z.ZodType<RenewalReply> = z.discriminatedUnion('kind', [
+export const renewalReply = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('issued'),
+    /** The node's role in the catalog. */
     role: z.enum(['manager', 'worker']),
+    /** The Raft id that the node uses as a manager. */
     raftId: z.int().positive(),
+    /** The node's certificate, followed by any intermediates. */
     certificatePem: chainText,
-    caCertificatesPem: z.array(pem).min(1).max(4),
+    caCertificatesPem: z.array(pem).min(1).max(4).readonly(),
   }),
+  /** The node is not in the catalog, because it was removed from the cluster. */
   z.object({ kind: z.literal('removed') }),
+  /** The manager cannot issue the certificate yet. The node should retry soon. */
   z.object({ kind: z.literal('wait'), reason }),
   z.object({ kind: z.literal('refused'), reason }),
 ])
+
+/** A manager's reply to a `RenewalRequest`. */
+export type RenewalReply = Readonly<z.infer<typeof renewalReply>>
+
+/** A successful renewal. */
+export type RenewalIssued = Extract<RenewalReply, { kind: 'issued' }>
 
 const rotationMarkSchema: z.ZodType<RotationMark> = z.object({
   id: z.string().max(64),

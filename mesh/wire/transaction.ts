@@ -99,18 +99,15 @@ export const encodeTransaction = (value: Transaction): Uint8Array => encodeJson(
 export const decodeTransaction = (bytes: Uint8Array): Transaction | FrameRefused =>
   decodeJson(transaction, bytes)
 
-/** The leader's reply to a manager that forwarded a transaction. */
-export type ProposeReply =
-  | { readonly kind: 'done'; readonly result: ApplyResult }
-  /** This node did not append the transaction. The sender should retry with the current leader. */
-  | { readonly kind: 'not-leader' }
-  /** The transaction may have been committed, or may still be. */
-  | { readonly kind: 'unknown' }
-
-const proposeReply: z.ZodType<ProposeReply> = z.discriminatedUnion('kind', [
+const proposeReply = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('done'), result: applyResult }),
+  /** This node did not append the transaction. The sender should retry with the current leader. */
   z.object({ kind: z.literal('not-leader') }),
+  /** The transaction may have been committed, or may still be. */
   z.object({ kind: z.literal('unknown') }),
 ])
+
+/** The leader's reply to a manager that forwarded a transaction. */
+export type ProposeReply = Readonly<z.infer<typeof proposeReply>>
 
 export const proposeReplyCodec = jsonCodec(proposeReply)

@@ -7,22 +7,21 @@
 // messages: every text and list in them is bounded.
 
 import * as z from 'zod'
-import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { nodeId } from '#mesh/base/ids.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import type { Confinement } from '#platform/kernel/confinement.ts'
 import type { NetworkDelta } from './tables/network-delta.ts'
 import type { NetworkTable } from './tables/network-table.ts'
 import type { RouteDelta } from './tables/route-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './tables/route-table.ts'
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
-import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
-import { heldAddressSchema, type HeldAddress } from './ingress-handover.ts'
-import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
-import { networkDeltaSchema, networkTableSchema } from './network-table-schema.ts'
+import { ingressCountsSchema } from './ingress-counts.ts'
+import { heldAddressSchema } from './ingress-handover.ts'
+import { startupSettingsSchema } from './ingress-settings.ts'
+import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
@@ -35,17 +34,6 @@ export const controlSocketName = 'ingress.sock'
 
 /** The maximum size of one message. It has to fit a full route table. */
 export const maxIngressMessageBytes = 16 * 1024 * 1024
-
-/** A node's identity with a key that only the data path accepts. Its own keys stay in the daemon. */
-export interface TunnelIdentity {
-  readonly nodeId: NodeId
-  readonly clusterId: string
-  readonly role: 'manager' | 'worker'
-  readonly peerId: string
-  readonly certificatePem: string
-  readonly tlsKeyPem: string
-  readonly caCertificatesPem: readonly string[]
-}
 
 /** How long open connections may drain when the ingress shuts down, unless a task allows longer. */
 export const defaultShutdownTimeoutMs = 10_000
@@ -89,48 +77,7 @@ export type ToIngress =
 export type EdgeCredentialsMessage = Extract<ToIngress, { kind: 'edge-credentials' }>
 
 /** A message from the ingress to the daemon. */
-export type FromIngress =
-  /** The reply to `hello`. It is sent again when `engine` changes. */
-  | {
-      readonly kind: 'ready'
-      readonly version: string
-      /** The `controlRevision` of the ingress. */
-      readonly revision: number
-      readonly pid: number
-      /** The I/O engine in use and why it was chosen, as text for operators. */
-      readonly engine: string
-      readonly settings: StartupSettings
-      /** The network table in use, from which the next daemon continues. */
-      readonly networks?: NetworkTable
-      /** The sockets that a successor can take over. */
-      readonly sockets: readonly HeldAddress[]
-      readonly isRetired: boolean
-      /** Absent if no launcher has started it. */
-      readonly confinement?: Confinement
-    }
-  | { readonly kind: 'resolver-query'; readonly id: number; readonly query: ResolverQuery }
-  /** The ingress serves everything that it inherited, so its predecessors can retire. */
-  | { readonly kind: 'taken-over' }
-  /** Every worker thread uses the route table of this version. */
-  | { readonly kind: 'applied'; readonly version: number }
-  /** Every worker thread uses the edge's credentials of this version. */
-  | { readonly kind: 'edge-credentials-applied'; readonly version: number }
-  /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `bind-states` has the reasons. */
-  | { readonly kind: 'port-conflicts'; readonly ports: readonly string[] }
-  /** The state of every bind address. It is sent within a second of a change. */
-  | { readonly kind: 'bind-states'; readonly states: readonly BindState[] }
-  /** Whether the peer's data path is reachable. */
-  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly isReachable: boolean }
-  /** The open connections of a draining task. First sent once no node routes to it any more. */
-  | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
-  /** A client waits for a service that may be asleep. It is repeated while one does. */
-  | { readonly kind: 'wake'; readonly serviceId: string }
-  /** `log` has the JSON lines that the ingress logged since the last message, if any. */
-  | { readonly kind: 'counters'; readonly counts: IngressCounts; readonly log?: readonly string[] }
-  /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
-  | { readonly kind: 'stopping' }
-  /** The ingress has already logged the warning, with `facts` as its fields. */
-  | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
+export type FromIngress = Readonly<z.infer<typeof fromIngressSchema>>
 
 /** Formats a published port as `port-conflicts` and operators name it: `80` or `53/udp`. */
 export const formatPort = ({ protocol, port }: Pick<BindState, 'protocol' | 'port'>): string =>
@@ -179,15 +126,18 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   accessLogEvery: z.int().min(1).nullable(),
 })
 
-const identity: z.ZodType<TunnelIdentity> = z.object({
+const identity = z.object({
   nodeId: node,
   clusterId: z.string(),
   role: z.enum(['manager', 'worker']),
   peerId: z.string(),
   certificatePem: z.string(),
   tlsKeyPem: z.string(),
-  caCertificatesPem: z.array(z.string()).min(1),
+  caCertificatesPem: z.array(z.string()).min(1).readonly(),
 })
+
+/** A node's identity with a key that only the data path accepts. Its own keys stay in the daemon. */
+export type TunnelIdentity = Readonly<z.infer<typeof identity>>
 
 const endpoint = z.object({
   task: z.string(),
@@ -278,9 +228,7 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
 })
 
 /** An invalid upstream is left out, so that only its routes fail. */
-const edgeUpstreams = z
-  .array(z.unknown())
-  .transform((values) => values.flatMap((value) => edgeUpstream.safeParse(value).data ?? []))
+const edgeUpstreams = validItems(edgeUpstream)
 
 const routes = z.array(z.looseObject({ name: z.string(), entryPoints: z.array(z.string()) }))
 const edgeOutline = z.object({
@@ -374,17 +322,23 @@ const bindState = z.object({
 })
 
 /** Validates a message from the ingress. */
-export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('kind', [
+export const fromIngressSchema = z.discriminatedUnion('kind', [
+  /** The reply to `hello`. It is sent again when `engine` changes. */
   z.object({
     kind: z.literal('ready'),
     version: reportedText,
+    /** The `controlRevision` of the ingress. */
     revision: count,
     pid: z.int(),
+    /** The I/O engine in use and why it was chosen, as text for operators. */
     engine: reportedText,
     settings: startupSettingsSchema,
+    /** The network table in use, from which the next daemon continues. */
     networks: networkTableSchema.exactOptional(),
-    sockets: z.array(heldAddressSchema),
+    /** The sockets that a successor can take over. */
+    sockets: z.array(heldAddressSchema).readonly(),
     isRetired: z.boolean(),
+    /** Absent if no launcher has started it. */
     confinement: z
       .object({
         landlock: count,
@@ -398,27 +352,38 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
     id: count,
     query: z.object({ pid: z.int(), host: reportedText, message: z.string().max(90_000) }),
   }),
+  /** The ingress serves everything that it inherited, so its predecessors can retire. */
   z.object({ kind: z.literal('taken-over') }),
+  /** Every worker thread uses the route table of this version. */
   z.object({ kind: z.literal('applied'), version: count }),
+  /** Every worker thread uses the edge's credentials of this version. */
   z.object({ kind: z.literal('edge-credentials-applied'), version: count }),
+  /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `bind-states` has the reasons. */
   z.object({
     kind: z.literal('port-conflicts'),
-    ports: z.array(reportedText).max(maxReportedPorts),
+    ports: z.array(reportedText).max(maxReportedPorts).readonly(),
   }),
-  z.object({ kind: z.literal('bind-states'), states: z.array(bindState) }),
+  /** The state of every bind address. It is sent within a second of a change. */
+  z.object({ kind: z.literal('bind-states'), states: z.array(bindState).readonly() }),
+  /** Whether the peer's data path is reachable. */
   z.object({
     kind: z.literal('peer-status'),
     node: z.string().max(64).pipe(node),
     isReachable: z.boolean(),
   }),
+  /** The open connections of a draining task. First sent once no node routes to it any more. */
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
+  /** `log` has the JSON lines that the ingress logged since the last message, if any. */
   z.object({
     kind: z.literal('counters'),
     counts: ingressCountsSchema,
-    log: z.array(z.string()).exactOptional(),
+    log: z.array(z.string()).readonly().exactOptional(),
   }),
+  /** A client waits for a service that may be asleep. It is repeated while one does. */
   z.object({ kind: z.literal('wake'), serviceId: z.string().max(64) }),
+  /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
   z.object({ kind: z.literal('stopping') }),
+  /** The ingress has already logged the warning, with `facts` as its fields. */
   z.object({
     kind: z.literal('warning'),
     message: z.string(),

@@ -9,7 +9,7 @@ import type { NetworkTable, OverlayNetwork } from './tables/network-table.ts'
 const node = z.string().transform((text) => nodeId(text))
 
 /** A list from which invalid items are left out, so that each of them fails alone. */
-const validItems = <Item>(item: z.ZodType<Item>) =>
+export const validItems = <Item>(item: z.ZodType<Item>) =>
   z.array(z.unknown()).transform((values) =>
     values.flatMap((value) => {
       const decoded = item.safeParse(value)
