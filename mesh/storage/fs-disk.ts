@@ -176,7 +176,7 @@ async function syncOrFail(path: string, sync: () => Promise<void>): Promise<void
 }
 
 /** Resolves with null if the operation fails with `ENOENT`. */
-async function ifExists<T>(operation: Promise<T>): Promise<T | null> {
+export async function ifExists<T>(operation: Promise<T>): Promise<T | null> {
   try {
     return await operation
   } catch (error) {

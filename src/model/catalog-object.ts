@@ -2,7 +2,7 @@
 // to its type, and holds what the views of all kinds share.
 import { assert } from '#mesh/base/assert.ts'
 import type { Json } from '#mesh/base/json.ts'
-import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import type { EdgeSettings } from './edge/settings.ts'
 import type { Cluster, Network, Node, Service, Task } from './docker.ts'
 
@@ -50,6 +50,13 @@ export function getBody<Kind extends CatalogKind>(
 
 /** Widens a body for storing. TypeScript does not treat an interface as assignable to `Json`. */
 export const toJson = (body: object): Json => body as Json
+
+/**
+ * Builds the change that creates `object`, or that replaces the stored one of version `ifVersion`.
+ * Either is refused if another write came first.
+ */
+export const putChange = (object: NewObject, ifVersion: number | undefined): Change =>
+  ifVersion === undefined ? { kind: 'create', object } : { kind: 'update', object, ifVersion }
 
 /** The claim that makes a name unique within a kind. As in Swarm, case does not matter. */
 export const nameClaim = (kind: string, name: string): string =>

@@ -7,7 +7,7 @@ import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { putChange, toJson } from '#model/catalog-object.ts'
 import type { Node, Service, Task } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { addressClaims } from '#model/network.ts'
@@ -351,10 +351,5 @@ export function withFencing(
   const id = 'leadership'
   const body: Json = { Leader: leader, Term: term }
   const object = { kind, id, claims: [], body }
-  const current = catalog.get(kind, id)
-  const fence: Change =
-    current === undefined
-      ? { kind: 'create', object }
-      : { kind: 'update', object, ifVersion: current.version }
-  return [fence, ...changes]
+  return [putChange(object, catalog.get(kind, id)?.version), ...changes]
 }

@@ -3,6 +3,7 @@ import type { Revision } from '#mesh/base/revision.ts'
 import type { CatalogReader, ObjectRef } from '#mesh/catalog/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
+import { partitionPoint } from '#wire/tables/sorted-list.ts'
 import { NodeInfo } from './node-info.ts'
 
 /** What tasks hold, and pending tasks can therefore wait for. */
@@ -143,15 +144,4 @@ function resourcesKey(task: TaskView | undefined): string {
   const { reservations, hostPorts, genericResources } = task.spec
   const total = reservations.nanoCpus + reservations.memoryBytes
   return total + hostPorts.length + genericResources.size === 0 ? '' : (task.node ?? '')
-}
-
-/** Binary search: the number of leading items that satisfy `isBefore`. */
-export function partitionPoint<T>(items: readonly T[], isBefore: (item: T) => boolean): number {
-  let low = 0
-  for (let high = items.length; low < high;) {
-    const middle = (low + high) >>> 1
-    if (isBefore(items[middle] as T)) low = middle + 1
-    else high = middle
-  }
-  return low
 }

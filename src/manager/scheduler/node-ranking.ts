@@ -1,7 +1,8 @@
 // The order in which nodes are chosen, and a way to follow it without comparing all nodes per task.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
-import { partitionPoint, type ClusterLoad } from './cluster-load.ts'
+import { partitionPoint } from '#wire/tables/sorted-list.ts'
+import type { ClusterLoad } from './cluster-load.ts'
 import type { Candidate, TaskRequirements } from './filters.ts'
 import type { NodeInfo } from './node-info.ts'
 

@@ -1,6 +1,6 @@
 // The kind `certificate`: a key pair that the edge serves.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import { memoize, putChange, toJson, typedBody } from '../catalog-object.ts'
 
 /** The catalog kind. */
 export const certificateKind = 'certificate'
@@ -108,8 +108,7 @@ export function putCertificate(
   )
   const id = previous?.id ?? newId
   const object = { kind: certificateKind, id, claims: [], body: toJson(certificate) }
-  if (previous === undefined) return { id, change: { kind: 'create', object } }
-  return { id, change: { kind: 'update', object, ifVersion: previous.object.version } }
+  return { id, change: putChange(object, previous?.object.version) }
 }
 
 /** Builds the change that removes a certificate, unless it was replaced meanwhile. */

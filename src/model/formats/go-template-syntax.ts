@@ -1,4 +1,5 @@
 // The parser of Go's text/template. `go-template.ts` evaluates the tree.
+import { tryParseJson } from '#mesh/base/json.ts'
 
 /** A template is malformed, or an action cannot be evaluated. */
 export class TemplateError extends Error {
@@ -333,11 +334,7 @@ function parseLiteral(token: string): unknown {
   const json = token.replace(/\\x([\da-f]{2})|\\.|\t/gi, (escape, hex?: string) =>
     hex === undefined ? (jsonEscapes.get(escape) ?? escape) : `\\u00${hex}`,
   )
-  try {
-    return String(JSON.parse(json))
-  } catch {
-    return undefined
-  }
+  return tryParseJson(json)
 }
 
 /** What Go allows in a string and JSON does not. */

@@ -1,4 +1,5 @@
 // Timestamps as the Docker Engine API writes and accepts them (RFC 3339 §5.6).
+import { orNull } from '#mesh/base/mesh-error.ts'
 
 /** The end of the year 9999. RFC 3339 has four digits for the year, so later times are clamped. */
 const maxEpochMs = 253_402_300_799_999
@@ -38,10 +39,6 @@ export function parseTimestampNs(text: string): bigint | null {
 
 function parseInstant(text: string): Temporal.Instant | null {
   if (!rfc3339Pattern.test(text)) return null
-  try {
-    return Temporal.Instant.from(text)
-  } catch {
-    // A field is out of range, such as month 13.
-    return null
-  }
+  // A field may be out of range, such as month 13.
+  return orNull(() => Temporal.Instant.from(text))
 }

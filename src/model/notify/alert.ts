@@ -1,6 +1,6 @@
 // The `alerts` kind: the one object that holds all alerts and deliveries.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { getBody, toJson } from '../catalog-object.ts'
+import { getBody, putChange, toJson } from '../catalog-object.ts'
 
 /** What an alert is about. Receivers rely on these names. */
 export type AlertKind =
@@ -106,8 +106,6 @@ export function alertStateWriter(catalog: CatalogReader): (state: AlertState) =>
   const ifVersion = catalog.get(alertsKind, alertsId)?.version
   return (state) => {
     const object = { kind: alertsKind, id: alertsId, claims: [], body: toJson(state) }
-    return ifVersion === undefined
-      ? { kind: 'create', object }
-      : { kind: 'update', object, ifVersion }
+    return putChange(object, ifVersion)
   }
 }

@@ -36,8 +36,7 @@ const guards = new Map<string, ActivationGuard>()
  */
 export async function requireEngineNotStopped(socketPath: string): Promise<void> {
   if (!isGuarded) return
-  const guard = guards.get(socketPath) ?? new ActivationGuard(socketPath)
-  guards.set(socketPath, guard)
+  const guard = guards.getOrInsertComputed(socketPath, () => new ActivationGuard(socketPath))
   if (!guard.isAccepting()) await guard.querySystemd()
 }
 

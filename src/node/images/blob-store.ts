@@ -8,6 +8,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { isFault, type MeshError } from '#mesh/base/mesh-error.ts'
 import { reserveBytes } from '#mesh/node/consensus/disk-quota.ts'
 import { noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 import {
@@ -209,11 +210,8 @@ export class BlobStore {
     return join(this.#directory, blobName(blob))
   }
 
-  #fileNames(): Promise<string[]> {
-    return readdir(this.#directory).catch((error: unknown) => {
-      if (codeOf(error) === 'ENOENT') return []
-      throw error
-    })
+  async #fileNames(): Promise<string[]> {
+    return (await ifExists(readdir(this.#directory))) ?? []
   }
 }
 

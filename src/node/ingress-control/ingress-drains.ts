@@ -107,9 +107,7 @@ export class IngressDrains {
   #countOf(serviceId: string): DrainCount {
     const hasOwnCount = this.#counts.has(serviceId) || this.#counts.size < maxServices
     const id = hasOwnCount ? serviceId : othersId
-    const count = this.#counts.get(id) ?? { started: 0, overdue: 0 }
-    this.#counts.set(id, count)
-    return count
+    return this.#counts.getOrInsert(id, { started: 0, overdue: 0 })
   }
 
   /** Ends all drains, because the daemon stops. */

@@ -8,6 +8,7 @@ import { access, readlink } from 'node:fs/promises'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
@@ -100,11 +101,8 @@ export async function callFirewalld(
   const target = [service, `/${service.replaceAll('.', '/')}`, [service, ...group].join('.'), name]
   const values = args.length === 0 ? [] : ['s'.repeat(args.length), ...args]
   const { output, error } = await run('busctl', [...flags, 'call', ...target, ...values])
-  try {
-    return { result: (JSON.parse(output) as { data: unknown[] }).data[0], error }
-  } catch {
-    return { result: undefined, error }
-  }
+  const data = parseJsonObject(output)?.['data']
+  return { result: Array.isArray(data) ? data[0] : undefined, error }
 }
 
 /** Returns null unless firewalld runs, and for this process's network namespace. */

@@ -1,6 +1,7 @@
 // The IPv4 routing tables of this process's network namespace.
 import { readFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 
 /** One route. Unlike `os.networkInterfaces`, routes also show the bridges that have no carrier. */
 export interface HostRoute {
@@ -32,14 +33,8 @@ export async function readPolicyRoutes(ignoredTable?: number): Promise<string[]>
 }
 
 /** Without the file, as on other systems than Linux, there are no routes. */
-async function readProcFile(path: string): Promise<string> {
-  try {
-    return await readFile(path, 'latin1')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return ''
-    throw error
-  }
-}
+const readProcFile = async (path: string): Promise<string> =>
+  (await ifExists(readFile(path, 'latin1'))) ?? ''
 
 /** The file has addresses in host byte order. */
 function parseAddress(hex: string): string {

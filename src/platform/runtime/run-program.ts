@@ -116,7 +116,7 @@ async function awaitExit(
     cause = reason
     child.stdout.unpipe().removeAllListeners('data').resume()
     child.kill(isBrief ? 'SIGKILL' : 'SIGINT')
-    if (!isBrief) scope.use(setTimeout(() => killGroup(child), killDelayMs))
+    if (!isBrief) scope.use(setTimeout(() => killGroup(child.pid), killDelayMs))
   }
   const abort = (): void => stop('aborted')
   signal?.addEventListener('abort', abort)
@@ -150,7 +150,8 @@ async function awaitExit(
   return { code, cause, ending, output: Buffer.concat(chunks), errors }
 }
 
-function killGroup({ pid }: ChildProcessWithoutNullStreams): void {
+/** Kills the process group that `pid` leads. A child that could not be spawned has no `pid`. */
+export function killGroup(pid: number | undefined): void {
   try {
     if (pid !== undefined) process.kill(-pid, 'SIGKILL')
   } catch {

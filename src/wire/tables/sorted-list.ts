@@ -5,6 +5,17 @@ import { jsonEqual } from '#model/json-equal.ts'
 export const compareText = (left: string, right: string): number =>
   left < right ? -1 : Number(left > right)
 
+/** Binary search: the number of leading items that satisfy `isBefore`. */
+export function partitionPoint<T>(items: readonly T[], isBefore: (item: T) => boolean): number {
+  let low = 0
+  for (let high = items.length; low < high;) {
+    const middle = (low + high) >>> 1
+    if (isBefore(items[middle] as T)) low = middle + 1
+    else high = middle
+  }
+  return low
+}
+
 /** Beyond this many changes, sorting the whole list is faster than moving its items for each. */
 const maxSplices = 64
 
@@ -21,16 +32,8 @@ export function updateSorted<Item>(
     return [...list.filter((item) => !gone.has(item)), ...added].sort(compare)
   }
   const items = list.slice()
-  const lowerBound = (item: Item): number => {
-    let low = 0
-    let high = items.length
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if (compare(items[middle] as Item, item) < 0) low = middle + 1
-      else high = middle
-    }
-    return low
-  }
+  const lowerBound = (item: Item): number =>
+    partitionPoint(items, (other) => compare(other, item) < 0)
   for (const item of removed) items.splice(items.indexOf(item, lowerBound(item)), 1)
   for (const item of added) items.splice(lowerBound(item), 0, item)
   return items

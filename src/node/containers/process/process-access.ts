@@ -4,11 +4,12 @@ import type { Socket } from 'node:net'
 import { resolve } from 'node:path'
 import { PassThrough, Transform, Writable } from 'node:stream'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { killGroup } from '#platform/runtime/run-program.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault, taskNotRunning } from '../engine-fault.ts'
 import { taskEnvironment } from './command.ts'
-import { exitCodeOf, killGroup, spawnGroup } from './supervised-child.ts'
+import { exitCodeOf, spawnGroup } from './supervised-child.ts'
 import { dialTask, notListening, TaskProcesses } from '../exec/listeners.ts'
 import type { TaskAccess, TaskCommand } from '../task-access.ts'
 
@@ -63,7 +64,7 @@ export class ProcessAccess implements TaskAccess {
       return once(frames, 'end')
     })
     void Promise.all(copies).then(() => output.end())
-    const kill = (): void => killGroup(child.pid ?? 0)
+    const kill = (): void => killGroup(child.pid)
     const causes = [ended, signal]
     for (const cause of causes) cause.addEventListener('abort', kill)
     signal.addEventListener('abort', () => {

@@ -1,6 +1,7 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { constants } from 'node:os'
 import type { Clock } from '#mesh/base/clock.ts'
+import { killGroup } from '#platform/runtime/run-program.ts'
 import { engineFault } from '../engine-fault.ts'
 import type { ProcessLog } from './log.ts'
 
@@ -71,7 +72,8 @@ export class SupervisedChild {
       )
       child.once('spawn', () => resolve(new SupervisedChild(child, child.pid ?? 0)))
       child.once('exit', (code, signal) => {
-        killGroup(child.pid ?? 0)
+        // As in a container, no process of a task outlives its main process.
+        killGroup(child.pid)
         afterOutput(child, clock, () => {
           output.end()
           onExit(exitCodeOf(code, signal))
@@ -86,7 +88,7 @@ export class SupervisedChild {
   }
 
   killGroup(): void {
-    if (this.#child.exitCode === null && this.#child.signalCode === null) killGroup(this.pid)
+    if (this.#child.exitCode === null && this.#child.signalCode === null) killGroup(this.#child.pid)
   }
 }
 
@@ -102,16 +104,6 @@ function afterOutput(child: ChildProcess, clock: Clock, done: () => void): void 
     child.off('close', finish)
     for (const stream of child.stdio) stream?.destroy()
     done()
-  }
-}
-
-/** Kills a process group. As in a container, no process of a task outlives its main process. */
-export function killGroup(pid: number): void {
-  if (pid === 0) return
-  try {
-    process.kill(-pid, 'SIGKILL')
-  } catch {
-    // The group is already empty.
   }
 }
 
