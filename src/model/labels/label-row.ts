@@ -73,7 +73,11 @@ export const trueOrFalse: ValueParser<boolean> = {
 }
 
 /** Splits a list at its commas. Returns null if an item does not match, or if there are too many. */
-export function parseList(text: string, pattern: RegExp, maxItems = Infinity): string[] | null {
+export function parseList(
+  text: string,
+  pattern: RegExp,
+  maxItems: number = Infinity,
+): string[] | null {
   const items = text.split(',').map((item) => item.trim())
   return items.length <= maxItems && items.every((item) => pattern.test(item)) ? items : null
 }
@@ -86,7 +90,11 @@ const maxDurationMs = 36_500 * 86_400_000
  *
  * @returns Milliseconds, cut to a hundred years, or null if it is malformed or outside the range.
  */
-export function parseDuration(text: string, minMs = 0, maxMs = Number.MAX_VALUE): number | null {
+export function parseDuration(
+  text: string,
+  minMs = 0,
+  maxMs: number = Number.MAX_VALUE,
+): number | null {
   const ms = parseGoDuration(text, { allowDays: true })
   return ms !== null && ms >= minMs && ms <= maxMs ? Math.min(ms, maxDurationMs) : null
 }
