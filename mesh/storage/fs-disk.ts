@@ -58,7 +58,7 @@ export class FsDisk implements Disk {
       await this.#makeDirectory(dirname(file))
       const temporary = `${file}.tmp`
       try {
-        await writeSynced(temporary, path, data)
+        await openAndSync(temporary, 'w', path, data)
       } catch (error) {
         // A partial file would keep using space on a disk that may be full.
         await rm(temporary, { force: true })
@@ -143,22 +143,18 @@ export class FsDisk implements Disk {
   }
 }
 
-async function writeSynced(file: string, path: string, data: Uint8Array): Promise<void> {
-  const handle = await open(file, 'w', fileMode)
-  try {
-    await handle.writeFile(data)
-    await syncOrFail(path, () => handle.sync())
-  } finally {
-    await handle.close()
-  }
-}
-
 const syncDirectory = (directory: string): Promise<void> => openAndSync(directory, 'r', directory)
 
-/** Calls fsync(2) on `file`. Errors name it as `path`. */
-async function openAndSync(file: string, flags: string, path: string): Promise<void> {
-  const handle = await open(file, flags)
+/** Writes `data`, if there is any, and calls fsync(2) on `file`. Errors name it as `path`. */
+async function openAndSync(
+  file: string,
+  flags: string,
+  path: string,
+  data?: Uint8Array,
+): Promise<void> {
+  const handle = await open(file, flags, fileMode)
   try {
+    if (data !== undefined) await handle.writeFile(data)
     await syncOrFail(path, () => handle.sync())
   } finally {
     await handle.close()

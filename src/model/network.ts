@@ -4,13 +4,18 @@ import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { getBody, memoize, nameClaim, typedBody } from './catalog-object.ts'
 import type { Network, NetworkAddress, Task, TaskSpec } from './docker.ts'
 
-/** A network of the catalog, with defaults filled in. */
-export interface NetworkView {
+/** What every node that has an overlay network knows of it. */
+export interface OverlayIdentity {
   readonly id: string
   readonly name: string
+  /** IPv4 CIDR. */
   readonly subnet: string
   readonly gateway: string
   readonly isInternal: boolean
+}
+
+/** A network of the catalog, with defaults filled in. */
+export interface NetworkView extends OverlayIdentity {
   readonly isAttachable: boolean
   /** Swarm's routing mesh network. It exists for API clients, and no node creates it. */
   readonly isIngress: boolean

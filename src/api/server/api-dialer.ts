@@ -14,6 +14,7 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
 
 /** The address of another node's API, and the agent that holds the connections to it. */
 export interface NodeEndpoint {
@@ -139,10 +140,7 @@ export function requestFromNode(
 ): Promise<IncomingMessage> {
   const { method = 'GET', path, signal, clock } = options
   const outgoing = requestTo(node, path, { method, signal })
-  const response = new Promise<IncomingMessage>((resolve, reject) => {
-    outgoing.once('response', resolve).on('error', reject).end()
-  })
-  return withTimeout(clock, responseTimeoutMs, response, () => {
+  return withTimeout(clock, responseTimeoutMs, responseTo(outgoing), () => {
     outgoing.destroy()
     throw new Error(`no response within ${responseTimeoutMs / 1000} s`)
   })

@@ -10,6 +10,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
 import { readErrorMessage } from './api-dialer.ts'
 import { ApiError, badRequest } from './api-error.ts'
 import { parseFilters } from './filters.ts'
@@ -201,10 +202,7 @@ export class LocalEngine {
   }
 
   #send(path: string, signal: AbortSignal, method: string): Promise<IncomingMessage> {
-    return new Promise((resolve, reject) => {
-      const options = { agent: this.#agent, host: 'docker', method, path, signal }
-      request(options, resolve).on('error', reject).end()
-    })
+    return responseTo(request({ agent: this.#agent, host: 'docker', method, path, signal }))
   }
 }
 

@@ -8,6 +8,7 @@
 import type { HostPort } from '#mesh/base/host-port.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
+import type { DialRequest } from '../upstream/local-dialer.ts'
 import { encodeIp, decodeIp } from '../listener/proxy-protocol.ts'
 
 /** The size of a frame's header. */
@@ -70,21 +71,7 @@ export const payloadOf = ({ bytes, offset, length }: Frame): Uint8Array =>
  * The payload of OPEN, which asks the peer to connect a TCP connection or UDP flow to one of its
  * tasks.
  */
-export interface OpenPayload {
-  readonly task: string
-  readonly generation: number
-  readonly targetPort: number
-  readonly proxyProtocol: 'none' | 'v1' | 'v2'
-  readonly client: HostPort
-  readonly destination: HostPort
-  /**
-   * Present for a UDP flow. It uses READY, GONE and RESET as TCP does, and DATAGRAM instead of
-   * DATA.
-   */
-  readonly protocol?: 'udp'
-  /** A route of the edge dials, and not a published port. */
-  readonly isEdge?: boolean
-}
+export type OpenPayload = Omit<DialRequest, 'connectTimeoutMs' | 'tls'>
 
 /** The valid payload length by type: [min, max]. */
 const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {

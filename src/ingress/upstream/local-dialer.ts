@@ -30,6 +30,7 @@ export interface DialRequest {
   readonly client: Address
   /** The address that the client connected to. */
   readonly destination: Address
+  /** A UDP flow uses READY, GONE and RESET as TCP does, and DATAGRAM instead of DATA. */
   readonly protocol?: 'udp'
   /** A route of the edge dials, so `LocalTask.edgeHost` applies. */
   readonly isEdge?: boolean

@@ -1,11 +1,10 @@
 // HTTP requests to the CA and to DNS providers.
-import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
-import { request as httpsRequest } from 'node:https'
+import type { IncomingHttpHeaders } from 'node:http'
 import type { Clock } from '#mesh/base/clock.ts'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
 import type { OrderFault } from '#model/certificates/order-machine.ts'
-import { productVersion } from '#platform/runtime/paths.ts'
+import { requestUrl } from '#platform/runtime/http-request.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 
@@ -50,9 +49,15 @@ export const orderError = (
  * @throws MeshError `acme/failed` if no complete response arrives within 30 s.
  */
 export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
+  const { method, url, json: sent, caPem } = call
+  const headers = {
+    ...(sent !== undefined && { 'content-type': 'application/json' }),
+    ...call.headers,
+  }
   using limit = deadline(call.clock, timeoutMs, call.signal)
   try {
-    const response = await send(call, limit.signal)
+    const options = { method, headers, signal: limit.signal, ...(caPem && { ca: caPem }) }
+    const response = await requestUrl(url, options, JSON.stringify(sent))
     const body = await readAtMost(response, maxResponseBytes)
     if (body === null) throw new Error('the response is too large')
     const json = tryParseJson(body.toString())
@@ -62,21 +67,6 @@ export async function callHttp(call: HttpCall): Promise<HttpCallResult> {
     // A failure to connect to several addresses is an AggregateError without a message.
     const cause: unknown = error instanceof AggregateError ? error.errors[0] : error
     const why = limit.isExpired ? `no response in ${timeoutMs / 1000} s` : errorMessage(cause)
-    throw orderError('unavailable', `the request to ${URL.parse(call.url)?.host} failed: ${why}`)
+    throw orderError('unavailable', `the request to ${URL.parse(url)?.host} failed: ${why}`)
   }
-}
-
-function send(call: HttpCall, signal: AbortSignal): Promise<IncomingMessage> {
-  const { method, url, json, caPem } = call
-  const headers = {
-    'user-agent': `meshd/${productVersion}`,
-    ...(json !== undefined && { 'content-type': 'application/json' }),
-    ...call.headers,
-  }
-  const request = url.startsWith('http:') ? httpRequest : httpsRequest
-  return new Promise((resolve, reject) => {
-    request(url, { method, headers, signal, ...(caPem && { ca: caPem }) }, resolve)
-      .on('error', reject)
-      .end(json === undefined ? undefined : JSON.stringify(json))
-  })
 }

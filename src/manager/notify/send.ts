@@ -1,11 +1,11 @@
 // Signs and posts one message.
 import { createHmac, randomBytes } from 'node:crypto'
-import { request as httpRequest, STATUS_CODES } from 'node:http'
-import { request as httpsRequest } from 'node:https'
-import { withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { STATUS_CODES } from 'node:http'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { NotifyReceiver } from '#model/notify/receiver.ts'
-import { productVersion } from '#platform/runtime/paths.ts'
-import { renderMessage, type NotifyMessage, type RenderedMessage } from '../alerts/message.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { requestUrl } from '#platform/runtime/http-request.ts'
+import { renderMessage, type NotifyMessage } from '../alerts/message.ts'
 
 /** `signal` abandons the request. */
 export interface SendContext {
@@ -32,20 +32,22 @@ export async function sendMessage(
   const { headers, body } = renderMessage(receiver.Format, message)
   const id = message.events.at(-1)?.id ?? ''
   const signature = receiver.SigningKey && sign(receiver.SigningKey, id, body, clock.nowMs())
-  const ended = new AbortController()
+  using limit = deadline(clock, timeoutMs, signal)
   try {
-    const signals = AbortSignal.any(signal ? [signal, ended.signal] : [ended.signal])
-    const posted = post(receiver, { headers: { ...headers, ...signature }, body }, signals)
-    const status = await withTimeout(clock, timeoutMs, posted, () => null)
-    if (status === null) return `no response in ${timeoutMs / 1000} s`
+    const options = {
+      method: 'POST',
+      headers: { ...headers, ...signature, connection: 'close' },
+      signal: limit.signal,
+      ...(receiver.CaPem !== undefined && { ca: receiver.CaPem }),
+    }
+    const { statusCode: status = 0 } = (await requestUrl(receiver.Url, options, body)).destroy()
     if (status >= 200 && status < 300) return null
     return `the response was ${status} ${STATUS_CODES[status] ?? ''}`.trim()
   } catch (error) {
+    if (limit.isExpired) return `no response in ${timeoutMs / 1000} s`
     // The message of an error may name the host, which can be the secret part of a URL.
     const { code = 'unknown error' } = error as NodeJS.ErrnoException
     return `the request failed with ${code}`
-  } finally {
-    ended.abort()
   }
 }
 
@@ -58,24 +60,4 @@ function sign(key: string, id: string, body: string, nowMs: number): Record<stri
     'webhook-timestamp': timestamp,
     'webhook-signature': `v1,${hmac.update(`${id}.${timestamp}.${body}`).digest('base64')}`,
   }
-}
-
-/** Resolves with the status. Node turns the user and password of a URL into Basic authentication. */
-function post(
-  { Url, CaPem }: NotifyReceiver,
-  { headers, body }: RenderedMessage,
-  signal: AbortSignal,
-): Promise<number> {
-  const request = Url.startsWith('http:') ? httpRequest : httpsRequest
-  const options = {
-    method: 'POST',
-    headers: { ...headers, 'user-agent': `meshd/${productVersion}`, connection: 'close' },
-    signal,
-    ...(CaPem !== undefined && { ca: CaPem }),
-  }
-  return new Promise((resolve, reject) => {
-    request(Url, options, (response) => resolve(response.resume().statusCode ?? 0))
-      .on('error', reject)
-      .end(body)
-  })
 }

@@ -2,6 +2,7 @@ import type { ContainerSettings, Driver } from '#model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status.ts'
 import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
 import type { ContainerOptions } from '#model/labels/container-options.ts'
+import type { OverlayIdentity } from '#model/network.ts'
 import type { TaskAccess } from './task-access.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 import type { EngineVolumes } from './engine-volumes.ts'
@@ -153,13 +154,7 @@ export interface ContainerRequest {
 }
 
 /** A task's place on an overlay network, whose bridge network the engine already has. */
-export interface OverlayAttachment {
-  readonly id: string
-  readonly name: string
-  /** CIDR. */
-  readonly subnet: string
-  readonly gateway: string
-  readonly isInternal: boolean
+export interface OverlayAttachment extends OverlayIdentity {
   /** IPv4, without a prefix length. */
   readonly address: string
 }

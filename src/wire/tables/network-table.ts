@@ -1,5 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { StartCondition } from '#model/observed.ts'
+import type { OverlayIdentity } from '#model/network.ts'
 
 /**
  * The overlay networks of one node. It is derived from the cluster state and is immutable.
@@ -24,13 +25,7 @@ export interface NetworkTable {
 }
 
 /** One overlay network with all its members, on any node. */
-export interface OverlayNetwork {
-  readonly id: string
-  readonly name: string
-  /** IPv4 CIDR. */
-  readonly subnet: string
-  readonly gateway: string
-  readonly isInternal: boolean
+export interface OverlayNetwork extends OverlayIdentity {
   readonly isAttachable: boolean
   /** Every address in a node's range belongs to that node, even before it is in `endpoints`. */
   readonly ranges: readonly NodeRange[]

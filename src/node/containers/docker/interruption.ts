@@ -6,11 +6,12 @@
  * interruption if the engine is shutting down now, or has been started again since.
  */
 import { stat } from 'node:fs/promises'
-import { get } from 'node:http'
+import { request } from 'node:http'
 import { uptime } from 'node:os'
 import type Docker from 'dockerode'
 import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '#mesh/base/clock.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
 import type { DockerCalls } from './calls.ts'
 import { EngineStoppedError, requireEngineNotStopped } from '../socket-activation.ts'
 
@@ -61,15 +62,14 @@ export async function isShuttingDown(socketPath: string, signal: AbortSignal): P
   } catch (error) {
     return error instanceof EngineStoppedError
   }
-  return new Promise((resolve, reject) => {
-    get({ socketPath, path: '/_ping', agent: false, signal }, (response) => {
-      response.resume()
-      resolve(false)
-    }).on('error', (error: NodeJS.ErrnoException) => {
-      if (closedSocketCodes.has(error.code ?? '')) resolve(true)
-      else reject(error)
-    })
-  })
+  try {
+    const response = await responseTo(request({ socketPath, path: '/_ping', agent: false, signal }))
+    response.resume()
+    return false
+  } catch (error) {
+    if (closedSocketCodes.has((error as NodeJS.ErrnoException).code ?? '')) return true
+    throw error
+  }
 }
 
 /**
