@@ -39,7 +39,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .exitOverride()
 
   // Defaults are only named in the texts: `parseConfig` must know which flags were really given.
-  program
+  const up = program
     .command('up')
     .summary('Start this node: create, join or rejoin a cluster')
     .description(
@@ -54,7 +54,6 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option(
       '--join <token@host:port>',
       'Join an existing cluster; "meshctl swarm join-token" on a manager prints the value',
-      once,
     )
     .option(
       '--autolock',
@@ -70,109 +69,88 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option(
       '--config <file>',
       `YAML file of settings (default: ${defaultConfigFile}, if it exists and --data-dir is not given)`,
-      once,
     )
-    .option('--name <name>', 'Node name (default: the host name)', once)
+    .option('--name <name>', 'Node name (default: the host name)')
     .option('--label <key=value>', 'Engine label for placement constraints (repeatable)', collect)
     .option(
       '--availability <active|pause|drain>',
       'Whether the node accepts tasks (first start only; default: active)',
-      once,
     )
-    .option('--data-dir <dir>', "Directory for the node's state (default: /var/lib/meshd)", once)
+    .option('--data-dir <dir>', "Directory for the node's state (default: /var/lib/meshd)")
     .option(
       '--max-log-bytes <n>',
       "Maximum size of a manager's Raft log, not counting two snapshots (default: 67108864)",
-      once,
     )
     .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
     .optionsGroup('Network:')
-    .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)', once)
-    .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)", once)
+    .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)')
+    .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)")
     .option(
       '--listen-addr <ip>',
       'Address to listen on for traffic from other nodes (default: 0.0.0.0)',
-      once,
     )
     .option(
       '--advertise-addr <ip>',
       'Address that other nodes use to reach this one (default: --listen-addr if it is a single ' +
         "address, otherwise chosen from the machine's routes)",
-      once,
     )
-    .option('--advertise-port <port>', 'Port at which other nodes reach --port, behind NAT', once)
+    .option('--advertise-port <port>', 'Port at which other nodes reach --port, behind NAT')
     .option(
       '--data-path-addr <ip>',
       'Address that other nodes use for service traffic (default: the advertise address)',
-      once,
     )
     .option(
       '--publish-addr <ip>',
       'Address of published ports, including host mode (default: all IPv4 and IPv6 addresses, or ' +
         '--listen-addr if that is loopback)',
-      once,
     )
-    .option('--port <port>', 'TCP port for joins and API calls between nodes (default: 2377)', once)
-    .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)', once)
-    .option(
-      '--data-path-port <port>',
-      'TCP port for service traffic between nodes (default: 4789)',
-      once,
-    )
+    .option('--port <port>', 'TCP port for joins and API calls between nodes (default: 2377)')
+    .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)')
+    .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
     .optionsGroup('Tasks and ingress:')
     .option(
       '--runtime <docker|process>',
       'Run tasks as Docker containers or as plain processes (default: docker)',
-      once,
     )
     .option(
       '--docker-socket <path>',
       'Unix socket of the Docker engine (default: /var/run/docker.sock)',
-      once,
     )
     .option(
       '--image-keep <duration|forever>',
       'How long an unused image that meshd pulled stays while the disk has space (default: 7d)',
-      once,
     )
     .option(
       '--secrets-dir <path>',
       'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
-      once,
     )
     .option(
       '--host-commands <allow|deny>',
       'Whether --runtime process may run commands other than the built-in image (default: allow)',
-      once,
     )
-    .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)', once)
+    .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)')
     .option(
       '--ingress-engine <auto|io_uring|node>',
       'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
-      once,
     )
     .option(
       '--ingress-user <name|uid>',
       'User of the ingress if meshd is root; root turns its confinement off (default: meshd-ingress, or else an unused id)',
-      once,
     )
     .option(
       '--ingress-handover-timeout <duration>',
       'How long the old ingress keeps its open connections after an upgrade (default: 1h)',
-      once,
     )
     .optionsGroup('Monitoring:')
     .option(
       '--metrics-addr <ip:port>',
       'Serve Prometheus metrics at /metrics, without TLS or authentication (default: off)',
-      once,
     )
     .option(
       '--log-format <json|pretty>',
       'Log format (default: pretty on a terminal and in the journal, otherwise json)',
-      once,
     )
-    .option('--log-level <debug|info|warn|error>', 'Minimum log level (default: info)', once)
+    .option('--log-level <debug|info|warn|error>', 'Minimum log level (default: info)')
     .addHelpText(
       'after',
       `
@@ -216,17 +194,20 @@ Examples:
     .option('--verbose', "Show the nodes' logs")
     .action(actions.dev)
 
-  program
+  const snapshot = program
     .command('snapshot <file>')
     .summary('Save the cluster state of a manager that cannot start')
     .description(
       'Save the newest snapshot that this stopped manager has kept, also if its log is damaged. ' +
         '"meshctl cluster snapshot restore" takes the file.',
     )
-    .option('--data-dir <dir>', "Directory of the node's state (default: /var/lib/meshd)", once)
-    .option('--unlock-key-file <file>', 'The unlock key, if the cluster has autolock', once)
+    .option('--data-dir <dir>', "Directory of the node's state (default: /var/lib/meshd)")
+    .option('--unlock-key-file <file>', 'The unlock key, if the cluster has autolock')
     .action(actions.snapshot)
 
+  for (const option of [...up.options, ...snapshot.options]) {
+    if (option.required && option.parseArg === undefined) option.argParser(once)
+  }
   addCompletion(program, (text) => void process.stdout.write(text))
   return program
 }

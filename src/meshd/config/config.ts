@@ -52,6 +52,7 @@ const integer = (min: number, max: number) =>
     .pipe(z.int().min(min).max(max))
 const port = integer(1, 65_535)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
+const ownIp = ip.refine((address) => !isWildcard(address), 'must be an address of this machine')
 
 /** A flag without a value is `true`; its environment variable is text. */
 const toggle = z
@@ -100,17 +101,11 @@ const settings = z.strictObject({
     .nullable()
     .default(null),
   /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
-  advertiseAddr: ip
-    .refine((address) => !isWildcard(address), 'must be an address of this machine')
-    .nullable()
-    .default(null),
+  advertiseAddr: ownIp.nullable().default(null),
   /** Null: `port`. */
   advertisePort: port.nullable().default(null),
   /** The address that other nodes use for the data path. Null: the advertise address. */
-  dataPathAddr: ip
-    .refine((address) => !isWildcard(address), 'must be an address of this machine')
-    .nullable()
-    .default(null),
+  dataPathAddr: ownIp.nullable().default(null),
   port: port.default(2377),
   gossipPort: port.default(7946),
   dataPathPort: port.default(4789),

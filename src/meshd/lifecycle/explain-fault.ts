@@ -8,7 +8,8 @@ import { explainBindError } from '#platform/io/bind-error.ts'
 interface Explanation {
   /** What failed, in the operator's terms. */
   readonly error: string
-  readonly why: string
+  /** The default is the fault's `reason`. */
+  readonly why?: string
   /** The next step, usually a command or a flag. */
   readonly remedy: string
 }
@@ -19,14 +20,12 @@ type FieldReader = (name: string) => string
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
 
 const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {
-  'ca/unavailable': (field) => ({
+  'ca/unavailable': () => ({
     error: 'cannot get a node certificate',
-    why: field('reason'),
     remedy: 'check that the cfssl server runs, and that the URL is its /api/v1/cfssl/sign',
   }),
-  'config/invalid': (field) => ({
+  'config/invalid': () => ({
     error: 'invalid settings',
-    why: field('reason'),
     remedy:
       'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
   }),
@@ -45,7 +44,6 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'daemon/data-dir-unusable': (field) => ({
     error: `cannot use the data directory ${field('dataDir')}`,
-    why: field('reason'),
     remedy: 'set --data-dir to a path that this user can write to, of at most 100 characters',
   }),
   'daemon/engine-missing': (field) => ({
@@ -59,14 +57,12 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
     remedy: `run "docker -H unix://${field('socket')} swarm leave" (--force on a manager), which stops the Swarm tasks here; or start meshd beside it with --port 2378 --gossip-port 7947`,
   }),
-  'daemon/no-snapshot': (field) => ({
+  'daemon/no-snapshot': () => ({
     error: 'cannot save a snapshot',
-    why: field('reason'),
     remedy: 'use the --data-dir of a manager, or `meshctl cluster recover` with a backup target',
   }),
   'daemon/port-taken': (field) => ({
     error: `cannot listen on ${field('address')} (${field('purpose')})`,
-    why: field('reason'),
     remedy: `stop the program that holds the port (\`ss -lntup\` shows it), or change ${
       field('purpose') === 'metrics'
         ? '--metrics-addr'
@@ -96,14 +92,12 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: 'the ingress process runs as that user',
     remedy: `create it with \`useradd --system ${field('user')}\`, or name another one`,
   }),
-  'join/bad-reply': (field) => ({
+  'join/bad-reply': () => ({
     error: 'the manager sent an invalid response to the join request',
-    why: field('reason'),
     remedy: 'check that both machines run the same version (`meshd --version`)',
   }),
-  'join/clocks-differ': (field) => ({
+  'join/clocks-differ': () => ({
     error: "this machine's clock and the manager's are too far apart",
-    why: field('reason'),
     remedy: 'correct the wrong clock (`timedatectl set-ntp true`), then join again',
   }),
   'join/member-elsewhere': (field) => ({
@@ -111,9 +105,8 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: `its data directory holds the identity of node ${field('node')}, and the token is not for that node's cluster`,
     remedy: 'start without --join to stay in that cluster, or join with an empty --data-dir',
   }),
-  'join/not-now': (field) => ({
+  'join/not-now': () => ({
     error: 'the cluster cannot admit a node right now',
-    why: field('reason'),
     remedy:
       'join again later with the same token; a majority of the managers, and any external CA, must be running',
   }),
@@ -122,24 +115,20 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: "the token's digest does not match that cluster's CA; a CA rotation also invalidates tokens",
     remedy: `${printToken}, and compare both the token and the address`,
   }),
-  'join/refused': (field) => ({
+  'join/refused': () => ({
     error: 'the manager refused the join',
-    why: field('reason'),
     remedy: `correct that and join again; for a valid token, ${printToken}`,
   }),
-  'join/server-not-trusted': (field) => ({
+  'join/server-not-trusted': () => ({
     error: 'the server at this address cannot prove that it is a manager',
-    why: field('reason'),
     remedy: 'check the address, and that no proxy between the machines intercepts TLS',
   }),
-  'join/token-malformed': (field) => ({
+  'join/token-malformed': () => ({
     error: 'the join token is malformed',
-    why: field('reason'),
     remedy: `${printToken}, and copy the whole token`,
   }),
   'join/unreachable': (field) => ({
     error: 'cannot reach the manager',
-    why: field('reason'),
     remedy: `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
   }),
   'membership/identity-in-use': (field) => ({
@@ -170,7 +159,6 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'storage/io': (field) => ({
     error: `cannot ${field('operation')} ${field('path')} in the data directory`,
-    why: field('reason'),
     remedy:
       'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
   }),
@@ -184,9 +172,8 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: `${field('path')} was written by a newer version`,
     remedy: 'start the version that last ran on this node, or a newer one',
   }),
-  'storage/sync-failed': (field) => ({
+  'storage/sync-failed': () => ({
     error: 'fsync failed, so recent writes may not be on the disk',
-    why: field('reason'),
     remedy: 'check the disk, then start meshd again; it continues from what the disk really holds',
   }),
   'storage/wrong-key': (field) => ({
@@ -197,7 +184,6 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'transport/cannot-listen': (field) => ({
     error: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
-    why: field('reason'),
     remedy: field('reason').includes('EADDRNOTAVAIL')
       ? missingAddressRemedy('--listen-addr')
       : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port or --listen-addr',
@@ -237,12 +223,16 @@ export function explainToClient(cause: unknown): unknown {
   )
 }
 
-function explanationOf(cause: unknown): Explanation | null {
+function explanationOf(cause: unknown): Required<Explanation> | null {
   if (!(cause instanceof MeshError)) return null
   const { fault } = cause
   const found = explanations[fault.code]?.((name) => asText(fault[name]))
   if (found === undefined) return null
-  return { ...found, remedy: fault.hint ?? bindRemedyOf(fault) ?? found.remedy }
+  return {
+    why: asText(fault.reason),
+    ...found,
+    remedy: fault.hint ?? bindRemedyOf(fault) ?? found.remedy,
+  }
 }
 
 /** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */
