@@ -2,7 +2,13 @@
 import { isJsonObject, type Json } from '#mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
-import type { HostModePort, NetworkAttachmentConfig, PortConfig, TaskSpec } from './docker.ts'
+import type {
+  HostModePort,
+  NetworkAttachmentConfig,
+  PortConfig,
+  TaskSpec,
+  UpdateConfig,
+} from './docker.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { jsonEqual } from './json-equal.ts'
 import { overlayIdsOf } from './network.ts'
@@ -243,4 +249,13 @@ function isZeroValue(value: Json | undefined): boolean {
   return Object.entries(value).every(([name, inner]) =>
     exactFields.has(name) ? jsonEqual(inner, {}) : isZeroValue(inner),
   )
+}
+
+/** Swarm's defaults for the `UpdateConfig` and the `RollbackConfig` of a service. */
+export const defaultUpdateConfig: UpdateConfig = {
+  Parallelism: 1,
+  FailureAction: 'pause',
+  Monitor: 5e9,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
 }

@@ -3,7 +3,7 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
-import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { createRootCa, issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
 import {
@@ -16,11 +16,12 @@ import {
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ApiUser, CreatedUser } from '#model/responses/extensions.ts'
+import { managersOf } from '#model/node.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { decode } from '../server/decode.ts'
-import { listObjects } from '../server/lookup.ts'
+import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -93,10 +94,9 @@ export async function createUser(context: ApiContext, request: RequestContext): 
       claims: [nameClaim('user', Name)],
       body: toJson(user),
     }
-    await context.write([{ kind: 'create', object }, putUserCa(catalog, ca)])
-    const Managers = listObjects(catalog, 'node')
-      .filter(({ body }) => body.Spec.Role === 'manager')
-      .map(({ body }) => apiAddress(body))
+    const putCa = createOrUpdate(catalog, { ...userCaRef, claims: [], body: toJson(ca) })
+    await context.write([{ kind: 'create', object }, putCa])
+    const Managers = managersOf(catalog).map(({ body }) => apiAddress(body))
     return { ID: object.id, ...user, CertificatePem, CaCertificatePem: ca.CertificatePem, Managers }
   })
   sendJson<CreatedUser>(request, 201, result)
@@ -134,14 +134,6 @@ function withHosts(ca: UserCa, added: readonly string[]): UserCa {
   const Hosts = [...new Set([...ca.Hosts, ...added.map((host) => host.toLowerCase())])]
   if (Hosts.length <= maxHosts) return { ...ca, Hosts }
   throw conflict(`the managers' certificates can have at most ${maxHosts} extra names`)
-}
-
-function putUserCa(catalog: CatalogReader, ca: UserCa): Change {
-  const object = { ...userCaRef, claims: [], body: toJson(ca) }
-  const existing = catalog.get(userCaRef.kind, userCaRef.id)
-  return existing
-    ? { kind: 'update', object, ifVersion: existing.version }
-    : { kind: 'create', object }
 }
 
 /**

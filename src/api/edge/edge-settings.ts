@@ -13,7 +13,7 @@ import {
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
-import { edgeId, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
@@ -27,6 +27,7 @@ import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { checkDays } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
+import { createOrUpdate } from '../server/lookup.ts'
 
 const maxEntryPoints = 64
 
@@ -92,11 +93,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
-    const object = edgeObject(settings)
-    const ifVersion = catalog.get('edge', edgeId)?.version
-    await context.write([
-      ifVersion === undefined ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
-    ])
+    await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
   const Settings = await retryOnContention(context, write)

@@ -1,7 +1,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { servicesOf } from '#model/service.ts'
-import type { Metric } from '../server/exposition.ts'
+import { gaugeOver, type Metric } from '../server/exposition.ts'
 
 /** The state of the jobs that are not stopped, as this manager sees it. */
 export function jobMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
@@ -10,15 +10,8 @@ export function jobMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
     const skips = service.body.JobStatus?.Skipped?.Count ?? 0
     return problems === null ? [] : { labels: { service: service.name }, problems, skips }
   })
-  const gauge = (name: string, help: string, kind: keyof JobProblems): Metric => ({
-    name,
-    help,
-    type: 'gauge',
-    samples: jobs.map(({ labels, problems }) => ({
-      labels,
-      value: Number(problems[kind] !== null),
-    })),
-  })
+  const gauge = (name: string, help: string, kind: keyof JobProblems): Metric =>
+    gaugeOver(jobs)(name, help, ({ problems }) => Number(problems[kind] !== null))
   return [
     gauge(
       'meshd_job_failed',

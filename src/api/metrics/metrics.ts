@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto'
 import { capacityOf } from '#manager/allocator/address-space.ts'
 import { countUsedAddresses } from '#manager/allocator/usage.ts'
-import { networksOf, type NetworkView } from '#model/network.ts'
+import { networksOf } from '#model/network.ts'
 import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -10,7 +10,13 @@ import { decisionMetrics, versionMetrics } from '../traffic/traffic-metrics.ts'
 import { volumeMetrics } from '../volumes/volume-status.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
 import { jobMetrics } from './job-metrics.ts'
-import { formatMetrics, expositionContentType, scalar, type Metric } from '../server/exposition.ts'
+import {
+  expositionContentType,
+  formatMetrics,
+  gaugeOver,
+  scalar,
+  type Metric,
+} from '../server/exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
 export function getMetrics(context: ApiContext, { res }: RequestContext): void {
@@ -93,10 +99,7 @@ function addressGauges(context: ApiContext): Metric[] {
   const networks = networksOf(catalog).filter(({ isIngress }) => !isIngress)
   if (networks.length === 0) return []
   const used = countUsedAddresses(catalog)
-  const byNetwork = (name: string, help: string, read: (one: NetworkView) => number): Metric => {
-    const samples = networks.map((one) => ({ labels: { network: one.name }, value: read(one) }))
-    return { name, help, type: 'gauge', samples }
-  }
+  const byNetwork = gaugeOver(networks.map((one) => ({ ...one, labels: { network: one.name } })))
   return [
     byNetwork(
       'meshd_network_addresses_used',

@@ -14,6 +14,7 @@ import { rpcError } from '../server/swarm-errors.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
 import { clusterNetworksOf, findNetwork, listEngineNetworks } from './lookup.ts'
 import { draftNetwork, parseNetworkRequest } from './network-draft.ts'
+import { createOrUpdate } from '../server/lookup.ts'
 
 /** Creates an overlay network in the catalog. A network of another driver goes to the engine. */
 export async function createNetwork(context: ApiContext, request: RequestContext): Promise<void> {
@@ -85,9 +86,5 @@ function checkUnique({ Name, Ingress }: NetworkSpec, { catalog }: ClusterView): 
  * Every create writes the same object, conditional on the version that it read. Of two concurrent
  * ones, the second is refused and checks its subnet again. Claims cannot express an overlap.
  */
-function fenceSubnets(catalog: CatalogReader): Change {
-  const object = { kind: 'fence', id: 'subnets', claims: [], body: {} }
-  const current = catalog.get(object.kind, object.id)
-  if (current === undefined) return { kind: 'create', object }
-  return { kind: 'update', object, ifVersion: current.version }
-}
+const fenceSubnets = (catalog: CatalogReader): Change =>
+  createOrUpdate(catalog, { kind: 'fence', id: 'subnets', claims: [], body: {} })

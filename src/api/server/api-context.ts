@@ -11,12 +11,13 @@ import { hasSeenSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
 import { serviceById } from '#model/service.ts'
+import { managersOf } from '#model/node.ts'
 import { LocalEngine } from './local-engine.ts'
 import { ApiError, conflict, notFound, notManagerError } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
 import type { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
-import { listObjects, type Stored } from './lookup.ts'
+import type { Stored } from './lookup.ts'
 import { apiAddress } from './render.ts'
 import { queryFlag, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
@@ -118,9 +119,7 @@ export class ApiContext {
   /** @throws ApiError 503 `api/not-a-manager` on a worker. The hint lists the managers. */
   requireManager(): void {
     if (this.isManager) return
-    const managers = listObjects(this.localView().catalog, 'node')
-      .filter(({ body }) => body.Spec.Role === 'manager')
-      .map(({ body }) => apiAddress(body))
+    const managers = managersOf(this.localView().catalog).map(({ body }) => apiAddress(body))
     throw new ApiError({
       ...notManagerError,
       code: 'api/not-a-manager',

@@ -23,6 +23,15 @@ export type MetricLabels = Readonly<Record<string, string>>
 export function scalar(type: Metric['type'], name: string, help: string, value: number): Metric {
   return { name, help, type, samples: [{ value }] }
 }
+
+/** Returns a function that creates gauges with one sample for each item, under its `labels`. */
+export function gaugeOver<Item extends { readonly labels: MetricLabels }>(items: readonly Item[]) {
+  return (name: string, help: string, valueOf: (item: Item) => number): Metric => {
+    const samples = items.map((item) => ({ labels: item.labels, value: valueOf(item) }))
+    return { name, help, type: 'gauge', samples }
+  }
+}
+
 /** The `Content-Type` of a scrape response. */
 export const expositionContentType = 'text/plain; version=0.0.4; charset=utf-8'
 

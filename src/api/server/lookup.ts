@@ -1,5 +1,5 @@
 import { assert } from '#mesh/base/assert.ts'
-import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import type { BodyByKind, CatalogKind } from '#model/catalog-object.ts'
 import { ambiguous, notFound } from './api-error.ts'
 
@@ -44,4 +44,12 @@ export function findObject<Kind extends CatalogKind>(
   if (reference === '' || first === undefined) throw notFound(kind, reference)
   if (matches.length === 1) return first
   throw ambiguous(kind, reference, matches.length)
+}
+
+/** Returns the change that creates `object`, or that replaces the version which `catalog` has. */
+export function createOrUpdate(catalog: CatalogReader, object: NewObject): Change {
+  const ifVersion = catalog.get(object.kind, object.id)?.version
+  return ifVersion === undefined
+    ? { kind: 'create', object }
+    : { kind: 'update', object, ifVersion }
 }

@@ -37,12 +37,7 @@ export const driverSchema = z.strictObject({
 const volumeOptions = z.strictObject({
   NoCopy: z.boolean().exactOptional(),
   Labels: z.record(z.string(), text).exactOptional(),
-  DriverConfig: z
-    .strictObject({
-      Name: z.string().max(256).exactOptional(),
-      Options: textMap.exactOptional(),
-    })
-    .exactOptional(),
+  DriverConfig: driverSchema.exactOptional(),
   Subpath: shortText.exactOptional(),
 })
 

@@ -21,8 +21,9 @@ import {
   servicesOf,
   serviceView,
   validateServiceName,
+  type ServiceView,
 } from '#model/service.ts'
-import { withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
+import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
@@ -45,6 +46,10 @@ export interface ServiceDraft {
   readonly claims: readonly string[]
   readonly body: Json
 }
+
+/** Returns the view of a service that is not stored yet. Its version and its times are 0. */
+export const viewOfDraft = (id: string, draft: ServiceDraft): ServiceView =>
+  serviceView({ kind: 'service', id, ...draft, version: 0, createdAtMs: 0, updatedAtMs: 0 })
 
 interface DraftContext {
   readonly view: ClusterView
@@ -220,15 +225,7 @@ function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortC
 }
 
 function checkTrafficLabels(service: Service): void {
-  const unstored = {
-    kind: 'service',
-    id: '',
-    claims: [],
-    version: 0,
-    createdAtMs: 0,
-    updatedAtMs: 0,
-  }
-  const found = findLabelConflict(serviceView({ ...unstored, body: toJson(service) }))
+  const found = findLabelConflict(viewOfDraft('', { claims: [], body: toJson(service) }))
   if (found !== null)
     throw badRequest(`label ${found.label} cannot work on this service`, found.why, found.hint)
 }
@@ -298,14 +295,6 @@ function checkSize(spec: ServiceSpec): void {
     what: `the service spec is ${Math.ceil(bytes / 1024)} KB, the limit is ${maxSpecBytes / 1024} KB`,
     hint: 'put large data in the image or in a volume',
   })
-}
-
-const defaultUpdateConfig: UpdateConfig = {
-  Parallelism: 1,
-  FailureAction: 'pause',
-  Monitor: 5_000_000_000,
-  MaxFailureRatio: 0,
-  Order: 'stop-first',
 }
 
 /** Fills in the effective values of unset fields, for the `insertDefaults` parameter. */

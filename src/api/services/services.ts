@@ -6,7 +6,7 @@ import { routingOf } from '#model/cluster/edge.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { modeView, serviceById, serviceByName, serviceView } from '#model/service.ts'
+import { modeView, serviceById, serviceByName } from '#model/service.ts'
 import type {
   ApiService,
   CreateResult,
@@ -39,6 +39,7 @@ import {
   draftRollback,
   draftService,
   draftUpdate,
+  viewOfDraft,
   withDefaults,
   type ServiceDraft,
 } from './service-draft.ts'
@@ -143,13 +144,9 @@ export async function writeService(
   view: ClusterView,
   { id, draft, ifVersion, warnings: ignored = [], isImported = false }: ServiceWrite,
 ): Promise<string[] | null> {
-  const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
-  const drafted = { kind: 'service', id, ...draft, ...unstored }
-  const Routing = routingOf(view.catalog, serviceView(drafted), isImported)
-  const service = serviceView({
-    ...drafted,
-    body: toJson({ ...serviceView(drafted).body, Routing }),
-  })
+  const drafted = viewOfDraft(id, draft)
+  const Routing = routingOf(view.catalog, drafted, isImported)
+  const service = viewOfDraft(id, { ...draft, body: toJson({ ...drafted.body, Routing }) })
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { portClaim, serviceById, serviceView, type ServiceView } from '#model/service.ts'
+import { portClaim, serviceById, type ServiceView } from '#model/service.ts'
 import type { EmptyResult } from '#model/responses/objects.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkTargets } from './references.ts'
@@ -13,7 +13,7 @@ import { decode } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { draftService, draftUpdate } from './service-draft.ts'
+import { draftService, draftUpdate, viewOfDraft } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
 
 const requestSchema = z.strictObject({
@@ -46,8 +46,7 @@ export async function validateService(context: ApiContext, request: RequestConte
   const spec = await resolveServiceNetworks(context, view, named, old?.body.Spec, body.NewNetworks)
   const draftContext = { view, deps: context.deps, freedPorts }
   const draft = old ? draftUpdate(old, spec, draftContext) : draftService(spec, draftContext)
-  const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
-  const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
+  const service = viewOfDraft(id, draft)
   attachService(service, view)
   checkTargets(spec.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)

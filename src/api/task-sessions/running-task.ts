@@ -1,8 +1,9 @@
 import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { taskById, taskName, tasksOfService, type TaskView } from '#model/task.ts'
+import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { notRunningCode, type RunningTaskName } from '#wire/task-session/protocol.ts'
+import { containerName } from '#model/container-template.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
@@ -31,13 +32,10 @@ export async function findRunningTask(context: ApiContext, request: RequestConte
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
   if (task === undefined) throw notRunning(`${reference} has no running task`)
   sendJson<RunningTaskName>(request, 200, {
-    Name: fullTaskName(task),
+    Name: containerName(task),
     NodeName: nodeNameOf(view, task),
   })
 }
-
-/** `service.slot.id`, or `service.node.id` for a global service. */
-export const fullTaskName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 
 /** The name of a task's node, for messages. */
 export const nodeNameOf = ({ catalog }: ClusterView, { node }: TaskView): string =>

@@ -7,12 +7,13 @@ import { isPresent, presenceOf } from '#model/observed.ts'
 import { taskById, type TaskView } from '#model/task.ts'
 import { destroyWhenSilent } from '#wire/task-session/link.ts'
 import { notRunningCode, sessionProtocol } from '#wire/task-session/protocol.ts'
+import { containerName } from '#model/container-template.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readErrorMessage, requestTo } from '../server/api-dialer.ts'
 import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
-import { fullTaskName, nodeNameOf, notRunning } from './running-task.ts'
+import { nodeNameOf, notRunning } from './running-task.ts'
 
 /** A request for a connection upgrade. */
 interface UpgradeRequest {
@@ -62,7 +63,7 @@ export class TaskSessions {
     if (caller.kind !== 'peer') this.#context.requireManager()
     const task = taskById(deps.view().catalog, name.slice(name.lastIndexOf('.') + 1))
     const isLocal = task?.node === deps.node.self
-    if (!task?.node || fullTaskName(task) !== name || (caller.kind === 'peer' && !isLocal))
+    if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal))
       throw notRunning(`task ${name} is not running`)
     this.#track(socket)
     if (!isLocal) return this.#relay(socket, await this.#upgradeOn(task.node, task, path))
@@ -124,7 +125,7 @@ export class TaskSessions {
     return withDeadline(deps.clock, isUp ? relayTimeoutMs : downNodeTimeoutMs, send).catch(
       (error: Error) => {
         if (error instanceof ApiError) throw error
-        const what = `node ${name}, which runs task ${fullTaskName(task)}, cannot be reached`
+        const what = `node ${name}, which runs task ${containerName(task)}, cannot be reached`
         throw unavailable(what, error.message, 'check it with `meshctl node ls`')
       },
     )

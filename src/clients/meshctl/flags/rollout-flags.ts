@@ -1,16 +1,7 @@
-import type { UpdateConfig } from '#model/docker.ts'
+import { defaultUpdateConfig } from '#model/task-spec.ts'
 import { invalidValue } from '../session/command-error.ts'
 import { valueFlags, withValue, type FlagParser, type FlagSpec } from './flag-specs.ts'
 import { oneOf, parseCount, parseDurationNs } from './value-parsers.ts'
-
-/** Docker's defaults, which its CLI fills in as soon as one of these flags is given. */
-const rolloutDefaults: UpdateConfig = {
-  Parallelism: 1,
-  FailureAction: 'pause',
-  Monitor: 5e9,
-  MaxFailureRatio: 0,
-  Order: 'stop-first',
-}
 
 const parseOrder: FlagParser<string> = (flag, text) =>
   oneOf(flag, text, ['stop-first', 'start-first'])
@@ -49,7 +40,8 @@ function rolloutFlagsFor(name: string, key: string, actions: readonly string[]):
       parseOrder,
     ],
   } as const
-  return valueFlags([key], fields, rolloutDefaults)
+  // Docker's CLI also fills in the defaults as soon as one of these flags is given.
+  return valueFlags([key], fields, defaultUpdateConfig)
 }
 
 /** The flags that control how tasks are replaced in an update and in a rollback. */
