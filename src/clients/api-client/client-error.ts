@@ -31,15 +31,22 @@ export class ClientError extends Error {
   }
 }
 
+/** Returns the daemon's error response, or undefined if `error` is anything else. */
+export const refusalOf = (error: unknown) =>
+  error instanceof ClientError && error.fault.kind === 'refused' ? error.fault : undefined
+
 /** Whether `error` is a 404 response. */
-export const isNotFound = (error: unknown): boolean =>
-  error instanceof ClientError && error.fault.kind === 'refused' && error.fault.status === 404
+export const isNotFound = (error: unknown): boolean => refusalOf(error)?.status === 404
+
+/** Turns a 404 response into null, and throws any other error again. */
+export function nullIfNotFound(error: unknown): null {
+  if (isNotFound(error)) return null
+  throw error
+}
 
 /** Whether an update failed because the object changed after it was read. */
 export const isOutOfSequence = (error: unknown): boolean =>
-  error instanceof ClientError &&
-  error.fault.kind === 'refused' &&
-  error.fault.code === 'api/out-of-sequence'
+  refusalOf(error)?.code === 'api/out-of-sequence'
 
 /** Whether the cluster is unavailable, which a later attempt may find resolved. */
 export const isTransient = (error: unknown): boolean =>

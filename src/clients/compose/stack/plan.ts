@@ -4,10 +4,10 @@ import type { DataKind } from '#model/secrets/data-object.ts'
 import { modeView, withReplicas } from '#model/service.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { predefinedNetworks } from './service-spec.ts'
 import { specChanges, type SpecChange } from './spec-changes.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
+import { predefinedNetworks } from '#model/network.ts'
 
 /** A service of the cluster, as the API lists it. */
 export interface DeployedService {

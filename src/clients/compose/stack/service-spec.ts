@@ -11,6 +11,7 @@ import type {
 } from '#model/docker.ts'
 import type { DeviceRequest } from '#model/labels/container-options.ts'
 import { addressLabels, containerLabels, splitSecurityOptions } from '#model/labels/write-labels.ts'
+import { predefinedNetworks } from '#model/network.ts'
 import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -228,9 +229,6 @@ function toUpdateConfig(config: Deploy['update_config']): UpdateConfig | undefin
     Order: config.order || undefined,
   })
 }
-
-/** The networks that every engine has. They have no DNS, and so no aliases. */
-export const predefinedNetworks: readonly string[] = ['host', 'bridge', 'none']
 
 function toAttachments(
   key: string,

@@ -8,6 +8,7 @@ import {
   type DataSpec,
 } from '#model/secrets/data-object.ts'
 import { validateServiceName } from '#model/service.ts'
+import { predefinedNetworks } from '#model/network.ts'
 import { usedKeys, type ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -15,7 +16,7 @@ import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.
 import { buildSecretsOf } from './builds.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
 import { warnOfHostAccess } from './host-access.ts'
-import { predefinedNetworks, toServiceSpec, type ConversionContext } from './service-spec.ts'
+import { toServiceSpec, type ConversionContext } from './service-spec.ts'
 import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
 
 /** The objects that a project defines or needs. */

@@ -98,7 +98,3 @@ export async function readStream(
     closing.abort()
   }
 }
-
-/** Returns the text to show for a failed request. */
-export const failureText = (error: unknown): string =>
-  error instanceof Error ? error.message : String(error)

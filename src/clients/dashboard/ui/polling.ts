@@ -1,7 +1,8 @@
 // Repeats requests while the tab is visible. A browser allows six HTTP/1.1 connections to an origin
 // for all tabs together, so a hidden tab must hold none.
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { failureText, getText, isSignedOut } from './api.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { getText, isSignedOut } from './api.ts'
 
 /** A request or a stream that is started again `delayMs` after it has ended or failed. */
 interface Repetition {
@@ -18,7 +19,7 @@ export function repeatWhileVisible({ delayMs, run, onError }: Repetition): () =>
     try {
       if (!isSignedOut.peek()) await run(signal)
     } catch (error) {
-      if (!signal.aborted) onError(failureText(error))
+      if (!signal.aborted) onError(errorMessage(error))
     }
     if (!signal.aborted) timer = setTimeout(() => void attempt(signal), delayMs)
   }

@@ -1,18 +1,18 @@
 // `meshctl cert`.
-import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { CommandError, exitCodes, fileError, toCommandError } from '../session/command-error.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, printWarnings, type Session } from '../session/session.ts'
-
-const readText = ({ io }: Session, file: string): Promise<string> =>
-  (file === '-' ? text(io.input()) : readFile(file, 'utf8')).catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
+import {
+  forEachItem,
+  inspectEach,
+  printWarnings,
+  readText,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 
 export async function addCertificate(
   session: Session,
@@ -20,8 +20,8 @@ export async function addCertificate(
   keyFile: string | undefined,
   flags: { readonly default?: boolean },
 ): Promise<void> {
-  const ChainPem = await readText(session, chainFile)
-  const KeyPem = keyFile === undefined ? ChainPem : await readText(session, keyFile)
+  const ChainPem = await readText(chainFile, session.io)
+  const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)
   const IsDefault = flags.default === true
   const { ID } = await session.client.addCertificate({ ChainPem, KeyPem, IsDefault })
   session.io.out(`${ID}\n`)
@@ -32,7 +32,7 @@ const decode = (base64: string): string => Buffer.from(base64, 'base64').toStrin
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
 export async function importCertificates(session: Session, file: string): Promise<void> {
   const { client, io } = session
-  const entries = parseAcmeJson(await readText(session, file))
+  const entries = parseAcmeJson(await readText(file, session.io))
   if (entries === null) {
     const hint = "give the file that Traefik's option acme.storage names"
     throw new CommandError(exitCodes.error, {
@@ -104,15 +104,11 @@ export async function inspectCertificates(
   references: readonly string[],
   flags: { readonly format?: string },
 ): Promise<void> {
-  const found: CertificateReport[] = []
-  try {
-    await forEachItem(references, session, async (reference) => {
-      found.push(await session.client.certificate(reference))
-    })
-  } finally {
-    const optional = ['Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
-    printObjects(session.io, found, { ...flags, optional })
-  }
+  const optional = ['Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
+  const find = (reference: string) => session.client.certificate(reference)
+  await inspectEach(references, session, find, (found) =>
+    printObjects(session.io, found, { ...flags, optional }),
+  )
 }
 
 export async function renewCertificates(
@@ -130,8 +126,5 @@ export async function removeCertificates(
   session: Session,
   references: readonly string[],
 ): Promise<void> {
-  await forEachItem(references, session, async (reference) => {
-    await session.client.removeCertificate(reference)
-    session.io.out(`${reference}\n`)
-  })
+  await removeEach(references, session, (reference) => session.client.removeCertificate(reference))
 }

@@ -8,7 +8,13 @@ import { CommandError, exitCodes, fileError, usageError } from '../session/comma
 import { parsePairs } from '../flags/value-parsers.ts'
 import { capitalize, labelLines } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, type Session } from '../session/session.ts'
+import {
+  forEachItem,
+  inspectEach,
+  parseFilterFlags,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 
@@ -130,17 +136,11 @@ export async function inspectData(
   if (flags.pretty === true && flags.format !== undefined) {
     throw usageError('--pretty cannot be combined with --format')
   }
-  const found: ApiData[] = []
-  try {
-    await forEachItem(
-      names,
-      session,
-      async (name) => void found.push(await client.data(kind, name)),
-    )
-  } finally {
+  const find = (name: string) => client.data(kind, name)
+  await inspectEach(names, session, find, (found) => {
     if (flags.pretty === true) io.out(found.map(prettyData).join('\n'))
     else printObjects(io, found, flags)
-  }
+  })
 }
 
 function prettyData({ ID, Spec, Mesh, CreatedAt, UpdatedAt }: ApiData): string {
@@ -160,8 +160,5 @@ function prettyData({ ID, Spec, Mesh, CreatedAt, UpdatedAt }: ApiData): string {
 
 /** `secret rm`. */
 export async function removeData(session: DataSession, names: readonly string[]): Promise<void> {
-  await forEachItem(names, session, async (name) => {
-    await session.client.removeData(session.kind, name)
-    session.io.out(`${name}\n`)
-  })
+  await removeEach(names, session, (name) => session.client.removeData(session.kind, name))
 }

@@ -1,6 +1,4 @@
 // `meshctl edge` and `meshctl route`.
-import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { edgeLimits } from '#model/labels/edge-limits.ts'
@@ -11,10 +9,11 @@ import { FlagValues } from '../flags/flag-values.ts'
 import {
   printListing,
   printObjects,
+  withDashes,
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
+import { parseFilterFlags, printWarnings, readText, type Session } from '../session/session.ts'
 
 const switches = {
   'redirect-https': 'RedirectHttps',
@@ -108,10 +107,7 @@ export async function applyDynamicFile(session: Session, file: string): Promise<
 }
 
 async function readDynamicFile({ io }: Session, file: string): Promise<JsonObject> {
-  const reading = file === '-' ? text(io.input()) : readFile(file, 'utf8')
-  const content = await reading.catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
+  const content = await readText(file, io)
   // The parser is loaded on demand, so that other commands do not pay for it.
   if (file.endsWith('.toml')) throw usageError('TOML is not supported', 'convert the file to YAML')
   const { parse } = await import('yaml')
@@ -178,6 +174,6 @@ function rowOf(router: ApiRouter): ListingRow {
     State: router.State ?? '',
     Problems: router.Problems.join('; '),
   }
-  const empty = Object.entries(fields).filter(([key, value]) => value === '' && key !== 'Problems')
-  return { fields, tableOverrides: Object.fromEntries(empty.map(([key]) => [key, '-'])) }
+  const names = Object.keys(fields).filter((name) => name !== 'Problems')
+  return withDashes(fields, names)
 }

@@ -1,5 +1,4 @@
 // The ACME flags of `edge enable`.
-import { readFile } from 'node:fs/promises'
 import type { Option } from 'commander'
 import type { EdgeChange } from '../../api-client/requests.ts'
 import {
@@ -7,9 +6,10 @@ import {
   dnsProviderNames,
   type AcmeDnsSettings,
 } from '#model/edge/acme-settings.ts'
-import { fileError, usageError } from '../session/command-error.ts'
+import { usageError } from '../session/command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
 import { oneOf, parseDurationNs } from './value-parsers.ts'
+import { readText } from '../session/session.ts'
 
 /** Any of them, except `--acme=false`, turns ACME on. */
 export const acmeOptions: readonly Option[] = [
@@ -53,7 +53,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     ...(Removed.length > 0 && { Removed }),
     ...(Email && { Email }),
     ...(Directory && { Directory }),
-    ...(caFile && caFile !== 'none' && { CaPem: await readCa(caFile) }),
+    ...(caFile && caFile !== 'none' && { CaPem: await readText(caFile) }),
     ...(challenge &&
       challenge !== 'default' && {
         Challenge: oneOf('--acme-challenge', challenge, challengeTypes),
@@ -66,11 +66,6 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
   if (hasSettings) throw usageError('--acme=false cannot be combined with other ACME flags')
   return { Acme: { Enabled: false } }
 }
-
-const readCa = (file: string): Promise<string> =>
-  readFile(file, 'utf8').catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
 
 function dnsOf(flags: FlagValues): AcmeDnsSettings | null | undefined {
   const Secret = flags.text('acme-dns-secret')

@@ -1,4 +1,5 @@
 import { Option } from 'commander'
+import { collect } from './common-flags.ts'
 
 /**
  * The parsed flags of a command line, by their Docker names. A getter returns undefined if absent.
@@ -58,10 +59,7 @@ export const valueOption = (flags: string, help: string): Option => new NamedOpt
 
 /** Creates the option for a flag that can be repeated. */
 export const repeatedOption = (flags: string, help: string): Option =>
-  valueOption(flags, help).argParser((value: string, previous: readonly string[] | undefined) => [
-    ...(previous ?? []),
-    value,
-  ])
+  valueOption(flags, help).argParser(collect)
 
 const booleanLiterals: Readonly<Record<string, boolean>> = {
   true: true,

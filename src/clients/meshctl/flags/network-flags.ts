@@ -1,5 +1,5 @@
 // `--network`, `--network-add` and `--network-rm`.
-import { isNotFound } from '../../api-client/client-error.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { NetworkAttachmentConfig, ServiceSpec } from '#model/docker.ts'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
@@ -48,10 +48,7 @@ export async function changeNetworks(
     const added = parseAttachment('--network-add', text)
     const name = added.Target
     // The daemon decides about an unknown name, which may be a local network of other nodes.
-    const target = await targetOf(client, name).catch((error: unknown) => {
-      if (isNotFound(error)) return name
-      throw error
-    })
+    const target = (await targetOf(client, name).catch(nullIfNotFound)) ?? name
     if (networks.some(({ Target }) => Target === target)) {
       throw new CommandError(exitCodes.conflict, {
         what: `service is already attached to network ${name}`,

@@ -134,3 +134,11 @@ function completeDate(text: string): string {
   if (/^\d{4}-\d\d-\d\d$/.test(text)) return `${text}T00:00`
   return text.replace(/T(\d\d)(?=Z|[+-]|$)/, 'T$1:00')
 }
+
+/** Parses the value of `--availability`. */
+export const parseAvailability = (text: string) =>
+  oneOf('--availability', text, ['active', 'pause', 'drain'])
+
+/** Parses the value of a flag, unless the flag is absent. */
+export const ifGiven = <T>(text: string | undefined, parse: (text: string) => T): T | undefined =>
+  text === undefined ? undefined : parse(text)

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ClientError, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
 import type { NetworkCreateBody } from '../../api-client/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -189,11 +189,7 @@ class Importer {
     }
     await create(translated.spec).catch(async (error: unknown) => {
       const { IPAM, ...withoutSubnet } = translated.spec
-      const isTaken =
-        error instanceof ClientError &&
-        error.fault.kind === 'refused' &&
-        /overlap/i.test(error.fault.what)
-      if (!isTaken) throw error
+      if (!/overlap/i.test(refusalOf(error)?.what ?? '')) throw error
       await create(withoutSubnet)
       notes.push(`it gets another subnet, because ${IPAM?.Config?.[0]?.Subnet} is in use`)
     })

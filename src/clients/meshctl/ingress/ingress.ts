@@ -1,5 +1,10 @@
 import type { ApiIngress, ApiIngressPort, ApiRouteTraffic } from '#model/responses/extensions.ts'
-import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
+import {
+  printListing,
+  withDashes,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
 import type { Session } from '../session/session.ts'
 
 const columns = {
@@ -47,13 +52,7 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingR
     ClientAddress: port.ClientAddress ?? '',
     Warnings: port.Warnings.join('; '),
   }
-  return {
-    fields,
-    tableOverrides: {
-      Listening: fields.Listening || '-',
-      ClientAddress: fields.ClientAddress || '-',
-    },
-  }
+  return withDashes(fields, ['Listening', 'ClientAddress'])
 }
 
 const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
@@ -76,17 +75,7 @@ function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): Listin
     ClientAddress: '',
     Warnings: reason,
   }
-  return {
-    fields,
-    tableOverrides: {
-      Port: '-',
-      Mode: '-',
-      Service: '-',
-      Tasks: '-',
-      Listening: '-',
-      ClientAddress: '-',
-    },
-  }
+  return withDashes(fields, ['Port', 'Mode', 'Service', 'Tasks', 'Listening', 'ClientAddress'])
 }
 
 const routeColumns = {

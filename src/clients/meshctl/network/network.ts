@@ -12,7 +12,13 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
+import {
+  forEachItem,
+  inspectEach,
+  parseFilterFlags,
+  printWarnings,
+  type Session,
+} from '../session/session.ts'
 
 interface CreateFlags {
   readonly driver?: string
@@ -120,14 +126,8 @@ export async function inspectNetworks(
   names: readonly string[],
   flags: { readonly format?: string; readonly verbose?: boolean },
 ): Promise<void> {
-  const networks: ApiNetwork[] = []
-  try {
-    await forEachItem(names, session, async (name) => {
-      networks.push(await session.client.network(name, { isVerbose: flags.verbose === true }))
-    })
-  } finally {
-    printObjects(session.io, networks, flags)
-  }
+  const find = (name: string) => session.client.network(name, { isVerbose: flags.verbose === true })
+  await inspectEach(names, session, find, (networks) => printObjects(session.io, networks, flags))
 }
 
 /** `network rm`. */

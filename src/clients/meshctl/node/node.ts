@@ -2,7 +2,7 @@
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
-import { oneOf, parsePairs } from '../flags/value-parsers.ts'
+import { ifGiven, oneOf, parseAvailability, parsePairs } from '../flags/value-parsers.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { capitalize, genericResourceLines, labelLines } from '../output/format.ts'
 import {
@@ -12,7 +12,14 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import { forEachItem, nodeName, parseFilterFlags, type Session } from '../session/session.ts'
+import {
+  forEachItem,
+  inspectEach,
+  nodeName,
+  parseFilterFlags,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 
 const columns = {
   ID: 'ID',
@@ -61,15 +68,11 @@ export async function inspectNodes(
   names: readonly string[],
   flags: { readonly pretty?: boolean; readonly format?: string },
 ): Promise<void> {
-  const nodes: ApiNode[] = []
-  try {
-    await forEachItem(names, session, async (name) => {
-      nodes.push(await session.client.node(name))
-    })
-  } finally {
+  const find = (name: string) => session.client.node(name)
+  await inspectEach(names, session, find, (nodes) => {
     if (flags.pretty === true) for (const node of nodes) session.io.out(prettyNode(node))
     else printObjects(session.io, nodes, flags)
-  }
+  })
 }
 
 function prettyNode(node: ApiNode): string {
@@ -142,20 +145,14 @@ interface UpdateFlags {
   readonly labelRm?: readonly string[]
 }
 
-const availabilities = ['active', 'pause', 'drain'] as const
-
 export async function updateNode(
   session: Session,
   name: string,
   flags: UpdateFlags,
 ): Promise<void> {
   const { labelAdd = [], labelRm = [] } = flags
-  const availability =
-    flags.availability === undefined
-      ? undefined
-      : oneOf('--availability', flags.availability, availabilities)
-  const role =
-    flags.role === undefined ? undefined : oneOf('--role', flags.role, ['manager', 'worker'])
+  const availability = ifGiven(flags.availability, parseAvailability)
+  const role = ifGiven(flags.role, (text) => oneOf('--role', text, ['manager', 'worker']))
   const added = parsePairs('--label-add', labelAdd)
   const id = await retryOutOfSequence(async () => {
     const node = await session.client.node(name)
@@ -208,8 +205,5 @@ export async function removeNodes(
   names: readonly string[],
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await forEachItem(names, session, async (name) => {
-    await session.client.removeNode(name, flags.force === true)
-    session.io.out(`${name}\n`)
-  })
+  await removeEach(names, session, (name) => session.client.removeNode(name, flags.force === true))
 }

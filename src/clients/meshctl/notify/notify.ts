@@ -1,10 +1,15 @@
 // The actions of `meshctl notify`.
-import { readFile } from 'node:fs/promises'
 import { receiverNamePattern, type MessageFormat } from '#model/notify/receiver.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
-import { CommandError, exitCodes, fileError, usageError } from '../session/command-error.ts'
-import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
+import {
+  forEachItem,
+  printWarnings,
+  readText,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 
 interface ReceiverFlags {
   readonly name?: string
@@ -19,7 +24,7 @@ export async function addReceiver(
   { name, format, caFile }: ReceiverFlags,
 ): Promise<void> {
   const { client, io } = session
-  const CaPem = caFile === undefined ? undefined : await readCa(caFile)
+  const CaPem = caFile === undefined ? undefined : await readText(caFile)
   const Url = (url === '-' ? await io.readSecret('URL: ') : url).trim()
   const added = await client.notifications.add({ Url, Name: name, Format: format, CaPem })
   const { Name, Format, Address, SigningKey } = added
@@ -31,11 +36,6 @@ export async function addReceiver(
   io.out(`Send a sample with: meshctl notify test ${Name}\n`)
   printWarnings(session, added)
 }
-
-const readCa = (file: string): Promise<string> =>
-  readFile(file, 'utf8').catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
 
 const receiverColumns = {
   Name: 'NAME',
@@ -92,10 +92,7 @@ function requireNames(names: readonly string[]): void {
 /** Removes receivers. */
 export async function removeReceivers(session: Session, names: readonly string[]): Promise<void> {
   requireNames(names)
-  await forEachItem(names, session, async (name) => {
-    await session.client.notifications.remove(name)
-    session.io.out(`${name}\n`)
-  })
+  await removeEach(names, session, (name) => session.client.notifications.remove(name))
 }
 
 /** Sends a sample to each named receiver, or to all that are active. It needs no quorum. */

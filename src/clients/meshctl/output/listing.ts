@@ -80,3 +80,9 @@ function withNulls(object: object, fields: readonly string[]): object {
   }
   return filled
 }
+
+/** Returns a row whose table shows `-` in those of the named fields that are empty. */
+export function withDashes(fields: RowFields, names: readonly string[]): ListingRow {
+  const empty = names.filter((name) => fields[name] === '')
+  return { fields, tableOverrides: Object.fromEntries(empty.map((name) => [name, '-'])) }
+}

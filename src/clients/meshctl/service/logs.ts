@@ -1,5 +1,5 @@
 import { StringDecoder } from 'node:string_decoder'
-import { isNotFound } from '../../api-client/client-error.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { LogSubject } from '../../api-client/requests.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
@@ -65,24 +65,20 @@ interface ResolvedSubject extends LogSubject {
 }
 
 async function findSubject({ client }: Session, reference: string): Promise<ResolvedSubject> {
-  try {
-    const { ID, Spec } = await client.service(reference)
+  const service = await client.service(reference).catch(nullIfNotFound)
+  if (service !== null) {
+    const { ID, Spec } = service
     const { TTY } = Spec.TaskTemplate.ContainerSpec
     const padding = String(
       Spec.Mode?.Replicated?.Replicas ?? Spec.Mode?.ReplicatedJob?.TotalCompletions ?? 0,
     ).length
     return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
-  } catch (error) {
-    if (!isNotFound(error)) throw error
   }
-  try {
-    const { ID, Spec, Slot } = await client.task(reference)
-    const { TTY } = Spec.ContainerSpec
-    return { kind: 'task', id: ID, hasTerminal: TTY === true, padding: String(Slot ?? 0).length }
-  } catch (error) {
-    if (!isNotFound(error)) throw error
+  const task = await client.task(reference).catch(nullIfNotFound)
+  if (task === null)
     throw new CommandError(exitCodes.notFound, { what: `no such task or service: ${reference}` })
-  }
+  const hasTerminal = task.Spec.ContainerSpec.TTY === true
+  return { kind: 'task', id: task.ID, hasTerminal, padding: String(task.Slot ?? 0).length }
 }
 
 /** `time details text` becomes `time name    | details text`. */

@@ -1,5 +1,5 @@
 // The `service` commands, except for `logs`.
-import { isNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import type { PortConfig } from '#model/docker.ts'
@@ -23,7 +23,14 @@ import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import { trafficLines } from '../output/traffic-status.ts'
-import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
+import {
+  forEachItem,
+  inspectEach,
+  parseFilterFlags,
+  printWarnings,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
@@ -133,17 +140,12 @@ export async function inspectServices(
   names: readonly string[],
   flags: { readonly pretty?: boolean; readonly format?: string },
 ): Promise<void> {
-  const services: ApiService[] = []
-  const insertDefaults = flags.pretty === true
-  try {
-    await forEachItem(names, session, async (name) => {
-      services.push(await findService(session, name, insertDefaults))
-    })
-  } finally {
+  const find = (name: string) => findService(session, name, flags.pretty === true)
+  await inspectEach(names, session, find, async (services) => {
     if (flags.pretty === true) await printPretty(session, services)
     else
       printObjects(session.io, services, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
-  }
+  })
 }
 
 async function printPretty(session: Session, services: readonly ApiService[]): Promise<void> {
@@ -163,15 +165,12 @@ export async function findService(
   name: string,
   insertDefaults = false,
 ): Promise<ApiService> {
-  try {
-    return await client.service(name, { insertDefaults })
-  } catch (error) {
-    if (!isNotFound(error)) throw error
-    throw new CommandError(exitCodes.notFound, {
-      what: `no such service: ${name}`,
-      hint: 'list the services with `meshctl service ls`',
-    })
-  }
+  const service = await client.service(name, { insertDefaults }).catch(nullIfNotFound)
+  if (service !== null) return service
+  throw new CommandError(exitCodes.notFound, {
+    what: `no such service: ${name}`,
+    hint: 'list the services with `meshctl service ls`',
+  })
 }
 
 /** `service scale`. All services are updated before it waits for any. */
@@ -222,10 +221,9 @@ export async function runJob(session: Session, name: string, flags: WaitFlags): 
 
 /** `service rm`. */
 export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
-  await forEachItem(names, session, async (name) => {
+  await removeEach(names, session, async (name) => {
     const { ID } = await findService(session, name)
     await session.client.removeService(ID)
-    session.io.out(`${name}\n`)
   })
 }
 

@@ -1,3 +1,4 @@
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { ClientError, type ClientFault } from '../../api-client/client-error.ts'
 
 /** The exit codes of meshctl. Scripts rely on them. */
@@ -61,8 +62,7 @@ export const fileError = (what: string, cause: unknown): CommandError =>
 export function toCommandError(error: unknown): CommandError {
   if (error instanceof CommandError) return error
   if (error instanceof ClientError) return fromFault(error.fault)
-  const what = error instanceof Error ? error.message : String(error)
-  return new CommandError(exitCodes.error, { what })
+  return new CommandError(exitCodes.error, { what: errorMessage(error) })
 }
 
 /** Formats an error as `error:`, `why:` and `try:` lines. */

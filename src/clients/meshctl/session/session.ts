@@ -1,13 +1,16 @@
 import type { Readable, Writable } from 'node:stream'
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
 import type { ListFilters } from '../../api-client/requests.ts'
 import {
-  formatError,
-  toCommandError,
-  invalidValue,
   CommandError,
   exitCodes,
+  fileError,
+  formatError,
+  invalidValue,
+  toCommandError,
 } from './command-error.ts'
 
 /** The context of one command: the terminal, and the client for the selected daemon. */
@@ -68,6 +71,42 @@ export async function forEachItem<T>(
   for (const other of others) session.io.err(formatError(other))
   throw first
 }
+
+/** Removes each named object as `forEachItem` does, and prints the names of those that are gone. */
+export const removeEach = (
+  names: readonly string[],
+  session: Session,
+  remove: (name: string) => Promise<void>,
+): Promise<void> =>
+  forEachItem(names, session, async (name) => {
+    await remove(name)
+    session.io.out(`${name}\n`)
+  })
+
+/** Looks up each name as `forEachItem` does, and prints what it has found even if others fail. */
+export async function inspectEach<T>(
+  names: readonly string[],
+  session: Session,
+  find: (name: string) => Promise<T>,
+  print: (found: readonly T[]) => Promise<void> | void,
+): Promise<void> {
+  const found: T[] = []
+  try {
+    await forEachItem(names, session, async (name) => void found.push(await find(name)))
+  } finally {
+    await print(found)
+  }
+}
+
+/**
+ * Reads a file that the operator has named. With `io`, the name `-` means standard input.
+ *
+ * @throws CommandError (usage) if it cannot be read.
+ */
+export const readText = (file: string, io?: CliIo): Promise<string> =>
+  (io && file === '-' ? text(io.input()) : readFile(file, 'utf8')).catch((error: unknown) => {
+    throw fileError(`cannot read ${file}`, error)
+  })
 
 /** @throws CommandError unless the operator agrees. */
 export async function confirm({ io }: Session, prompt: string): Promise<void> {

@@ -1,5 +1,5 @@
 // `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
-import { isNotFound } from '../../api-client/client-error.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import {
@@ -118,10 +118,7 @@ async function putData(
   const skipServices = stack.services.map(({ spec }) => spec.Name)
   const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
     if (spec === null) {
-      const found = await client.data(kind, name).catch((error: unknown) => {
-        if (isNotFound(error)) return null
-        throw error
-      })
+      const found = await client.data(kind, name).catch(nullIfNotFound)
       // A name can also be the prefix of another object's id.
       if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
       return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]

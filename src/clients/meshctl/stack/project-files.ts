@@ -1,7 +1,7 @@
 // Reads the local files of a stack, within a size limit, and warns of those outside its project.
 import { closeSync, existsSync, openSync, readSync, realpathSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
-import type { Readable } from 'node:stream'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import type { ReadFile } from '../../compose/project.ts'
 import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { toCommandError } from '../session/command-error.ts'
@@ -23,7 +23,8 @@ export async function openProjectFiles(
   diagnostics: Diagnostics,
 ): Promise<ReadFile> {
   const contents = new Map<string, Uint8Array | string>()
-  if (files.includes('-')) contents.set('-', await readStream(io.input()))
+  if (files.includes('-'))
+    contents.set('-', (await readAtMost(io.input(), maxFileBytes)) ?? tooLarge)
   const named = [...files, ...envFiles].map(realPathOf)
   const folders = files.map(projectFolderOf)
   const isOutside = (real: string): boolean =>
@@ -52,17 +53,6 @@ function realPathOf(path: string): string {
   } catch {
     return resolve(path)
   }
-}
-
-async function readStream(stream: Readable): Promise<Uint8Array | string> {
-  const chunks: Buffer[] = []
-  let size = 0
-  for await (const chunk of stream as AsyncIterable<Buffer>) {
-    size += chunk.length
-    if (size > maxFileBytes) return tooLarge
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks)
 }
 
 /** The size that `stat` reports is 0 for pipes and devices, so the bytes are counted. */

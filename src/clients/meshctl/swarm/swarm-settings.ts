@@ -1,13 +1,20 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
-import { readFile } from 'node:fs/promises'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
 import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
-import { fileError, invalidValue, usageError } from '../session/command-error.ts'
-import { oneOf, parseCount, parseDurationNs, parsePairs, splitCsv } from '../flags/value-parsers.ts'
-import type { Session } from '../session/session.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
+import {
+  ifGiven,
+  oneOf,
+  parseAvailability,
+  parseCount,
+  parseDurationNs,
+  parsePairs,
+  splitCsv,
+} from '../flags/value-parsers.ts'
+import { readText, type Session } from '../session/session.ts'
 
 type Spec = ApiSwarm['Spec']
 
@@ -90,9 +97,7 @@ const entryFields = (flags: JoinFlags): object => ({
   ListenAddr: flags.listenAddr,
   AdvertiseAddr: flags.advertiseAddr,
   DataPathAddr: flags.dataPathAddr,
-  Availability: ifGiven(flags.availability, (text) =>
-    oneOf('--availability', text, ['active', 'pause', 'drain']),
-  ),
+  Availability: ifGiven(flags.availability, parseAvailability),
 })
 
 /** @throws CommandError (usage) if no flag is given. */
@@ -152,9 +157,6 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
   return { ...spec, ...Object.fromEntries(sections) }
 }
 
-const ifGiven = <T>(text: string | undefined, parse: (text: string) => T): T | undefined =>
-  text === undefined ? undefined : parse(text)
-
 const parseSwitch = (flag: string, value: string | undefined): boolean | undefined =>
   ifGiven(value, (text) => {
     if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
@@ -173,14 +175,8 @@ async function parseExternalCa(text: string): Promise<object> {
   if (protocol?.toLowerCase() !== 'cfssl' || !url) {
     throw invalidValue(flag, text, 'write it as protocol=cfssl,url=https://HOST/api/v1/cfssl/sign')
   }
-  return { Protocol: 'cfssl', URL: url, Options, CACert: cacert && (await readPem(cacert)) }
+  return { Protocol: 'cfssl', URL: url, Options, CACert: cacert && (await readText(cacert)) }
 }
-
-/** @throws CommandError if the file cannot be read. */
-export const readPem = (path: string): Promise<string> =>
-  readFile(path, 'utf8').catch((error: unknown) => {
-    throw fileError(`cannot read ${path}`, error)
-  })
 
 /** Prints how a node joins through the connected manager. */
 export async function printJoinCommand(

@@ -2,12 +2,11 @@
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
-import type { Session } from '../session/session.ts'
+import { readText, type Session } from '../session/session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,
   printJoinCommand,
-  readPem,
   type CaSettingFlags,
 } from './swarm-settings.ts'
 
@@ -129,8 +128,8 @@ async function startRotation({ client, io }: Session, flags: CaFlags): Promise<v
     )
   }
   const externalCa = {
-    SigningCACert: caCert === undefined ? '' : await readPem(caCert),
-    SigningCAKey: caKey === undefined ? '' : await readPem(caKey),
+    SigningCACert: caCert === undefined ? '' : await readText(caCert),
+    SigningCAKey: caKey === undefined ? '' : await readText(caKey),
   }
   await retryOutOfSequence(async () => {
     const swarm = await client.swarm()

@@ -3,7 +3,7 @@ import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
-import { ClientError, isTransient } from '../../api-client/client-error.ts'
+import { isTransient, refusalOf } from '../../api-client/client-error.ts'
 import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { joinStream } from '#wire/task-session/link.ts'
@@ -48,10 +48,7 @@ function parsePorts(text: string): { readonly local: number; readonly remote: nu
   throw invalidValue('port', text, 'write a TCP port as LOCAL:REMOTE, PORT or :REMOTE')
 }
 
-const isNotRunning = (error: unknown): boolean =>
-  error instanceof ClientError &&
-  error.fault.kind === 'refused' &&
-  error.fault.code === notRunningCode
+const isNotRunning = (error: unknown): boolean => refusalOf(error)?.code === notRunningCode
 
 /** One local port, and the session through which its connections go. */
 class Forwarder implements Disposable {

@@ -1,6 +1,6 @@
 import { invalidValue } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
-import { printListing, type ListingOptions } from '../output/listing.ts'
+import { printListing, withDashes, type ListingOptions } from '../output/listing.ts'
 import type { Session } from '../session/session.ts'
 
 interface AuditFlags extends ListingOptions {
@@ -41,7 +41,7 @@ export async function showAudit({ io, client }: Session, flags: AuditFlags): Pro
         Status: String(Status),
         Changes: Changes.join(', '),
       }
-      return { fields, tableOverrides: { Address: Address || '-', Status: fields.Status || '-' } }
+      return withDashes(fields, ['Address', 'Status'])
     })
   printListing(io, columns, rows, flags)
 }

@@ -9,7 +9,7 @@ import type { UserRole } from '#model/cluster/user.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
-import { forEachItem, type Session } from '../session/session.ts'
+import { removeEach, type Session } from '../session/session.ts'
 
 interface AddFlags {
   readonly role: UserRole
@@ -104,8 +104,5 @@ export async function listUsers({ io, client }: Session, flags: ListingOptions):
 
 /** `user rm`. */
 export function removeUsers(session: Session, names: readonly string[]): Promise<void> {
-  return forEachItem(names, session, async (name) => {
-    await session.client.access.removeUser(name)
-    session.io.out(`${name}\n`)
-  })
+  return removeEach(names, session, (name) => session.client.access.removeUser(name))
 }

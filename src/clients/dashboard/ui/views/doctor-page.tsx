@@ -2,7 +2,8 @@
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { CheckResult, DoctorReport, ReportedFinding } from '#model/diagnosis/report.ts'
-import { failureText, getText } from '../api.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { getText } from '../api.ts'
 import { countOf, formatClock } from '../logic/format.ts'
 import type { HealthLabel } from '../logic/health.ts'
 import type { Polled } from '../polling.ts'
@@ -40,7 +41,7 @@ export function DoctorPage(): JSX.Element {
         const text = await getText('/mesh/doctor', closed.signal, timeoutMs)
         setResult({ data: JSON.parse(text) as DoctorReport, atMs: Date.now() })
       } catch (error) {
-        setResult((earlier) => ({ ...earlier, error: failureText(error) }))
+        setResult((earlier) => ({ ...earlier, error: errorMessage(error) }))
       }
       setRunning(false)
     }

@@ -2,7 +2,8 @@
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
-import { failureText, post } from '../api.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { post } from '../api.ts'
 import { caller, connectionError } from '../store.ts'
 import { Notice } from './elements.tsx'
 
@@ -77,7 +78,7 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
       if (warnings.length === 0) close()
       else setResult({ warnings })
     } catch (error) {
-      setResult({ error: failureText(error) })
+      setResult({ error: errorMessage(error) })
     }
     setIsSending(false)
   }
