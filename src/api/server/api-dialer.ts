@@ -15,6 +15,7 @@ import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
 /** The address of another node's API, and the agent that holds the connections to it. */
 export interface NodeEndpoint {
@@ -109,7 +110,7 @@ class MemberAgent extends Agent {
 }
 
 const responseTimeoutMs = 3_000
-const maxErrorBodyLength = 16 * 1024
+const maxErrorBodyBytes = 16 * 1024
 
 interface NodeRequest {
   readonly method?: 'POST' | undefined
@@ -148,11 +149,7 @@ export function requestFromNode(
 
 /** Reads the `message` of another node's error response. Falls back to the status code. */
 export async function readErrorMessage(response: IncomingMessage): Promise<string> {
-  let text = ''
-  for await (const chunk of response) {
-    text += String(chunk)
-    if (text.length > maxErrorBodyLength) break
-  }
-  const message = parseJsonObject(text)?.['message']
+  const body = await readAtMost(response, maxErrorBodyBytes)
+  const message = parseJsonObject(body?.toString() ?? '')?.['message']
   return typeof message === 'string' ? message : `status ${response.statusCode}`
 }

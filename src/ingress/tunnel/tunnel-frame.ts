@@ -7,7 +7,7 @@
 
 import type { HostPort } from '#mesh/base/host-port.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { copyBytes } from '#platform/io/byte-buffer.ts'
+import { copyBytes, readUint32, writeUint32 } from '#platform/io/byte-buffer.ts'
 import type { DialRequest } from '../upstream/local-dialer.ts'
 import { encodeIp, decodeIp } from '../listener/proxy-protocol.ts'
 
@@ -201,19 +201,6 @@ export function writeHeader(
 /**
  * Reads big-endian by hand: every request and response has a header, and a `DataView` costs more.
  */
-function readUint32(bytes: Uint8Array, at: number): number {
-  let value = 0
-  for (let next = at; next < at + 4; next++) value = (value << 8) | (bytes[next] ?? 0)
-  return value >>> 0
-}
-
-function writeUint32(target: Uint8Array, at: number, value: number): void {
-  target[at] = value >>> 24
-  target[at + 1] = value >>> 16
-  target[at + 2] = value >>> 8
-  target[at + 3] = value
-}
-
 /** Encodes a whole frame into a new buffer. */
 export function encodeTunnelFrame(
   stream: number,

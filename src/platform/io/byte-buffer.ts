@@ -38,3 +38,18 @@ export function copyBytes(
     for (let next = start; next < end; next++)
       target[targetStart + next - start] = source[next] ?? 0
 }
+
+/** Reads a big-endian number of 32 bits. */
+export function readUint32(bytes: Uint8Array, at: number): number {
+  let value = 0
+  for (let next = at; next < at + 4; next++) value = (value << 8) | (bytes[next] ?? 0)
+  return value >>> 0
+}
+
+/** Writes a big-endian number of 32 bits. */
+export function writeUint32(target: Uint8Array, at: number, value: number): void {
+  target[at] = value >>> 24
+  target[at + 1] = value >>> 16
+  target[at + 2] = value >>> 8
+  target[at + 3] = value
+}

@@ -1,17 +1,10 @@
-import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import { copyBytes, type ByteBuffer, writeUint32 } from '#platform/io/byte-buffer.ts'
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { headroom } from '#platform/kernel/arena.ts'
 import { emptyTableUpdate } from '../hpack/hpack-encoder.ts'
-import {
-  frameFlags,
-  frameHeaderBytes,
-  frameTypes,
-  maxPayloadBytes,
-  settingBytes,
-  writeUint32,
-} from './frame.ts'
+import { frameFlags, frameHeaderBytes, frameTypes, maxPayloadBytes, settingBytes } from './frame.ts'
 
 /** The most that one write carries. It fits a small slab. */
 const batchBytes = 64 * 1024

@@ -62,13 +62,3 @@ export const readInt31 = (bytes: Uint8Array, at: number): number =>
   ((bytes[at + 1] ?? 0) << 16) |
   ((bytes[at + 2] ?? 0) << 8) |
   (bytes[at + 3] ?? 0)
-
-export const readUint32 = (bytes: Uint8Array, at: number): number =>
-  readInt31(bytes, at) + ((bytes[at] ?? 0) >= 0x80 ? 2 ** 31 : 0)
-
-export function writeUint32(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value >>> 24
-  bytes[at + 1] = value >>> 16
-  bytes[at + 2] = value >>> 8
-  bytes[at + 3] = value
-}

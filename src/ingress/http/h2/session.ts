@@ -2,6 +2,7 @@ import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { ByteStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { SliceQueue } from '#platform/io/slice-queue.ts'
+import { readUint32 } from '#platform/io/byte-buffer.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
 import { DecodedFields } from '../hpack/decoded-fields.ts'
 import { HpackDecoder } from '../hpack/hpack-decoder.ts'
@@ -16,7 +17,6 @@ import {
   maxInt31,
   maxPayloadBytes,
   readInt31,
-  readUint32,
   settingBytes,
   settingIds,
 } from './frame.ts'
