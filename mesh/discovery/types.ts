@@ -10,12 +10,9 @@ import type { NodeId } from '../base/ids.ts'
  * 1970, and `version` counts within the epoch. The higher (epoch, version) wins. A null value is a
  * tombstone.
  */
-export interface DiscoveryRecord {
+export interface DiscoveryRecord extends VersionedValue {
   readonly node: NodeId
   readonly epoch: number
-  readonly version: number
-  readonly key: string
-  readonly value: Json
 }
 
 /**
@@ -25,11 +22,8 @@ export interface DiscoveryRecord {
 export type PublishRefusal = 'key-too-long' | 'value-too-long' | 'full'
 
 /** The records of one writer that are still current among the versions in (since, through]. */
-export interface VersionRange {
-  readonly node: NodeId
-  readonly epoch: number
+export interface VersionRange extends HighWaterMark {
   readonly since: number
-  readonly through: number
   /**
    * True for an anti-entropy delta, which also lists the records beyond `through`. A key of the
    * interval that it omits was therefore deleted. False for a broadcast, where an omitted key may

@@ -9,6 +9,7 @@ import { toBytes } from './der.ts'
 import { caDigest } from './join-token.ts'
 import { readChain } from './pem.ts'
 import { isIssuedBy } from './verify-peer.ts'
+import type { NodeKeys } from './keys.ts'
 
 const maxFormerDigests = 8
 
@@ -16,20 +17,16 @@ const maxFormerDigests = 8
  * A node's keys, certificate and trusted roots: everything it needs for mutual TLS. The field names
  * are those of `identity.json`.
  */
-export interface NodeIdentity {
+export interface NodeIdentity extends NodeKeys {
   readonly nodeId: NodeId
   readonly clusterId: string
   readonly role: NodeRole
-  readonly peerId: string
   /** The leaf, followed by any intermediate and cross certificates. */
   readonly certificatePem: string
-  readonly tlsKeyPem: string
   /** The trusted roots. There are several during a CA rotation. */
   readonly caCertificatesPem: readonly string[]
   /** Digests of formerly trusted roots, newest first. An old join token may still name one. */
   readonly formerDigests?: readonly string[]
-  /** Ed25519, in libp2p's protobuf form. */
-  readonly libp2pPrivateKey: Uint8Array
 }
 
 /** Returns the content of `identity.json`. It holds private keys, so write it with mode 0600. */

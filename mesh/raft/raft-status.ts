@@ -1,29 +1,22 @@
 import type { Raft } from './raft.ts'
 import type { Configuration } from './tracker/configuration.ts'
-import type { Progress, ProgressState } from './tracker/progress.ts'
-import type { RaftId, Role } from './types.ts'
+import type { Progress, ProgressState, ProgressStart } from './tracker/progress.ts'
+import type { RaftId, Role, HardState } from './types.ts'
 
 /** The leader's replication state for one member, which may be the leader itself. */
-export interface PeerStatus {
+export interface PeerStatus extends ProgressStart {
   readonly id: RaftId
-  readonly match: number
-  readonly next: number
   readonly state: ProgressState
-  readonly isLearner: boolean
   readonly isPaused: boolean
   /** The index of the snapshot in flight, or 0. */
   readonly pendingSnapshot: number
-  readonly isRecentlyActive: boolean
   readonly inflightMessages: number
   readonly isInflightFull: boolean
 }
 
 /** A point-in-time copy of a Raft node's state (etcd's `Status`). */
-export interface RaftStatus {
+export interface RaftStatus extends HardState {
   readonly id: RaftId
-  readonly term: number
-  readonly vote: RaftId
-  readonly commit: number
   readonly applied: number
   readonly lead: RaftId
   /** The target of the leadership transfer in progress, or 0. */

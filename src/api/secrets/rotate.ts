@@ -1,7 +1,7 @@
 // The extension behind `meshctl secret rotate` and `meshctl stack deploy`.
 import * as z from 'zod'
 import { describeFault } from '#mesh/base/mesh-error.ts'
-import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
 import { jobStatusAfterRotation } from '#model/jobs/job.ts'
@@ -22,7 +22,7 @@ import { readJson } from '../server/request-body.ts'
 import { sendJson } from '../server/request-context.ts'
 import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
-import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
+import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
 import { servicesUsing } from '../services/references.ts'
 
@@ -32,13 +32,10 @@ const putSchema = z.strictObject({
   SkipServices: z.array(z.string()).exactOptional(),
 })
 
-interface PutPlan {
+interface PutPlan extends DataDraft {
   readonly outcome: PutDataResult['Outcome']
-  readonly id: string
   /** As it was first spelled. */
   readonly name: string
-  readonly revision: number
-  readonly changes: readonly Change[]
   /** The versions that are not current once the changes are written. */
   readonly former: readonly DataView[]
 }

@@ -1,17 +1,12 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import type { SecureChannel } from '../tls/secure-channel.ts'
 import { bulkBacklogBytes } from '../balancing/bulk-traffic.ts'
 import { LaneQueue } from './lane-queue.ts'
 import { PacketFrameDecoder, packetFrameType, type PacketFrameHandler } from './packet-frame.ts'
 
 /** The sending side of a mutual-TLS connection: a `SecureChannel` of the ingress. */
-export interface LaneChannel {
-  readonly writeBudgetBytes: number
-  /** The bytes must not change, and no other write may start, until `Lane.onWritten`. */
-  write(bytes: Uint8Array, length: number): void
-  /** No event follows. */
-  destroy(): void
-}
+export type LaneChannel = Pick<SecureChannel, 'writeBudgetBytes' | 'write' | 'destroy'>
 
 /** Receives the events of a `Lane`. */
 export interface LaneOwner {

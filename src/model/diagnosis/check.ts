@@ -7,7 +7,7 @@ export interface DoctorCheck {
   /** Scripts rely on it. */
   readonly name: string
   /** Whether a worker skips the check, because its catalog has only parts of the objects. */
-  readonly needsManager: boolean
+  readonly needsManager?: boolean
   /** Returns the problems, without those that `reachability` explains. */
   findings(examination: Examination, reachability: Reachability): readonly Finding[]
   /** Names what was checked, or why nothing was. */

@@ -24,7 +24,6 @@ const quorumOf = (managers: number): number => (managers >> 1) + 1
 /** Checks the quorum, and that every node keeps up with the leader. */
 export const raftCheck: DoctorCheck = {
   name: 'raft',
-  needsManager: false,
   findings: checkRaft,
   summary(examination) {
     // A worker reports a quorum that it does not reach, but cannot confirm one.
@@ -98,7 +97,6 @@ export function noQuorum(total: number, missing: readonly string[], isWorker: bo
 /** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
 export const certificatesCheck: DoctorCheck = {
   name: 'certificates',
-  needsManager: false,
   findings: checkCertificates,
   summary(examination) {
     const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length

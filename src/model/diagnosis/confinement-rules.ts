@@ -12,7 +12,6 @@ const privilegesOf = (examination: Examination) =>
 /** Warns of an ingress that is root although its daemon meant to confine it. */
 export const confinementCheck: DoctorCheck = {
   name: 'confinement',
-  needsManager: false,
   findings: checkConfinement,
   summary: summarize,
 }

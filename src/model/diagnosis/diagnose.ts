@@ -8,7 +8,7 @@ import type { CheckResult, DoctorReport, Finding } from './report.ts'
 export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
   const reachability = judgeReachability(examination)
   const results = checks.map((check) => {
-    const isApplicable = !check.needsManager || examination.hasQuorum !== null
+    const isApplicable = check.needsManager !== true || examination.hasQuorum !== null
     const findings = isApplicable ? check.findings(examination, reachability) : []
     const summary = isApplicable ? check.summary(examination) : skippedOnWorker
     const isChecked = typeof summary === 'string'

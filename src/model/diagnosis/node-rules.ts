@@ -40,7 +40,6 @@ type Problem = Omit<NodeProblem, 'node'>
 /** Reports the nodes that do not respond, and those that report the name of another node. */
 export const nodesCheck: DoctorCheck = {
   name: 'nodes',
-  needsManager: false,
   findings: ({ nodes }, { nodeProblems }) =>
     mergeProblems([...nodeProblems, ...nodes.flatMap(nameProblems)]),
   summary(examination) {
@@ -57,7 +56,6 @@ export const nodesCheck: DoctorCheck = {
 /** Checks the container engine of every node. */
 export const engineCheck: DoctorCheck = {
   name: 'engine',
-  needsManager: false,
   findings: (examination) => mergeProblems(ofEachNode(examination, engineProblems)),
   summary(examination) {
     const engines = enginesOf(examination)
@@ -69,7 +67,6 @@ export const engineCheck: DoctorCheck = {
 /** Checks that the kernel of every node has what containers need. */
 export const kernelCheck: DoctorCheck = {
   name: 'kernel',
-  needsManager: false,
   findings: (examination) =>
     mergeProblems(
       ofEachNode(examination, (node) => kernelProblems(node, examination.networks.length > 0)),
@@ -81,7 +78,6 @@ export const kernelCheck: DoctorCheck = {
 /** Checks the disks of every node, and the background work on them. */
 export const diskCheck: DoctorCheck = {
   name: 'disk',
-  needsManager: false,
   findings: (examination) =>
     mergeProblems([
       ...examination.nodes.flatMap(reportedDiskProblems),
@@ -97,7 +93,6 @@ export const diskCheck: DoctorCheck = {
 /** Checks that the clocks of the nodes agree. */
 export const clocksCheck: DoctorCheck = {
   name: 'clocks',
-  needsManager: false,
   findings: checkClocks,
   summary: (examination) =>
     observedNodes(examination).length < 2

@@ -38,7 +38,6 @@ const readLog = 'read `journalctl -u meshd` there'
 /** Reports the cluster ports that are blocked, and the paths that lose large packets. */
 export const clusterPortsCheck: DoctorCheck = {
   name: 'cluster-ports',
-  needsManager: false,
   findings: (_examination, { pathFindings }) => pathFindings,
   summary(examination) {
     const probes = observedNodes(examination).reduce(

@@ -14,7 +14,6 @@ const finding = (Problem: string, Remedy: string): Finding => ({
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export const routesCheck: DoctorCheck = {
   name: 'routes',
-  needsManager: false,
   findings: checkRoutes,
   summary({ routes, hasQuorum, nodes, self }) {
     if (!routes) return 'the edge is disabled'

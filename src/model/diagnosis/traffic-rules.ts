@@ -19,7 +19,6 @@ import { routingProblem } from './routing-rules.ts'
 /** Checks every published port, and the load of the ingress, on every node. */
 export const publishedPortsCheck: DoctorCheck = {
   name: 'published-ports',
-  needsManager: false,
   findings: (examination, reachability) => [
     ...checkPublishedPorts(examination, reachability),
     ...checkLoad(examination),
@@ -135,7 +134,6 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
 /** Checks the overlay networks, and the MTU of each node's own bridge. */
 export const networksCheck: DoctorCheck = {
   name: 'networks',
-  needsManager: false,
   findings: (examination, reachability) => [
     ...checkBridgeMtu(examination),
     ...checkNetworks(examination, reachability),

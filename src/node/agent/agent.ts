@@ -12,22 +12,15 @@ import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import type { DiskFault, DiskPressure, IngressStatus } from '#model/observed.ts'
-import { NodeStatusReporter } from './node-status.ts'
+import { NodeStatusReporter, type NodeStatusOptions } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import type { TaskVolumes } from './task-data.ts'
 import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
 
 /** Identifies the node that an `Agent` runs on. */
-export interface AgentOptions {
+export interface AgentOptions extends Omit<NodeStatusOptions, 'runtime'> {
   readonly cluster: string
   readonly node: NodeId
-  readonly hostname: string
-  /** The `host:port` at which this node serves the API and joins. */
-  readonly apiAddress: string
-  /** The version of meshd. */
-  readonly version?: string
-  /** Engine labels from `--label`. */
-  readonly labels: Readonly<Record<string, string>>
 }
 
 /** The agent's connections to the engine, gossip and the ingress. */

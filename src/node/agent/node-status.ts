@@ -17,6 +17,7 @@ import {
 /** The parts of a node's description that do not come from its engine. */
 export interface NodeStatusOptions {
   readonly hostname: string
+  /** The `host:port` at which this node serves the API and joins. */
   readonly apiAddress: string
   /** The version of meshd. */
   readonly version?: string

@@ -25,7 +25,7 @@ export interface StoreSpace {
   readonly totalBytes: number
 }
 
-interface BlobStoreDeps {
+export interface BlobStoreDeps {
   readonly clock: Clock
   readonly log: Log
   /** The default measures the file system. */

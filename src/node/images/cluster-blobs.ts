@@ -1,8 +1,6 @@
 import { join } from 'node:path'
 import { retryWhile } from '#mesh/base/backoff.ts'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -14,18 +12,15 @@ import type { NodeStreams } from '../streams/node-streams.ts'
 import { decodeBlob, imageFault } from './blob-codec.ts'
 import { BlobPeers } from './blob-peers.ts'
 import { BlobServer } from './blob-server.ts'
-import { BlobStore, type StoreSpace } from './blob-store.ts'
+import { BlobStore, type BlobStoreDeps } from './blob-store.ts'
 
 /** What the blobs of a node need from its daemon. */
-export interface ClusterBlobsDeps {
+export interface ClusterBlobsDeps extends BlobStoreDeps {
   readonly node: Pick<MeshNode, 'self' | 'barrier'>
   readonly view: () => ClusterView
   readonly streams: Pick<NodeStreams, 'open' | 'serve'>
   readonly dataDir: string
-  readonly measureSpace?: () => Promise<StoreSpace>
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
 }
 
 /** A blob, and the other nodes that have it. */

@@ -1,4 +1,5 @@
 import { StringDecoder } from 'node:string_decoder'
+import type { LogOptions } from '../../api-client/requests.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { LogSubject } from '../../api-client/requests.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
@@ -6,13 +7,7 @@ import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
-interface LogFlags {
-  readonly follow?: boolean
-  readonly tail?: string
-  readonly since?: string
-  readonly until?: string
-  readonly timestamps?: boolean
-  readonly details?: boolean
+interface LogFlags extends Partial<LogOptions> {
   readonly raw?: boolean
   readonly resolve: boolean
   readonly taskIds: boolean
