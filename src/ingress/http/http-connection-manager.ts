@@ -47,6 +47,7 @@ export class HttpConnectionManager {
   serve(client: AcceptedHttpConnection, onClosed: () => void): void {
     const remove = (): void => {
       this.#connections.delete(connection)
+      connection.peer.affinity.close()
       onClosed()
     }
     const connection: DownstreamCodec =
@@ -101,7 +102,7 @@ export class HttpConnectionManager {
   /** Closes the idle connections to tasks, and those of the clients that hold too much. */
   shedIdle(): void {
     const { upstreams, deps } = this.context
-    for (const { hosts } of upstreams.values()) for (const { pool } of hosts) pool.resetIdle()
+    for (const { hosts } of upstreams.values()) for (const host of hosts) host.resetIdle()
     for (const connection of this.#connections) {
       const client = connection.idleClient
       if (client !== null && deps.load.shouldShed(client)) connection.closeIdle()
@@ -114,7 +115,7 @@ export class HttpConnectionManager {
     for (const connection of this.#connections) connection.reset()
     this.context.edge.middlewares.stop()
     for (const { hosts } of this.context.upstreams.values()) {
-      for (const { pool } of hosts) pool.resetAll()
+      for (const host of hosts) host.resetAll()
     }
   }
 
@@ -128,9 +129,8 @@ export class HttpConnectionManager {
     for (const { hosts } of this.context.upstreams.values()) {
       for (const host of hosts) {
         // A dial that was under way when the drain began may have added a shared connection.
-        if (host.isDraining || !host.isPoolable || this.context.isDraining)
-          host.pool.closeIdle(nowMs)
-        host.pool.sweep(nowMs)
+        if (host.isDraining || this.context.isDraining) host.closeIdle(nowMs)
+        host.sweep(nowMs)
         isIdle &&= host.isUnused
         if (host.counters.inFlight > 0 && this.context.deps.isSilent?.(host.node))
           silent.add(host.node)

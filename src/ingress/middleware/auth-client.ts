@@ -2,6 +2,7 @@ import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
 import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { listsConnectionAuth, type ClientAffinity } from '../http/message/client-affinity.ts'
 import type { TextFields } from '../http/message/message.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
@@ -9,6 +10,8 @@ export interface Subrequest {
   readonly url: URL
   /** Without Host, and without fields that describe the framing or the connection. */
   readonly fields: TextFields
+  /** That of the client whose fields it has. */
+  readonly affinity: ClientAffinity
   /** Aborts it. The result then rejects. */
   readonly signal: AbortSignal
 }
@@ -38,7 +41,7 @@ const timeoutMs = 30_000
  */
 export function startSubrequest(
   send: SubrequestSender,
-  { url, fields, purpose }: Omit<Subrequest, 'signal'> & { readonly purpose: string },
+  { url, fields, affinity, purpose }: Omit<Subrequest, 'signal'> & { readonly purpose: string },
   clock: Clock,
 ): { readonly response: Promise<SubrequestResponse>; readonly cancel: () => void } {
   const abort = new AbortController()
@@ -50,7 +53,7 @@ export function startSubrequest(
   const response = Promise.resolve()
     .then(() => {
       signal.throwIfAborted()
-      return send({ url, fields, signal })
+      return send({ url, fields, affinity, signal })
     })
     .finally(cancelTimeout)
     .catch((error: unknown) => {
@@ -61,10 +64,22 @@ export function startSubrequest(
 
 const agentOptions = { keepAlive: true, maxSockets: 256, maxFreeSockets: 16, timeout: 30_000 }
 
+/** Connection pools for both schemes. */
+class Agents {
+  readonly http = new Agent(agentOptions)
+  readonly https = new HttpsAgent(agentOptions)
+
+  destroy(): void {
+    this.http.destroy()
+    this.https.destroy()
+  }
+}
+
 /** Sends subrequests to servers outside the cluster. Redirects are not followed. */
 export class AuthClient {
-  readonly #http = new Agent(agentOptions)
-  readonly #https = new HttpsAgent(agentOptions)
+  readonly #shared = new Agents()
+  /** Those of the clients that use connection-based authentication. */
+  readonly #private = new Map<ClientAffinity, Agents>()
 
   send(subrequest: Subrequest, skipsVerification: boolean): Promise<SubrequestResponse> {
     return new Promise((resolve, reject) => {
@@ -82,6 +97,7 @@ export class AuthClient {
         const fields = rawHeaders.flatMap((name, at): TextFields => {
           return at % 2 === 0 ? [[name, rawHeaders[at + 1] ?? '']] : []
         })
+        this.#noteConnectionAuth(subrequest.affinity, fields)
         let body = ''
         response.setEncoding('latin1').on('data', (text: string) => {
           body += text
@@ -99,18 +115,31 @@ export class AuthClient {
   }
 
   stop(): void {
-    this.#http.destroy()
-    this.#https.destroy()
+    this.#shared.destroy()
   }
 
-  #open({ url, fields, signal }: Subrequest, skipsVerification: boolean): ClientRequest {
+  /** Gives the client private connections, if the fields ask for that. They end with the client's. */
+  #noteConnectionAuth(affinity: ClientAffinity, fields: TextFields): void {
+    if (affinity.isClosed || this.#private.has(affinity) || !listsConnectionAuth(fields)) return
+    const agents = new Agents()
+    this.#private.set(affinity, agents)
+    affinity.onClosed(() => {
+      this.#private.delete(affinity)
+      agents.destroy()
+    })
+  }
+
+  #open({ url, fields, affinity, signal }: Subrequest, skipsVerification: boolean): ClientRequest {
+    if (affinity.isClosed) throw new Error('the client has left')
+    this.#noteConnectionAuth(affinity, fields)
+    const agents = this.#private.get(affinity) ?? this.#shared
     const options = {
       signal,
       headers: ['Host', url.host, ...fields.flat()],
       maxHeaderSize: maxSubrequestHeadBytes,
     }
-    if (url.protocol === 'http:') return httpRequest(url, { ...options, agent: this.#http })
+    if (url.protocol === 'http:') return httpRequest(url, { ...options, agent: agents.http })
     const rejectUnauthorized = !skipsVerification
-    return httpsRequest(url, { ...options, agent: this.#https, rejectUnauthorized })
+    return httpsRequest(url, { ...options, agent: agents.https, rejectUnauthorized })
   }
 }

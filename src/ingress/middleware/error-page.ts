@@ -34,7 +34,8 @@ export function errorPage(
     if (url === null) return { result: Promise.resolve(fallback), cancel: () => {} }
     const fields = request.fields.toList().filter(([name]) => !conditionalName.test(name))
     const purpose = `the error page of ${upstream}`
-    const { response, cancel } = startSubrequest(send, { url, fields, purpose }, clock)
+    const { affinity } = request
+    const { response, cancel } = startSubrequest(send, { url, fields, affinity, purpose }, clock)
     const result = response.then(({ fields: all, body }) => {
       const kept = all.filter(([name]) => !new FieldName(name).isReserved)
       return { status, reason: '', fields: kept, body }

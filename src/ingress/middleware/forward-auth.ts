@@ -45,7 +45,8 @@ export class ForwardAuth implements MiddlewareStep {
     const url = this.#url
     const fields = this.#fieldsOf(request)
     const purpose = `forwardauth to ${url.host}`
-    const { response, cancel } = startSubrequest(this.#send, { url, fields, purpose }, this.#clock)
+    const subrequest = { url, fields, affinity: request.affinity, purpose }
+    const { response, cancel } = startSubrequest(this.#send, subrequest, this.#clock)
     return { result: response.then((reply) => this.#decide(request, reply)), cancel }
   }
 

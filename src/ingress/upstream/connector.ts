@@ -37,8 +37,12 @@ export interface StreamDialHandler<Stream> {
 export interface ConnectorHandler<Stream> {
   /** It connects one HTTP request, and not a TCP connection or a UDP flow. */
   readonly isRequest?: boolean
-  /** Counts the client against a picked host. Returns a pooled connection, or null to dial. */
-  acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): Stream | null
+  /**
+   * Counts the client against a picked host. Returns a pooled connection, or null to dial.
+   *
+   * @param isClientShown - The connection carries the client's address, so no other client may use it.
+   */
+  acquireHost(endpoint: Endpoint, isClientShown: boolean): Stream | null
   /** Follows each `acquireHost` once: after a failed dial, or on `reconnect` or `close`. */
   releaseHost(endpoint: Endpoint): void
   dial(endpoint: Endpoint, request: DialRequest, handler: StreamDialHandler<Stream>): CancelDial
@@ -225,8 +229,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     )
     if (endpoint === null) return this.#waitForHost()
     this.endpoint = endpoint
-    const { proxyProtocol = upstream.options.proxyProtocol } = endpoint
-    const pooled = this.#handler.acquireHost(endpoint, proxyProtocol !== 'none')
+    const pooled = this.#handler.acquireHost(endpoint, showsClient(upstream, endpoint))
     if (pooled !== null) return this.onOpen(pooled)
     const cancel = this.#handler.dial(endpoint, this.#buildDialRequest(endpoint, upstream), this)
     // The dial may already have a result, and then there is nothing to cancel.
@@ -236,8 +239,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   #buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
     const { protocol, options, isEdge } = upstream
     const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
-    const isClientShown = upstream.isTransparent || proxyProtocol !== 'none'
-    const client = isClientShown ? this.#client.remoteAddress : unusedAddress
+    const client = showsClient(upstream, endpoint) ? this.#client.remoteAddress : unusedAddress
     if (protocol === 'udp') {
       const destination = this.#client.localAddress
       return {
@@ -358,6 +360,10 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#cancelRedial = null
   }
 }
+
+/** Whether the task learns the client's address from the connection's source or its PROXY header. */
+const showsClient = ({ isTransparent, options }: Upstream, endpoint: Endpoint): boolean =>
+  isTransparent || (endpoint.proxyProtocol ?? options.proxyProtocol) !== 'none'
 
 /** Traefik verifies a task by its address, which no certificate has. The service's name is stable. */
 function tlsOf(upstream: Upstream, { server }: Endpoint): UpstreamTls | undefined {

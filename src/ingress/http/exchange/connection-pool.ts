@@ -1,4 +1,5 @@
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
+import { HostDialer, type HttpDial } from './host-dialer.ts'
 
 /** For servers that announce no idle timeout. Common ones close after five seconds or more. */
 const defaultIdleMs = 4000
@@ -8,6 +9,10 @@ const idleMarginMs = 1000
 const nonRetryableIdleShare = 0.5
 /** Generous, so that a burst can reuse its connections: a dial costs more than a request. */
 const maxIdleConnections = 1024
+/** A client's login ends with its private connection, so that one stays as long as in Traefik. */
+const privateIdleMs = 90_000
+/** Few, because no limit of the client counts idle connections. */
+const maxPrivateIdleConnections = 8
 /** How long a graceful close may take before the connection is reset. */
 const closeTimeoutMs = 2000
 
@@ -16,14 +21,31 @@ const closeTimeoutMs = 2000
  * HTTP/2. Times are monotonic milliseconds.
  */
 export class ConnectionPool implements ConnectionOwner {
+  readonly dialer: HostDialer = new HostDialer(this)
+  /** It belongs to one client connection. */
+  readonly isPrivate: boolean
   /** The most recently used connection is last. */
   readonly #idle: UpstreamStream[] = []
   /** Connections that are closing gracefully, with their deadlines. */
   readonly #closing = new Map<UpstreamStream, number>()
   readonly #shared = new Set<SharedConnection>()
 
+  constructor(isPrivate: boolean) {
+    this.isPrivate = isPrivate
+  }
+
   get isEmpty(): boolean {
     return this.#idle.length === 0 && this.#closing.size === 0 && this.#shared.size === 0
+  }
+
+  /** Returns a stream on an open connection, or null. */
+  acquireStream(
+    scheme: HttpDial['scheme'],
+    nowMs: number,
+    isRetryable: boolean,
+  ): UpstreamStream | null {
+    const shared = scheme === 'http' ? null : this.acquireShared()
+    return shared !== null || scheme === 'h2c' ? shared : this.#acquireIdle(nowMs, isRetryable)
   }
 
   /** Opens a stream on the oldest connection that has room, so that surplus ones become idle. */
@@ -43,12 +65,12 @@ export class ConnectionPool implements ConnectionOwner {
   }
 
   /** Takes the most recently used connection, which the server is least likely to have closed. */
-  acquire(nowMs: number, isRetryable: boolean): UpstreamStream | null {
+  #acquireIdle(nowMs: number, isRetryable: boolean): UpstreamStream | null {
     for (;;) {
       const stream = this.#idle.pop()
       if (stream === undefined) return null
       const idleMs = nowMs - stream.idleSinceMs
-      const limitMs = maxIdleMs(stream)
+      const limitMs = this.#maxIdleMs(stream)
       if (idleMs < (isRetryable ? limitMs : limitMs * nonRetryableIdleShare)) return stream
       this.close(stream, nowMs)
     }
@@ -56,7 +78,8 @@ export class ConnectionPool implements ConnectionOwner {
 
   /** Keeps a connection for reuse, or closes it if the pool is full or its idle timeout is too short. */
   release(stream: UpstreamStream, nowMs: number): void {
-    if (this.#idle.length >= maxIdleConnections || maxIdleMs(stream) <= 0) {
+    const max = this.isPrivate ? maxPrivateIdleConnections : maxIdleConnections
+    if (this.#idle.length >= max || this.#maxIdleMs(stream) <= 0) {
       this.close(stream, nowMs)
       return
     }
@@ -88,7 +111,7 @@ export class ConnectionPool implements ConnectionOwner {
     if (this.isEmpty) return
     for (const connection of this.#shared) connection.sweep(nowMs)
     for (let oldest = this.#idle[0]; oldest !== undefined; oldest = this.#idle[0]) {
-      if (nowMs - oldest.idleSinceMs < maxIdleMs(oldest)) break
+      if (nowMs - oldest.idleSinceMs < this.#maxIdleMs(oldest)) break
       this.#idle.shift()
       this.close(oldest, nowMs)
     }
@@ -110,8 +133,9 @@ export class ConnectionPool implements ConnectionOwner {
     for (const stream of this.#closing.keys()) stream.reset()
     this.#closing.clear()
   }
-}
 
-function maxIdleMs({ keepAliveSeconds }: UpstreamStream): number {
-  return keepAliveSeconds === null ? defaultIdleMs : keepAliveSeconds * 1000 - idleMarginMs
+  #maxIdleMs({ keepAliveSeconds }: UpstreamStream): number {
+    if (this.isPrivate) return privateIdleMs
+    return keepAliveSeconds === null ? defaultIdleMs : keepAliveSeconds * 1000 - idleMarginMs
+  }
 }

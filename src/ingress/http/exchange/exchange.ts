@@ -16,6 +16,7 @@ import {
 } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route } from '../../upstream/route-index.ts'
+import { hasConnectionAuth } from '../message/client-affinity.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
 import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
 import {
@@ -44,6 +45,7 @@ import type {
   UpstreamStream,
 } from '../message/streams.ts'
 import { admitRequest } from './admission.ts'
+import type { ConnectionPool } from './connection-pool.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
@@ -77,6 +79,8 @@ export class Exchange
   #upstream: HttpUpstream
   /** The host that is being dialled or has the request. It counts the request as in flight. */
   #host: UpstreamHost | null = null
+  /** The host's pool for this attempt. */
+  #pool: ConnectionPool | null = null
   /** Null unless the listener is an entry point of the edge. */
   #edge: EdgeFilter | null = null
   #stream: UpstreamStream | null = null
@@ -84,6 +88,8 @@ export class Exchange
   #head: EncodedHead | null = null
   #clientAddress = ''
   #isIdempotent = false
+  /** The client authenticates its connections to the upstream, so it has private ones to one task. */
+  #isBound = false
   /** The client expects 100 Continue, and the task has not sent it yet. */
   #awaitsContinue = false
   /** The request has no length and asks for trailers, as a gRPC call does. */
@@ -150,6 +156,9 @@ export class Exchange
       return this.#sendLocalReply(asleepReply)
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
+    const boundTask = this.#downstream.peer.affinity.taskOf(this.#upstream.key)
+    if (boundTask !== null) this.#connector.stickyTask = boundTask
+    this.#isBound = boundTask !== null || hasConnectionAuth(head.fields, 'request')
     this.#awaitsContinue = head.expectsContinue
     this.#mayBeCall = head.acceptsTrailers && head.framing === 'chunked'
     this.#retryBuffer.begin(head.isIdempotent || this.#upstreamScheme !== 'http')
@@ -253,17 +262,20 @@ export class Exchange
 
   // Called by the connector.
 
-  acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): UpstreamStream | null {
+  acquireHost(endpoint: Endpoint, isClientShown: boolean): UpstreamStream | null {
+    const { affinity } = this.#downstream.peer
+    if (this.#isBound) affinity.bind(this.#upstream.key, endpoint.task)
     this.#host = this.#upstream.hostOf(endpoint)
-    this.#host.beginAttempt(hasProxyHeader)
+    this.#pool = this.#host.beginAttempt(this.#isBound || isClientShown ? affinity : null)
     // A retry dials: if the task has closed one idle connection, it may have closed the others too.
-    if (hasProxyHeader || this.#needsNewConnection) return null
-    return this.#host.acquireStream(this.#upstreamScheme, this.#context.nowMs(), this.#isIdempotent)
+    if (this.#needsNewConnection) return null
+    return this.#pool.acquireStream(this.#upstreamScheme, this.#context.nowMs(), this.#isIdempotent)
   }
 
   releaseHost(): void {
     if (this.#host !== null) this.#host.counters.inFlight -= 1
     this.#host = null
+    this.#pool = null
     this.#stream = null
   }
 
@@ -278,14 +290,14 @@ export class Exchange
       request,
       scheme: this.#upstreamScheme,
       // A retry is the first stream of its connection, which no limit on streams can refuse.
-      mayShare: host.isPoolable && !this.#needsNewConnection,
+      mayShare: !this.#needsNewConnection,
       onOpen: (stream) => handler.onOpen(stream),
       onFailed: (failure) => {
         this.#recordDialFailure(host, failure)
         handler.onFailed(failure)
       },
     }
-    return host.dialer.dial(dial, this.#context)
+    return this.#requirePool().dialer.dial(dial, this.#context)
   }
 
   onConnected(stream: UpstreamStream): void {
@@ -330,6 +342,7 @@ export class Exchange
   }
 
   onResponseHead(head: ResponseHead): BodyFormat {
+    if (head.status === 401) this.#bindOnChallenge(head)
     if (this.#edge?.showErrorPage(head.status) === true) return this.#dropResponse(head.status)
     this.#recordResponse(head.status)
     const { task } = this.#requireHost()
@@ -347,9 +360,7 @@ export class Exchange
   }
 
   onResponseEnd(): void {
-    const mayPool = this.#downstream.requestBody.isDone && !this.#context.isDraining
-    if (this.#stream)
-      this.#requireHost().releaseStream(this.#stream, mayPool, this.#context.nowMs())
+    if (this.#stream) this.#releaseStream(this.#stream)
     this.#finish()
     this.#endRecord(true)
     const output = this.#edge ?? this.#downstream
@@ -433,19 +444,47 @@ export class Exchange
     this.#connector.connect(this.#route, balancer, this.#clientAddress)
   }
 
-  /** An upgrade needs HTTP/1.1, so it is treated like a request to a task that has only that. */
+  /** Makes the client's later requests private, because such a server may bind any login to the connection. */
+  #bindOnChallenge({ fields }: ResponseHead): void {
+    const { affinity } = this.#downstream.peer
+    if (affinity.taskOf(this.#upstream.key) === null && hasConnectionAuth(fields, 'response'))
+      affinity.bind(this.#upstream.key, this.#requireHost().task)
+  }
+
+  /** Pools the connection of a finished request, or closes it. A private one is kept only for a login. */
+  #releaseStream(stream: UpstreamStream): void {
+    const pool = this.#requirePool()
+    const isReusable = stream.isReusable && this.#downstream.requestBody.isDone
+    const isDraining = this.#context.isDraining || this.#requireHost().isDraining
+    if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate))
+      pool.release(stream, this.#context.nowMs())
+    else pool.close(stream, this.#context.nowMs())
+  }
+
+  /**
+   * `http` stands for HTTP/1.1, also over TLS. An upgrade needs it, and servers such as IIS refuse to
+   * authenticate an HTTP/2 connection. A gRPC call works only with HTTP/2.
+   */
   get #upstreamScheme(): HttpDial['scheme'] {
-    return this.#head?.upgrade ? 'http' : this.#route.upstream.scheme
+    const { scheme } = this.#route.upstream
+    const isLoginOverTls = this.#isBound && scheme === 'https' && !this.#mayBeCall
+    return isLoginOverTls || this.#head?.upgrade ? 'http' : scheme
   }
 
   /** A very large head could overflow the send queue of a connection that others share. */
   get #needsNewConnection(): boolean {
-    return this.#attempts > 1 || (this.#head?.length ?? 0) > loopLimits.highWaterBytes
+    const isLarge = (this.#head?.length ?? 0) > loopLimits.highWaterBytes
+    return this.#attempts > 1 || (isLarge && !this.#isBound)
   }
 
   #requireHost(): UpstreamHost {
     assert(this.#host !== null, 'a host is acquired before it is dialled or used')
     return this.#host
+  }
+
+  #requirePool(): ConnectionPool {
+    assert(this.#pool !== null, 'a pool is chosen together with the host')
+    return this.#pool
   }
 
   #pauseRequest(): void {

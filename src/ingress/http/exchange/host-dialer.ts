@@ -5,8 +5,7 @@ import type { StreamDialHandler } from '../../upstream/connector.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { Upstream } from '../../upstream/route-index.ts'
-import type { UpstreamCodec, UpstreamStream } from '../message/streams.ts'
-import type { ConnectionPool } from './connection-pool.ts'
+import type { ConnectionOwner, UpstreamCodec, UpstreamStream } from '../message/streams.ts'
 
 /** One request's need for a new connection. */
 export interface HttpDial extends StreamDialHandler<UpstreamStream> {
@@ -42,13 +41,13 @@ const protocols = ['h2', 'http/1.1']
  * wait for the same dial, so that a burst does not open a connection for each of them.
  */
 export class HostDialer {
-  readonly #pool: ConnectionPool
+  readonly #pool: ConnectionOwner
   /** The dial that further requests join. */
   #shared: DialGroup | null = null
   /** The task has chosen HTTP/1.1 in the last handshake, so waiting would gain nothing. */
   #isHttp1Only = false
 
-  constructor(pool: ConnectionPool) {
+  constructor(pool: ConnectionOwner) {
     this.#pool = pool
   }
 

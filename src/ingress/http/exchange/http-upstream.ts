@@ -17,8 +17,7 @@ import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
 import { ascii } from '../message/char-classes.ts'
 import { ConnectionPool } from './connection-pool.ts'
 import { HttpCounters } from '../../stats/counters.ts'
-import { HostDialer } from './host-dialer.ts'
-import type { UpstreamStream } from '../message/streams.ts'
+import type { ClientAffinity } from '../message/client-affinity.ts'
 
 /** Lower latencies count as this one, because differences between them are noise. */
 const latencyFloorMs = 5
@@ -29,15 +28,14 @@ export class UpstreamHost {
   readonly node: NodeId
   readonly generation: number
   readonly network: string | undefined
-  readonly pool = new ConnectionPool()
-  readonly dialer = new HostDialer(this.pool)
   readonly latency = new PeakEwma()
   readonly outlierDetector = new OutlierDetector()
   readonly counters = new HttpCounters()
   /** The task is draining or has left the table. An idle connection would delay its shutdown. */
   isDraining = false
-  /** Connections may be reused for other clients, because they carry no PROXY header. */
-  isPoolable = true
+  readonly #sharedPool = new ConnectionPool(false)
+  /** By owner. A connection never leaves the pool for which it was dialled. */
+  readonly #pools = new Map<ClientAffinity | null, ConnectionPool>([[null, this.#sharedPool]])
 
   constructor({ task, node, generation, network }: Endpoint) {
     this.network = network
@@ -47,33 +45,39 @@ export class UpstreamHost {
   }
 
   get isUnused(): boolean {
-    return this.counters.inFlight === 0 && this.pool.isEmpty
+    return this.counters.inFlight === 0 && [...this.#pools.values()].every((pool) => pool.isEmpty)
   }
 
-  /** Counts a request as in flight. A PROXY header describes one client, so it rules out pooling. */
-  beginAttempt(hasProxyHeader: boolean): void {
+  /** Counts a request as in flight, and returns the private pool of `owner`, or else the shared one. */
+  beginAttempt(owner: ClientAffinity | null): ConnectionPool {
     this.counters.inFlight += 1
     this.outlierDetector.recordAttempt()
-    this.isPoolable = !hasProxyHeader
+    return owner === null ? this.#sharedPool : this.#pools.getOrInsertComputed(owner, privatePool)
   }
 
-  /** Returns a stream on an open connection, or null. */
-  acquireStream(
-    scheme: Upstream['scheme'],
-    nowMs: number,
-    isIdempotent: boolean,
-  ): UpstreamStream | null {
-    const shared = scheme === 'http' ? null : this.pool.acquireShared()
-    return shared !== null || scheme === 'h2c' ? shared : this.pool.acquire(nowMs, isIdempotent)
+  closeIdle(nowMs: number): void {
+    for (const pool of this.#pools.values()) pool.closeIdle(nowMs)
   }
 
-  /** Pools the connection of a finished request, or closes it. */
-  releaseStream(stream: UpstreamStream, mayPool: boolean, nowMs: number): void {
-    if (mayPool && stream.isReusable && this.isPoolable && !this.isDraining)
-      this.pool.release(stream, nowMs)
-    else this.pool.close(stream, nowMs)
+  /** Applies the timeouts, and closes the private connections of clients that have left. */
+  sweep(nowMs: number): void {
+    for (const [owner, pool] of this.#pools) {
+      if (owner?.isClosed) pool.closeIdle(nowMs)
+      pool.sweep(nowMs)
+      if (owner?.isClosed && pool.isEmpty) this.#pools.delete(owner)
+    }
+  }
+
+  resetIdle(): void {
+    for (const pool of this.#pools.values()) pool.resetIdle()
+  }
+
+  resetAll(): void {
+    for (const pool of this.#pools.values()) pool.resetAll()
   }
 }
+
+const privatePool = (): ConnectionPool => new ConnectionPool(true)
 
 /**
  * One worker's HTTP state for an upstream: its hosts with their pools and outlier detection, the retry
@@ -174,6 +178,6 @@ export class HttpUpstream implements HostStats {
 
   #drainHost(host: UpstreamHost): void {
     host.isDraining = true
-    host.pool.closeIdle(this.#nowMs())
+    host.closeIdle(this.#nowMs())
   }
 }

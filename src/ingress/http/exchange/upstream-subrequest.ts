@@ -10,7 +10,7 @@ import {
 import type { Listener, Route } from '../../upstream/route-index.ts'
 import { EdgeRequest } from '../message/edge-request.ts'
 import { EdgeResponse } from '../message/edge-response.ts'
-import { describePeer } from '../message/forwarding.ts'
+import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import type { DirectResponse } from '../message/local-reply.ts'
 import type { BodyData, BodyFormat, TextFields, ResponseHead } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
@@ -36,7 +36,7 @@ export async function sendToUpstream(
 ): Promise<SubrequestResponse> {
   const route = context.deps.routes.routeTo(upstreamKey)
   if (route === undefined) throw new Error('its service has no route')
-  return new SubrequestStream(context, listenerOf(route)).send(subrequest)
+  return new SubrequestStream(context, listenerOf(route), subrequest).send(subrequest)
 }
 
 /** A listener without a port, whose only route is `route`. */
@@ -57,7 +57,7 @@ function listenerOf(route: Route): Listener {
 /** Takes the place of a client, and collects the response. */
 class SubrequestStream implements DownstreamStream {
   readonly connection = connection
-  readonly peer = peer
+  readonly peer: DownstreamPeer
   readonly requestBody = noBody
   readonly isHalfClosed = false
   readonly isSendBlocked = false
@@ -69,7 +69,8 @@ class SubrequestStream implements DownstreamStream {
   #fields: TextFields = []
   #body = ''
 
-  constructor(context: HttpContext, listener: Listener) {
+  constructor(context: HttpContext, listener: Listener, { affinity }: Subrequest) {
+    this.peer = { ...peer, affinity }
     this.#context = context
     this.#listener = listener
     this.#exchange = new Exchange(this, listener, context)

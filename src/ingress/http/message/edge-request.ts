@@ -1,6 +1,7 @@
 import { hostname } from 'node:os'
 import type { Permit } from '../../limits/permit.ts'
 import { ascii, colon, comma, slash, space } from './char-classes.ts'
+import { ClientAffinity } from './client-affinity.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
 import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
 import { field } from './known-headers.ts'
@@ -56,6 +57,8 @@ export class EdgeRequest implements RequestHead {
   /** The address of the connection's other end, which may be a proxy. */
   peerAddress = ''
   isTls = false
+  /** That of the client's connection, for subrequests. */
+  affinity = new ClientAffinity()
   /** The limit that middlewares have set for the body. */
   maxBodyBytes: number | null = null
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
@@ -206,6 +209,7 @@ export class EdgeRequest implements RequestHead {
     this.maxForwards = head.maxForwards
     this.peerAddress = peer.address
     this.isTls = peer.isTls
+    this.affinity = peer.affinity
     this.maxBodyBytes = null
     this.authCookies = noCookies
     this.#hiddenTo = 0

@@ -4,6 +4,7 @@ import { isIP } from 'node:net'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ClientStream } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte } from './char-classes.ts'
+import { ClientAffinity } from './client-affinity.ts'
 import { field } from './known-headers.ts'
 import type { EncodedFields, HeaderFields } from './message.ts'
 
@@ -24,6 +25,7 @@ export interface DownstreamPeer {
   readonly forwardedFor: Uint8Array
   readonly scheme: Uint8Array
   readonly isTls: boolean
+  readonly affinity: ClientAffinity
   /** The edge's forwarded fields for the first host that an untrusted peer has asked for. */
   forwardedFields: EncodedFields | null
   /**
@@ -59,6 +61,7 @@ export function describePeer(
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],
     isTls: client.scheme === 'https',
+    affinity: new ClientAffinity(),
     forwardedFields: null,
     localAuthority: () => ascii(formatHostPort(client.localAddress)),
   }

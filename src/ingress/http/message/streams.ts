@@ -20,6 +20,7 @@ export interface AcceptedHttpConnection {
 
 /** A client's connection, as the connection manager drives it. */
 export interface DownstreamCodec extends Indexed {
+  readonly peer: DownstreamPeer
   /** The monotonic time at which the connection manager calls `onDeadline`. */
   readonly deadlineMs: number
   start(): void
@@ -160,6 +161,8 @@ export interface SharedConnection {
 
 /** Keeps the connections to one task. */
 export interface ConnectionOwner extends IdleStreamHandler {
+  /** Opens a stream on a shared connection that has room. */
+  acquireShared(): UpstreamStream | null
   addShared(connection: SharedConnection): void
   removeShared(connection: SharedConnection): void
 }

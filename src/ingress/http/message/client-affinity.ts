@@ -1,0 +1,63 @@
+// NTLM and Negotiate authenticate a connection, not a request (RFC 4559 §6). The server takes every
+// later request on that connection for the same user's, so no other client may ever get it.
+import { ascii } from './char-classes.ts'
+import type { HeaderFields, TextFields } from './message.ts'
+
+/** Matched as prefixes, because servers differ in what may follow. `nego` covers `Nego2` too. */
+const schemes = ['ntlm', 'nego', 'kerberos']
+const encodedSchemes = schemes.map(ascii)
+const encodedNames = { request: ascii('authorization'), response: ascii('www-authenticate') }
+
+/** Whether a message has credentials or a challenge of such a scheme. It does not allocate. */
+export function hasConnectionAuth(fields: HeaderFields, kind: 'request' | 'response'): boolean {
+  const name = encodedNames[kind]
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (!fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) continue
+    const from = fields.valueFrom(index)
+    for (const scheme of encodedSchemes) {
+      const to = Math.min(from + scheme.length, fields.valueTo(index))
+      if (fields.equalsIgnoreCase(from, to, scheme)) return true
+    }
+  }
+  return false
+}
+
+const namePattern = /^(?:authorization|www-authenticate)$/i
+const schemePattern = new RegExp(`^(?:${schemes.join('|')})`, 'i')
+
+/** Like `hasConnectionAuth`, for the fields of a request or a response as text. */
+export const listsConnectionAuth = (fields: TextFields): boolean =>
+  fields.some(([name, value]) => namePattern.test(name) && schemePattern.test(value))
+
+/**
+ * Identifies one client connection as the owner of private upstream connections, and remembers the
+ * tasks at which it authenticates. Its subrequests share it.
+ */
+export class ClientAffinity {
+  /** The client's connection has ended, so its private connections must end too. */
+  isClosed = false
+  /** Task ids by upstream key. Null for most clients. */
+  #tasks: Map<string, string> | null = null
+  #onClosed: (() => void)[] | null = null
+
+  /** Returns null unless the client uses connection-based authentication with this upstream. */
+  taskOf(upstreamKey: string): string | null {
+    return this.#tasks?.get(upstreamKey) ?? null
+  }
+
+  bind(upstreamKey: string, task: string): void {
+    this.#tasks ??= new Map()
+    this.#tasks.set(upstreamKey, task)
+  }
+
+  /** Registers a function that `close` calls. */
+  onClosed(listener: () => void): void {
+    this.#onClosed ??= []
+    this.#onClosed.push(listener)
+  }
+
+  close(): void {
+    this.isClosed = true
+    this.#onClosed?.forEach((listener) => listener())
+  }
+}
