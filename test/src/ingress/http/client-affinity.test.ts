@@ -93,14 +93,14 @@ async function logIn(client: Client, user: string, scheme = 'NTLM'): Promise<voi
 /** Two users log in by turns, beside clients without credentials. */
 async function assertApart(open: () => Client): Promise<readonly Client[]> {
   const clients = [open(), open(), open()] as const
-  const [alice, bob, stranger] = clients
+  const [alice, bob, anonymous] = clients
   assert.equal(await alice.get('NTLM begin'), 'anonymous')
   assert.equal(await bob.get('negotiate begin'), 'anonymous')
   assert.match(await alice.get('NTLM alice'), /alice/)
   assert.match(await bob.get('negotiate bob'), /bob/)
   for (let round = 0; round < 6; round++) {
     assert.match(await alice.get(), /alice/)
-    assert.equal(await stranger.get(), 'anonymous')
+    assert.equal(await anonymous.get(), 'anonymous')
     assert.match(await bob.get(), /bob/)
   }
   return clients
