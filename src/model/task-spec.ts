@@ -9,6 +9,7 @@ import type {
   TaskSpec,
   UpdateConfig,
 } from './docker.ts'
+import { isForeignAuth } from './formats/registry-auth.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { jsonEqual } from './json-equal.ts'
 import { overlayIdsOf } from './network.ts'
@@ -100,7 +101,7 @@ export function taskSpecView(
     stopGraceMs: nsToMs(container.StopGracePeriod ?? defaultStopGraceNs),
     settings: container,
     logDriver: logDriverOf(spec?.LogDriver),
-    registryAuth: container.PullOptions?.RegistryAuth || null,
+    registryAuth: hasForeignAuth(container) ? null : container.PullOptions?.RegistryAuth || null,
     limits: limitsOf(spec?.Resources),
     reservations: amountsOf(spec?.Resources?.Reservations),
     genericResources: genericResourcesOf(spec?.Resources),
@@ -118,6 +119,16 @@ export function taskSpecView(
     networks: spec?.Networks ?? [],
     overlayIds: overlayIdsOf(spec),
   }
+}
+
+/** Whether the stored credentials belong to another registry than the image, and must not be used. */
+export const hasForeignAuth = ({ Image, PullOptions }: ContainerSpec): boolean =>
+  PullOptions?.RegistryAuth !== undefined && isForeignAuth(PullOptions.RegistryAuth, Image)
+
+/** Removes the registry credentials. */
+export function withoutAuth(task: TaskSpec): TaskSpec {
+  const { PullOptions: _secret, ...container } = task.ContainerSpec
+  return { ...task, ContainerSpec: container }
 }
 
 /** Fills in the defaults of a port in host mode. */

@@ -142,15 +142,16 @@ interface TestRequest {
   readonly path: string
   /** Strings and buffers are sent unchanged, and other values as JSON. */
   readonly body?: unknown
+  readonly headers?: Readonly<Record<string, string>>
 }
 
 /** Sends one request to a unix socket, on a new connection. */
 export function callApi(
   socketPath: string,
-  { method, path, body }: TestRequest,
+  { method, path, body, headers: extra }: TestRequest,
 ): Promise<ApiReply> {
   return new Promise((resolve, reject) => {
-    const headers = { 'content-type': 'application/json', connection: 'close' }
+    const headers = { 'content-type': 'application/json', connection: 'close', ...extra }
     const req = request({ socketPath, method, path, headers }, (res) => {
       const chunks: Buffer[] = []
       res.on('data', (chunk: Buffer) => chunks.push(chunk))

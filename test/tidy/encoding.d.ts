@@ -3,3 +3,4 @@ declare class TextEncoder {
   encode(text: string): Uint8Array
 }
 declare function btoa(binary: string): string
+declare function atob(base64: string): string

@@ -1,10 +1,15 @@
-// Registry credentials are stored inside a service's spec and removed from every response.
+// Registry credentials are stored inside a service's spec and removed from every response. A spec
+// holds only credentials for the registry of its own image.
 import type { IncomingMessage } from 'node:http'
-import { parseJsonObject } from '#mesh/base/json.ts'
-import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
+import type { Service, ServiceSpec, Task } from '#model/docker.ts'
+import { parseRegistryAuth, registryOfImage } from '#model/formats/registry-auth.ts'
+import { withoutAuth } from '#model/task-spec.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const maxHeaderLength = 64 * 1024
+
+/** Returns the `X-Registry-Auth` header. As in Swarm, one without a value counts as missing. */
+const headerOf = (req: IncomingMessage): string => String(req.headers['x-registry-auth'] ?? '')
 
 /**
  * Returns the `X-Registry-Auth` header unchanged, or null if it carries no credentials.
@@ -12,54 +17,69 @@ const maxHeaderLength = 64 * 1024
  * @throws ApiError 400 if it is malformed.
  */
 export function registryAuthOf(req: IncomingMessage): string | null {
-  const header = req.headers['x-registry-auth']
-  if (typeof header !== 'string' || header === '') return null
-  const auth = decodeAuthHeader(header)
-  if (auth === null) {
+  const header = headerOf(req)
+  if (header === '') return null
+  const login = header.length > maxHeaderLength ? null : parseRegistryAuth(header)
+  if (login === null) {
     throw badRequest('invalid X-Registry-Auth header', 'expected a base64url-encoded JSON object')
   }
-  // Docker's CLI sends an empty object for a registry that it is not logged in to.
-  return Object.values(auth).some((value) => value !== '') ? header : null
+  return login.isEmpty ? null : header
 }
 
-function decodeAuthHeader(header: string): object | null {
-  if (header.length > maxHeaderLength || !/^[\w+/-]*={0,2}$/.test(header)) return null
-  return parseJsonObject(Buffer.from(header, 'base64url').toString('utf8'))
+type HasTemplate = Pick<ServiceSpec, 'TaskTemplate'>
+
+/** A spec that is ready to be stored, and a warning if credentials were left out of it. */
+export interface SpecWithAuth<Spec> {
+  readonly spec: Spec
+  readonly warnings: readonly string[]
 }
 
 /**
- * Stores the credentials in the spec, as Docker does, so that they reach the nodes of its tasks.
+ * Replaces the credentials in the spec, where Docker stores them too, so that they reach the nodes of
+ * its tasks. Those for another registry than that of its image are left out.
+ *
+ * @param givenWith - The spec with which they were given. Its image decides if they name no registry.
  */
-export function withRegistryAuth<Spec extends Pick<ServiceSpec, 'TaskTemplate'>>(
+export function withRegistryAuth<Spec extends HasTemplate>(
   spec: Spec,
   auth: string | null,
-): Spec {
-  if (auth === null) return spec
+  givenWith: HasTemplate = spec,
+): SpecWithAuth<Spec> {
+  if (auth === null) return { spec: withoutSpecAuth(spec), warnings: [] }
+  const owner = parseRegistryAuth(auth)?.registry ?? registryOfSpec(givenWith)
+  const registry = registryOfSpec(spec)
+  if (owner !== registry) {
+    const warning = `the registry credentials are for ${owner}, so the image is pulled from ${registry} without them; if it needs a login, log in there and use --with-registry-auth`
+    return { spec: withoutSpecAuth(spec), warnings: [warning] }
+  }
   const { TaskTemplate: task } = spec
-  const container = { ...task.ContainerSpec, PullOptions: { RegistryAuth: auth } }
-  return { ...spec, TaskTemplate: { ...task, ContainerSpec: container } }
+  const ContainerSpec = { ...task.ContainerSpec, PullOptions: { RegistryAuth: auth } }
+  return { spec: { ...spec, TaskTemplate: { ...task, ContainerSpec } }, warnings: [] }
 }
 
+const registryOfSpec = ({ TaskTemplate }: HasTemplate): string =>
+  registryOfImage(TaskTemplate.ContainerSpec.Image)
+
 /**
- * Returns the credentials for an update: those of the request, or else the stored ones.
+ * Gives the spec of an update the credentials of the request, also empty ones. Without the header, it
+ * gets the stored ones.
  *
  * @param from - The `registryAuthFrom` parameter: `spec` (the default) or `previous-spec`.
  * @throws ApiError 400 for any other value.
  */
-export function registryAuthOfUpdate(
+export function withAuthOfUpdate<Spec extends HasTemplate>(
+  spec: Spec,
   req: IncomingMessage,
   from: string | null,
   old: Pick<Service, 'Spec' | 'PreviousSpec'>,
-): string | null {
-  const sent = registryAuthOf(req)
-  if (sent !== null) return sent
-  if (!from || from === 'spec') return storedAuth(old.Spec)
-  if (from === 'previous-spec') return storedAuth(old.PreviousSpec)
-  throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
+): SpecWithAuth<Spec> {
+  if (headerOf(req) !== '') return withRegistryAuth(spec, registryAuthOf(req))
+  if (from && from !== 'spec' && from !== 'previous-spec')
+    throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
+  const source = from === 'previous-spec' ? old.PreviousSpec : old.Spec
+  const stored = source?.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
+  return withRegistryAuth(spec, stored ?? null, source)
 }
-
-const storedAuth = (spec: ServiceSpec | undefined): string | null =>
-  spec?.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? null
 
 /** Removes the credentials from a service's current and previous spec. */
 export function withoutServiceAuth(service: Service): Service {
@@ -74,12 +94,7 @@ export function withoutServiceAuth(service: Service): Service {
 /** Removes the credentials from a task's spec. */
 export const withoutTaskAuth = (task: Task): Task => ({ ...task, Spec: withoutAuth(task.Spec) })
 
-const withoutSpecAuth = (spec: ServiceSpec): ServiceSpec => ({
+const withoutSpecAuth = <Spec extends HasTemplate>(spec: Spec): Spec => ({
   ...spec,
   TaskTemplate: withoutAuth(spec.TaskTemplate),
 })
-
-function withoutAuth(task: TaskSpec): TaskSpec {
-  const { PullOptions: _secret, ...container } = task.ContainerSpec
-  return { ...task, ContainerSpec: container }
-}

@@ -34,7 +34,7 @@ import {
 import { sendList } from '../server/streaming.ts'
 import { withStoredCount } from '../traffic/replicas.ts'
 import { renderService } from './render-service.ts'
-import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
+import { registryAuthOf, withAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import {
   draftRollback,
   draftService,
@@ -109,11 +109,16 @@ export async function inspectService(context: ApiContext, request: RequestContex
 export async function createService(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const body = await readJson(request.req)
-  const { value: submitted, warnings } = decodeLeniently(serviceSpecSchema, body, 'service spec')
+  const { value: submitted, warnings: ignored } = decodeLeniently(
+    serviceSpecSchema,
+    body,
+    'service spec',
+  )
   const isImported = queryFlag(request.query, 'imported')
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
-  const spec = withRegistryAuth(named, registryAuthOf(request.req))
+  const { spec, warnings: authWarnings } = withRegistryAuth(named, registryAuthOf(request.req))
+  const warnings = [...ignored, ...authWarnings]
   const create = async (view: ClusterView): Promise<string[] | null> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
     const draft = draftService(resolved, { view, deps: context.deps })
@@ -205,20 +210,15 @@ export async function updateService(context: ApiContext, request: RequestContext
       resolved &&
       before &&
       withStoredCount(view.catalog, before, resolved, context.deps.clock.nowMs())
-    const spec = counted?.spec ?? null
-    const draft =
-      spec === null
-        ? draftRollback(old, draftContext)
-        : draftUpdate(
-            old,
-            withRegistryAuth(spec, registryAuthOfUpdate(request.req, from, old.body)),
-            draftContext,
-          )
+    const next = counted && withAuthOfUpdate(counted.spec, request.req, from, old.body)
+    const draft = next
+      ? draftUpdate(old, next.spec, draftContext)
+      : draftRollback(old, draftContext)
     const isImported = queryFlag(request.query, 'imported')
     const write = { id: old.id, draft, ifVersion: old.version, isImported }
     return writeService(context, view, {
       ...write,
-      warnings: [...warnings, ...(counted?.warnings ?? [])],
+      warnings: [...warnings, ...(counted?.warnings ?? []), ...(next?.warnings ?? [])],
     })
   }
   const Warnings = await updateFromVersion(context, { version, find }, update)
@@ -239,7 +239,7 @@ export async function renewRegistryAuth(
     await context.linearizableView(),
     request.reference,
   )
-  const renewed = { ...body, Spec: withRegistryAuth(body.Spec, auth) }
+  const renewed = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
   if (!jsonEqual(renewed, body)) {
     const object = { kind: 'service', id, claims, body: toJson(renewed) }
     await context.write([{ kind: 'update', object, ifVersion: version }])

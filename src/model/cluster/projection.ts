@@ -10,6 +10,7 @@ import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { imageKeysOf } from '../service.ts'
+import { hasForeignAuth, withoutAuth } from '../task-spec.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
 
@@ -163,7 +164,10 @@ export function reduceTask(
 ): StoredObject | undefined {
   const task = typedBody('task', object)
   if (task.NodeID === undefined) return undefined
-  if (task.NodeID === worker) return object
+  if (task.NodeID === worker) {
+    const isWithheld = hasForeignAuth(task.Spec.ContainerSpec)
+    return isWithheld ? withBody(object, { ...task, Spec: withoutAuth(task.Spec) }) : object
+  }
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts, RoutePorts } = task
   const Status = { State: task.Status.State }
   const placement = {

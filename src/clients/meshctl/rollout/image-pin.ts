@@ -5,6 +5,7 @@ import type { Option } from 'commander'
 import { ClientError } from '../../api-client/client-error.ts'
 import type { ImageDistribution } from '#model/responses/system.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { dockerHub, hostOfImage } from '#model/formats/registry-auth.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
 
@@ -20,10 +21,13 @@ export const imageOptions: readonly Option[] = [
   ),
 ]
 
+/** Clears the stored credentials. Docker's CLI sends it for a registry that it is not logged in to. */
+const emptyLogin = btoa('{}')
+
 /** A spec and its registry credentials, ready to submit. */
 export interface PinnedSpec {
   readonly spec: ServiceSpec
-  /** Null if no credentials are to be sent. */
+  /** Null if no credentials are to be sent, so that the stored ones stay. */
   readonly registryAuth: string | null
 }
 
@@ -53,7 +57,7 @@ export async function resolveImage(
 ): Promise<PinnedSpec> {
   const { Image } = spec.TaskTemplate.ContainerSpec
   const login = sendsAuth || queriesRegistry ? registryLogin(Image, session.io.env) : null
-  const registryAuth = sendsAuth ? login : null
+  const registryAuth = sendsAuth ? (login ?? emptyLogin) : null
   if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
   try {
     const { Descriptor, Platforms } = await session.client.distribution(Image, login)
@@ -100,7 +104,7 @@ interface DockerConfig {
   readonly credHelpers?: Readonly<Record<string, string>>
 }
 
-const dockerHub = 'https://index.docker.io/v1/'
+const dockerHubKey = 'https://index.docker.io/v1/'
 const helperTimeoutMs = 10_000
 
 /**
@@ -121,14 +125,10 @@ export function registryLogin(
   return encoded.toString('base64').replaceAll('+', '-').replaceAll('/', '_')
 }
 
-/**
- * Returns an image's registry. As in Docker, the first path segment counts if it looks like a host.
- */
+/** Returns the key under which `docker login` saves the credentials for an image's registry. */
 export function registryOf(image: string): string {
-  const slash = image.indexOf('/')
-  const host = slash < 0 ? '' : image.slice(0, slash)
-  const isHost = /[.:]/.test(host) || host === 'localhost'
-  return isHost && host !== 'docker.io' ? host : dockerHub
+  const host = hostOfImage(image)
+  return host === dockerHub ? dockerHubKey : host
 }
 
 function readConfig(directory: string): DockerConfig {

@@ -3,11 +3,13 @@ import type { IncomingMessage } from 'node:http'
 import { test } from 'node:test'
 import {
   registryAuthOf,
-  registryAuthOfUpdate,
+  withAuthOfUpdate,
   withoutServiceAuth,
   withRegistryAuth,
 } from '#api/services/registry-auth.ts'
+import { listObjects } from '#api/server/lookup.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
+import { callApi, startApi, type ApiServer } from '#test/support/api-server.ts'
 
 const encode = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 const auth = encode({ username: 'mesh', password: 'secret' })
@@ -33,21 +35,29 @@ test('returns the header unchanged, treats empty credentials as none, and reject
   }
 })
 
+const authOfUpdate = (
+  req: IncomingMessage,
+  from: string | null,
+  old: Pick<Service, 'Spec'>,
+): string | null =>
+  withAuthOfUpdate(spec, req, from, old).spec.TaskTemplate.ContainerSpec.PullOptions
+    ?.RegistryAuth ?? null
+
 test('an update without credentials reuses those that registryAuthFrom selects', () => {
   const service = {
-    Spec: withRegistryAuth(spec, 'now'),
-    PreviousSpec: withRegistryAuth(spec, 'old'),
+    Spec: withRegistryAuth(spec, 'now').spec,
+    PreviousSpec: withRegistryAuth(spec, 'old').spec,
   }
-  assert.equal(registryAuthOfUpdate(requestWith(auth), null, service), auth)
-  assert.equal(registryAuthOfUpdate(requestWith(), null, service), 'now')
-  assert.equal(registryAuthOfUpdate(requestWith(), 'spec', service), 'now')
-  assert.equal(registryAuthOfUpdate(requestWith(), 'previous-spec', service), 'old')
-  assert.equal(registryAuthOfUpdate(requestWith(), 'previous-spec', { Spec: spec }), null)
-  assert.throws(() => registryAuthOfUpdate(requestWith(), 'nowhere', service), /registryAuthFrom/)
+  assert.equal(authOfUpdate(requestWith(auth), null, service), auth)
+  assert.equal(authOfUpdate(requestWith(), null, service), 'now')
+  assert.equal(authOfUpdate(requestWith(), 'spec', service), 'now')
+  assert.equal(authOfUpdate(requestWith(), 'previous-spec', service), 'old')
+  assert.equal(authOfUpdate(requestWith(), 'previous-spec', { Spec: spec }), null)
+  assert.throws(() => authOfUpdate(requestWith(), 'nowhere', service), /registryAuthFrom/)
 })
 
 test('removes only the credentials from a service', () => {
-  const stored = withRegistryAuth(spec, auth)
+  const stored = withRegistryAuth(spec, auth).spec
   assert.equal(stored.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth, auth)
   const service: Service = {
     Spec: stored,
@@ -57,4 +67,75 @@ test('removes only the credentials from a service', () => {
   }
   const rendered = withoutServiceAuth(service)
   assert.deepEqual(rendered, { ...service, Spec: spec, PreviousSpec: spec })
+})
+
+/** Creates or updates the service `web`. Returns its stored credentials and the warnings. */
+async function write(
+  server: ApiServer,
+  Image: string,
+  { header, query = '' }: { readonly header?: string; readonly query?: string } = {},
+): Promise<readonly [auth: string | undefined, warnings: string]> {
+  const stored = () => listObjects(server.mesh.view().catalog, 'service')[0]
+  const version = stored()?.version
+  const { status, text, json } = await callApi(server.socketPath, {
+    method: 'POST',
+    path: version ? `/services/web/update?version=${version}&${query}` : '/services/create',
+    body: { Name: 'web', TaskTemplate: { ContainerSpec: { Image } } },
+    headers: header === undefined ? {} : { 'x-registry-auth': header },
+  })
+  assert.ok(status < 300, text)
+  const { PullOptions } = stored()?.body.Spec.TaskTemplate.ContainerSpec ?? {}
+  return [PullOptions?.RegistryAuth, (json as { Warnings: string[] | null }).Warnings?.join() ?? '']
+}
+
+test('empty credentials clear the stored ones, and a missing or empty header keeps them', async () => {
+  await using server = await startApi()
+  for (const empty of [{}, { username: '', password: '', serveraddress: 'ours.test' }]) {
+    await write(server, 'ours.test/a:1', { header: auth })
+    assert.deepEqual(await write(server, 'ours.test/b:2'), [auth, ''])
+    assert.deepEqual(await write(server, 'ours.test/b:3', { header: '' }), [auth, ''])
+    assert.deepEqual(await write(server, 'ours.test/b:3', { header: encode(empty) }), [
+      undefined,
+      '',
+    ])
+  }
+})
+
+test('stored credentials do not follow the image to another registry, and a rollback restores them', async () => {
+  await using server = await startApi()
+  for (const image of ['other.test/a', 'ours.test:5000/a', 'ours/a', 'ours.test']) {
+    await write(server, 'ours.test/a', { header: auth })
+    const [kept, warning] = await write(server, image)
+    assert.equal(kept, undefined, image)
+    assert.match(warning, /credentials are for ours.test, .* --with-registry-auth/)
+    assert.equal((await write(server, image, { query: 'rollback=previous' }))[0], auth)
+  }
+  const query = 'registryAuthFrom=previous-spec'
+  await write(server, 'other.test/a')
+  assert.equal((await write(server, 'ours.test/a', { query }))[0], auth)
+  await write(server, 'other.test/a')
+  assert.equal((await write(server, 'third.test/a', { query }))[0], undefined)
+})
+
+test('credentials that name a registry are stored only for its images', async () => {
+  await using server = await startApi()
+  for (const [address, image, isStored] of [
+    ['ours.test', 'other.test/a', false],
+    ['ours.test', 'a', false],
+    ['https://index.docker.io/v1/', 'ours.test/a', false],
+    ['docker.io', 'Ours/a', false],
+    ['https://index.docker.io/v1/', 'me/a:1', true],
+    ['registry-1.docker.io', 'docker.io/me/a', true],
+    ['https://Ours.test:443/v2/', 'ours.test/a', true],
+    ['http://[::1]:5000', '[::1]:5000/a', true],
+    ['', 'ours.test/a', true],
+  ] as const) {
+    const header = encode({ username: 'a', password: '???>>>', ServerAddress: address })
+    const [stored, warning] = await write(server, image, { header })
+    assert.deepEqual(
+      [stored === header, warning === ''],
+      [isStored, isStored],
+      `${address} ${image}`,
+    )
+  }
 })

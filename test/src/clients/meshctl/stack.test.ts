@@ -62,7 +62,7 @@ test('an unchanged service keeps its rollback target, also when its credentials 
   const dir = mkdtempSync(join(tmpdir(), 'stack-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const deployAs = async (user: string, tag: string): Promise<Service | undefined> => {
-    const auths = { 'registry.test': { auth: btoa(`${user}:password`) } }
+    const auths = user === '' ? {} : { 'registry.test': { auth: btoa(`${user}:password`) } }
     writeFileSync(join(dir, 'config.json'), JSON.stringify({ auths }))
     const file = `services: {a: {image: "registry.test/a:${tag}"}}`
     const { code, err } = await deploy(server, file, ['-d', '--with-registry-auth'], {
@@ -83,6 +83,11 @@ test('an unchanged service keeps its rollback target, also when its credentials 
     [after?.PreviousSpec, after?.SpecVersion],
     [before?.PreviousSpec, before?.SpecVersion],
   )
+  // After `docker logout`, both an unchanged and an updated service lose their credentials.
+  for (const tag of ['2', '3']) {
+    await deployAs('new', '2')
+    assert.equal((await deployAs('', tag))?.Spec.TaskTemplate.ContainerSpec.PullOptions, undefined)
+  }
 })
 
 test('a service that is not placed times out, and holds back only those that need it healthy', async () => {
