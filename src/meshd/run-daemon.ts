@@ -328,6 +328,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     taskAccess: agent.taskAccess,
     cleanup: agent.cleanup,
     openRepository: backups.openRepository,
+    probeTargets: backups.probeTargets,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: () => loopDelay.recentMs(),
     membership: run.commands,

@@ -42,6 +42,7 @@ export interface StartApiOptions {
   readonly taskLogs: ApiDeps['taskLogs']
   readonly taskAccess: ApiDeps['taskAccess']
   readonly openRepository: ApiDeps['openRepository']
+  readonly probeTargets: ApiDeps['probeTargets']
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
@@ -89,6 +90,7 @@ export async function startApi(
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
     openRepository: options.openRepository,
+    probeTargets: options.probeTargets,
     blobs: options.images.blobs,
     version: productVersion,
     get advertiseAddress() {

@@ -1,11 +1,22 @@
 import { join } from 'node:path'
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes } from '#api/cluster/snapshot-file.ts'
 import { stateFileName, takeSnapshot } from '#api/cluster/snapshot-file.ts'
-import { toRepository } from '#node/backup/repository.ts'
+import type { ApiDeps } from '#api/server/deps.ts'
+import { grantedPassword } from '#model/backup/access.ts'
+import { accessTo } from '#model/backup/planning/grants.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
+import { managersOf } from '#model/node.ts'
+import { isPresent, presenceOf } from '#model/observed.ts'
+import { probeTargets } from '#node/backup/probe-targets.ts'
+import { serveBackupProxy } from '#node/backup/proxy.ts'
+import { repositoryPassword, throughManagers, toRepository } from '#node/backup/repository.ts'
+import type { Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
+import { runFault } from '#node/backup/run/run-context.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
@@ -28,33 +39,34 @@ export interface StartBackupsOptions {
   readonly log: Log
 }
 
-/** This node's runner of backups. Disposal stops it, and thaws any paused task. */
-export interface RunningBackups extends AsyncDisposable {
-  readonly openRepository: BackupRunnerDeps['openRepository']
-}
+/** This node's runner of backups, and its proxy. Disposal stops both, and thaws any paused task. */
+export interface RunningBackups
+  extends
+    AsyncDisposable,
+    Pick<ApiDeps, 'openRepository' | 'probeTargets'>,
+    Pick<BackupRunnerDeps, 'openFolder'> {}
 
-/** Starts to perform the backups that are assigned to this node. */
+/** Starts to perform the backups that are assigned to this node, and to serve workers whenever it is a manager. */
 export function startBackups(options: StartBackupsOptions): RunningBackups {
-  const { config, docker: client, node, store, pausedForBackup: paused } = options
+  const { config, docker: client, node, store, streams, pausedForBackup: paused } = options
   const { taskAccess, pulls, volumes } = options.agent
   const { dataDir } = config
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
-  const openRepository: RunningBackups['openRepository'] = (access, signal) =>
-    new Restic(toRepository(access, options.streams), {
-      cacheDir: join(dataDir, 'restic-cache'),
-      signal,
-    })
+  const shared = { node, catalog, clock, log: options.log.child('backup') }
+  const open = (repository: Repository, signal: AbortSignal): Restic =>
+    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal })
+  const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
+    open(reachFolder(options, target, folder), signal)
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
+  const scope = new AsyncDisposableStack()
+  scope.use(serveBackupProxy({ ...shared, streams }))
   const runner = new BackupRunner({
-    node,
-    catalog,
-    clock,
-    log: options.log.child('backup'),
+    ...shared,
     self,
     clusterId,
     taskAccess,
-    openRepository,
+    openFolder,
     engine: volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes }),
     state: {
       name: stateFileName,
@@ -66,5 +78,33 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
       check: (content) => void decodeSnapshot(content),
     },
   })
-  return Object.assign(runner, { openRepository })
+  scope.use(runner)
+  return {
+    openFolder,
+    openRepository: (access, signal) => open(toRepository(access, streams), signal),
+    probeTargets: () => probeTargets(catalog(), streams, clock),
+    [Symbol.asyncDispose]: () => scope.disposeAsync(),
+  }
+}
+
+/**
+ * Returns the way to a folder. Only a manager's catalog has the target; a worker goes through a manager.
+ *
+ * @throws MeshError if a worker has not been granted the folder.
+ */
+function reachFolder(
+  { node, store, streams }: StartBackupsOptions,
+  target: string,
+  folder: string,
+): Repository {
+  const { catalog, observed } = store.view
+  const known = backupTargetByName(catalog, target)
+  if (known) return toRepository(accessTo(catalog, known, folder, repositoryPassword), streams)
+  const password = grantedPassword(catalog, target, folder, node.self)
+  if (password === undefined) throw runFault(`this node has no access to ${folder} on ${target}`)
+  // Followers come first, so that the data does not slow the leader.
+  const rank = (id: NodeId): number =>
+    isPresent(presenceOf(observed, id)) ? Number(id === node.leader().leader) : 2
+  const managers = managersOf(catalog).toSorted((left, right) => rank(left.id) - rank(right.id))
+  return throughManagers({ target, folder, password }, managers, streams)
 }

@@ -1,7 +1,6 @@
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { grantedAccess } from '#model/backup/access.ts'
-import { repositoryId } from '#model/backup/repository.ts'
+import { grantedPassword } from '#model/backup/access.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 import { DockerCalls } from '#node/containers/docker/calls.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
@@ -11,7 +10,6 @@ import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { waitForView } from '#node/state/wait-for-view.ts'
 import type { TransferContext } from '#node/transfer/transfer-context.ts'
 import type { BackupFill } from '#node/transfer/incoming-transfer.ts'
-import { copyFault } from '#node/copy/programs.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
@@ -27,7 +25,7 @@ interface StartTransfersOptions {
   readonly streams: NodeStreams
   readonly images: RunningImages
   readonly agent: Pick<RunningAgent, 'refreshVolume' | 'pulls' | 'volumes'>
-  readonly backups: Pick<RunningBackups, 'openRepository'>
+  readonly backups: Pick<RunningBackups, 'openFolder'>
   readonly log: Log
 }
 
@@ -67,14 +65,12 @@ const grantTimeoutMs = 120_000
 /** The leader grants access to the repository only after it has seen the transfer. */
 async function fillFromBackup(
   context: TransferContext,
-  { openRepository }: StartTransfersOptions['backups'],
+  { openFolder }: StartTransfersOptions['backups'],
   { source, ...fill }: BackupFill,
 ): Promise<void> {
-  const id = repositoryId(source.Target, source.Repository)
-  const granted = () => grantedAccess(context.view().catalog, id, context.self)
+  const { Target, Repository, Snapshot: snapshot } = source
+  const granted = () => grantedPassword(context.view().catalog, Target, Repository, context.self)
   using limit = deadline(context.clock, grantTimeoutMs, fill.signal)
   await waitForView(context, limit.signal, () => granted() !== undefined).catch(() => {})
-  const access = granted()
-  if (access === undefined) throw copyFault(`this node has no access to target ${source.Target}`)
-  await restoreInto(openRepository(access, fill.signal), { ...fill, snapshot: source.Snapshot })
+  await restoreInto(openFolder(Target, Repository, fill.signal), { ...fill, snapshot })
 }

@@ -2,24 +2,35 @@
 
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
-import { maxListedBackups, maxRunErrorLength, type RunRecord } from '#model/backup/run-record.ts'
+import { maxFoundBackups, maxRemovedBackups, maxRunErrorLength } from '#model/backup/run-record.ts'
+import type { RunRecord } from '#model/backup/run-record.ts'
 
 const amount = z.number().nonnegative()
 
-const backup = z.object({
-  ID: z.string().regex(/^[\da-f]{8}$/),
-  AtMs: amount.max(8e15),
-  Bytes: amount.exactOptional(),
+const id = z.string().regex(/^[\da-f]{8}$/)
+const snapshot = { ID: id, AtMs: amount.max(8e15) }
+const error = z.string().max(maxRunErrorLength).exactOptional()
+
+const found = z.object({
+  ...snapshot,
+  Folder: z.string().max(200).exactOptional(),
   IsDump: z.literal(true).exactOptional(),
-  VerifiedAtMs: amount.max(8e15).exactOptional(),
 })
 
 const runRecord: z.ZodType<RunRecord> = z.union([
   z.object({ Result: z.literal('needs-stop') }),
   z.object({
+    Result: z.literal('stored'),
+    ...snapshot,
+    Bytes: amount.exactOptional(),
+    Error: error,
+  }),
+  z.object({
     Result: z.enum(['succeeded', 'failed', 'empty']),
-    Error: z.string().max(maxRunErrorLength).exactOptional(),
-    Backups: z.array(backup).max(maxListedBackups).exactOptional(),
+    Error: error,
+    IsVerified: z.literal(true).exactOptional(),
+    Removed: z.array(id).max(maxRemovedBackups).exactOptional(),
+    Found: z.array(found).max(maxFoundBackups).exactOptional(),
   }),
 ])
 

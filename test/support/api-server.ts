@@ -83,6 +83,7 @@ export async function startApi(
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),
+    probeTargets: () => Promise.resolve([]),
     blobs,
     engine: { runtime: 'process', socketPath: null },
     hostCommands: 'allow',

@@ -4,7 +4,7 @@ import { runProgram } from './daemon.ts'
 import { inRunnerNetwork } from './namespaces.ts'
 
 /**
- * Returns the path of Traefik 3, Compose 5, rclone, ntfy or Terraform. `conda-program.sh` pins the versions, and
+ * Returns the path of Traefik 3, Compose 5, rclone, restic, ntfy or Terraform. `conda-program.sh` pins the versions, and
  * downloads each once per machine. A Terraform provider has no program there; it is in `../../plugins`.
  */
 export async function condaProgram(
@@ -12,6 +12,7 @@ export async function condaProgram(
     | 'traefik'
     | 'docker-compose'
     | 'rclone'
+    | 'restic'
     | 'ntfy'
     | 'terraform'
     | 'terraform-provider-docker',

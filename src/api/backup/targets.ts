@@ -51,7 +51,9 @@ const requestSchema = z.object({
 /** `GET /mesh/backup-targets`. */
 export async function listTargets(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.requestedView(request)
-  const targets = backupTargetsOf(catalog).map(({ Password: _a, HostKeys: _b, ...rest }) => rest)
+  const targets = backupTargetsOf(catalog).map(
+    ({ Password: _a, HostKeys: _b, SharedSecretID: _c, ...rest }) => rest,
+  )
   sendJson<ApiBackupTarget[]>(request, 200, targets)
 }
 
@@ -91,7 +93,7 @@ async function checkAndStore(
     ...(address.kind === 'sftp' && {
       HostKeys: (await checked(scanHostKeys(address), wanted)).join('\n'),
     }),
-    ...(secret && { Secret: secret.name }),
+    ...(secret && { Secret: secret.name, SharedSecretID: '' }),
     Password: Password ?? newTargetPassword(),
   }
   const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)

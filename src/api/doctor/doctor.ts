@@ -69,6 +69,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   ),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
+  backupProblems: z.array(text).max(16).optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
   peers: z
@@ -139,7 +140,11 @@ function shared<T, Rest extends unknown[]>(
     )
 }
 
-const probe = shared((context) => observeNode(observedPartsOf(context)))
+const probe = shared(async (context) => {
+  const probes = [observeNode(observedPartsOf(context)), context.deps.probeTargets()] as const
+  const [observed, backupProblems] = await Promise.all(probes)
+  return { ...observed, backupProblems }
+})
 
 /** Observes this node. The Raft index is not shared, because an earlier request waits for a lower one. */
 async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {

@@ -1,10 +1,17 @@
-// Finds the backup that a restore uses. It reads the targets, because after a recovery the catalog
-// lacks the backups that are newer than that of the cluster's state.
+// Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
+// chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
-import { repositoriesOf, unrestorableOf } from '#model/backup/repository.ts'
+import {
+  epochFolder,
+  folderOf,
+  foldersOf,
+  repositoriesOf,
+  unrestorableOf,
+} from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
+import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
@@ -12,7 +19,6 @@ import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
-import type { ResticSnapshot } from '#node/backup/restic.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, notFound } from '../server/api-error.ts'
 
@@ -51,57 +57,58 @@ export const repositoriesFor = ({ catalog }: ClusterView, owner: BackupOwner): B
       (Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined),
   )
 
-/** Lists the good backups among a repository's snapshots, the last one taken first. */
-export function goodBackups(
-  {
-    Backups: known,
-    Run,
-    Outcomes: { backup: last },
-  }: Pick<BackupRepository, 'Backups' | 'Run' | 'Outcomes'>,
-  snapshots: readonly ResticSnapshot[],
-): Backup[] {
-  const doubtful = [Run?.ID, last?.Result === 'failed' ? last.RunID : undefined]
-  const unknown = snapshots
-    .filter(({ id }) => !known.some(({ ID }) => id.startsWith(ID)))
-    .filter(({ tags }) => !doubtful.some((run) => run !== undefined && tags.includes(`run=${run}`)))
-    .map(({ id, timeMs, tags }) => ({
-      ID: id.slice(0, 8),
-      AtMs: timeMs,
-      IsDump: tags.includes('dump'),
-    }))
-    .toReversed()
-  // The order in the catalog does not depend on a clock.
-  const present = known.filter(({ ID }) => snapshots.some(({ id }) => id.startsWith(ID)))
-  const isLater = ({ AtMs }: Backup): boolean => AtMs > (present[0]?.AtMs ?? 0)
-  return [...unknown.filter(isLater), ...present, ...unknown.filter((it) => !isLater(it))]
-}
-
 interface Listing {
   readonly repository: BackupRepository
+  /** The listed backups that the target has or may have, the last one taken first. */
   readonly backups: readonly Backup[]
-  /** Why the target could not be read. `backups` is then that of the catalog. */
-  readonly error?: string
+  readonly unlisted: readonly Backup[]
+  /** The folders that could not be read, with the reason. */
+  readonly errors: ReadonlyMap<string, string>
 }
 
 async function list(
   context: ApiContext,
-  view: ClusterView,
+  { catalog, observed }: ClusterView,
   repository: BackupRepository,
 ): Promise<Listing> {
-  const target = backupTargetByName(view.catalog, repository.Target)
-  if (target === undefined) return { repository, backups: [] }
-  const stored = { repository, backups: repository.Backups }
-  if (target.StoreNode && !isPresent(presenceOf(view.observed, target.StoreNode))) {
-    return { ...stored, error: 'its node is down' }
+  const errors = new Map<string, string>()
+  const target = backupTargetByName(catalog, repository.Target)
+  if (target === undefined) return { repository, backups: [], unlisted: [], errors }
+  const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
+  const epoch = volumeById(catalog, repository.Volume?.ID ?? '')?.epoch ?? 1
+  const used = foldersOf(repository)
+  const { RecoveredFolders: recovered = [] } = repository
+  const snapshots: TargetSnapshot[] = []
+  using limit = deadline(context.deps.clock, listTimeoutMs)
+  for (const folder of new Set([...used, ...recovered, epochFolder(repository.Name, epoch)])) {
+    const access = accessTo(catalog, target, folder, repositoryPassword)
+    try {
+      if (isDown) throw new Error('its node is down')
+      const listed = await context.deps.openRepository(access, limit.signal).snapshots()
+      for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
+    } catch (error) {
+      const isUnused = !used.includes(folder) && isFault(error, 'backup/no-repository')
+      if (!isUnused) errors.set(folder, describeFault(error))
+    }
   }
-  const access = accessTo(view.catalog, target, repository.Name, repositoryPassword)
-  try {
-    using limit = deadline(context.deps.clock, listTimeoutMs)
-    const restic = context.deps.openRepository(access, limit.signal)
-    return { repository, backups: goodBackups(repository, await restic.snapshots()) }
-  } catch (error) {
-    return { ...stored, error: describeFault(error) }
-  }
+  const backups = repository.Backups.filter(
+    (it) => errors.has(folderOf(repository, it)) || snapshotOf(repository, it, snapshots),
+  )
+  return { repository, backups, unlisted: unlistedBackups(repository, snapshots), errors }
+}
+
+/** Returns the newest matching backup that may be used, and a newer snapshot that may not. */
+function pick(
+  { repository, backups, unlisted }: Listing,
+  matches: (backup: Backup) => boolean,
+  isById: boolean,
+): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
+  const listed = backups.find(matches)
+  // The order in the catalog does not depend on a clock.
+  const newer = unlisted.filter((it) => matches(it) && it.AtMs > (listed?.AtMs ?? -1))
+  const isUsable = (it: Backup): boolean =>
+    isById || repository.RecoveredFolders?.includes(folderOf(repository, it)) === true
+  return { backup: newer.find(isUsable) ?? listed, passedOver: newer.find((it) => !isUsable(it)) }
 }
 
 /** Returns a warning if this backup failed its trial restore, or may share data with one that did. */
@@ -135,17 +142,28 @@ export async function chooseBackup(
   )
   const listings: Listing[] = []
   for (const repository of repositories) listings.push(await list(context, view, repository))
-  const rankOf = ({ repository, error, doubt }: Listing & { doubt: string | undefined }): number =>
-    (repository.Volume?.ID === owner.id ? 0 : 4) + (error === undefined ? 0 : 2) + (doubt ? 1 : 0)
-  const [best] = listings
-    .flatMap((listing) => {
-      const backup = listing.backups.find((it) => matchesAt(it, At) && (!isDump || it.IsDump))
-      return backup ? { ...listing, backup, doubt: doubtAbout(backup, listing) } : []
+  const matches = (it: Backup): boolean => matchesAt(it, At) && (!isDump || it.IsDump === true)
+  const isById = At !== undefined && parseRfc3339(At) === null
+  const picks = listings.map((listing) => ({ ...listing, ...pick(listing, matches, isById) }))
+  const [best] = picks
+    .flatMap(({ backup, ...listing }) => {
+      if (backup === undefined) return []
+      const { repository, errors } = listing
+      const doubt = doubtAbout(backup, listing)
+      const isOwn = repository.Volume?.ID === owner.id
+      const rank =
+        (isOwn ? 0 : 4) + (errors.has(folderOf(repository, backup)) ? 2 : 0) + (doubt ? 1 : 0)
+      return { repository, backup, doubt, rank }
     })
-    .toSorted((a, b) => rankOf(a) - rankOf(b) || b.backup.AtMs - a.backup.AtMs)
-  const warnings = listings.flatMap(({ repository, error }) =>
-    error === undefined ? [] : `cannot read the backups on ${repository.Target}: ${error}`,
-  )
+    .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
+  const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
+    ...new Set([...errors.values()].map((error) => `cannot read the backups on ${on}: ${error}`)),
+    ...(passedOver
+      ? [
+          `${on} has a snapshot of ${formatRfc3339(passedOver.AtMs)} that this cluster has not recorded as a backup of ${owner.name}; if you trust it, --at ${passedOver.ID} selects it`,
+        ]
+      : []),
+  ])
   if (best === undefined) {
     const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
     throw new ApiError({
@@ -158,6 +176,11 @@ export async function chooseBackup(
   }
   const { repository, backup, doubt } = best
   if (doubt !== undefined) warnings.push(doubt)
+  if (!repository.Backups.includes(backup)) {
+    warnings.push(
+      `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,
+    )
+  }
   if (owner.id !== null && repository.Volume?.ID !== owner.id) {
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
@@ -165,7 +188,7 @@ export async function chooseBackup(
     backup: {
       Volume: owner.name,
       Target: repository.Target,
-      Repository: repository.Name,
+      Repository: folderOf(repository, backup),
       Snapshot: backup.ID,
       TakenAt: formatRfc3339(backup.AtMs),
       IsVerified: backup.VerifiedAtMs !== undefined && doubt === undefined,

@@ -26,7 +26,10 @@ export async function sendDump(context: ApiContext, request: RequestContext): Pr
   res.once('close', () => closed.abort())
   if (res.destroyed) return
   const access = accessTo(view.catalog, target, backup.Repository, repositoryPassword)
+  const restic = context.deps.openRepository(access, closed.signal)
+  // This repairs an unreadable index before the response begins.
+  await restic.sizeOf(backup.Snapshot)
   res.setHeader('content-type', 'application/octet-stream')
-  await context.deps.openRepository(access, closed.signal).copyFile(backup.Snapshot, 'dump', res)
+  await restic.copyFile(backup.Snapshot, 'dump', res)
   res.end()
 }

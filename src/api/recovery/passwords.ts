@@ -1,6 +1,7 @@
 // `GET /mesh/backups/passwords`: what an operator needs for a restore with restic alone.
 import { parseTargetAddress, repositoryUrl } from '#model/backup/address.ts'
 import { backupReportsOf } from '#model/backup/planning/status.ts'
+import { foldersOf } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import type { RepositoryPassword } from '#model/responses/recovery.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
@@ -8,20 +9,23 @@ import { selectReports } from '../backup/backups.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 
-/** It takes the parameters of `GET /mesh/backups`, and needs no quorum. */
+/** Lists the folders that have backups, the newest first. It takes the parameters of `GET /mesh/backups`, and needs no quorum. */
 export function listPasswords(context: ApiContext, request: RequestContext): void {
   context.requireManager()
   const { catalog } = context.localView()
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
-  const entries = selectReports(reports, request.query, catalog).flatMap(({ Target, Name }) => {
+  const entries = selectReports(reports, request.query, catalog).flatMap((report) => {
+    const { Target } = report
     const target = backupTargetByName(catalog, Target)
     const address = parseTargetAddress(target?.Address ?? '')
     if (target === undefined || 'problem' in address) return []
-    const Repository =
-      address.kind === 'node'
-        ? `${address.node}:DATA_DIR-backups/${Name}`
-        : repositoryUrl(address, Name)
-    return { Target, Name, Repository, Password: repositoryPassword(target.Password, Name) }
+    return (report.Backups.length > 0 ? foldersOf(report) : [report.Name]).map((Name) => {
+      const Repository =
+        address.kind === 'node'
+          ? `${address.node}:DATA_DIR-backups/${Name}`
+          : repositoryUrl(address, Name)
+      return { Target, Name, Repository, Password: repositoryPassword(target.Password, Name) }
+    })
   })
   request.res.setHeader('cache-control', 'no-store')
   sendJson<RepositoryPassword[]>(request, 200, entries)

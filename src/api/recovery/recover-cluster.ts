@@ -4,6 +4,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
+import { unlistedBackups } from '#model/backup/retention.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
@@ -19,7 +20,7 @@ import { ApiError, badRequest } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { goodBackups, matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
+import { matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
 import {
   formerNodesOf,
   hasState,
@@ -121,7 +122,11 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
     }
     using limit = deadline(context.deps.clock, readTimeoutMs)
     const restic = context.deps.openRepository(access, limit.signal)
-    const backups = goodBackups({ Backups: [], Outcomes: {} }, await restic.snapshots())
+    const snapshots = (await restic.snapshots()).map((it) => ({ ...it, folder: access.Repository }))
+    const backups = unlistedBackups(
+      { Name: access.Repository, Backups: [], Outcomes: {} },
+      snapshots,
+    )
     const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
     if (backup === undefined)
       throw noState(Address, backups.length > 0 ? `none matches ${Confirmed ?? At}` : undefined)

@@ -1,8 +1,13 @@
 // Adapts the backup of a lost cluster's state to the new cluster that is to continue it.
 import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
 import { parseS3Credentials } from '#model/backup/address.ts'
-import { repositoryKind } from '#model/backup/repository.ts'
-import { backupTargetsOf, targetKind, type BackupTarget } from '#model/backup/target.ts'
+import { epochFolder, foldersOf, repositoryKind } from '#model/backup/repository.ts'
+import {
+  backupTargetByName,
+  backupTargetsOf,
+  targetKind,
+  type BackupTarget,
+} from '#model/backup/target.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import type { NodeSpec } from '#model/docker.ts'
@@ -124,9 +129,25 @@ export function planTargets(
     return existing ? { kind: 'update', object, ifVersion: null } : { kind: 'create', object }
   })
   const repositories = objectsOf(snapshot, repositoryKind).flatMap((stored): Change[] => {
-    if (catalog.get(repositoryKind, stored.id) !== undefined) return []
-    const { Run: _run, Requested: _requested, ...body } = typedBody(repositoryKind, stored)
-    return [{ kind: 'create', object: { ...stored, body: toJson(body) } }]
+    const existing = catalog.get(repositoryKind, stored.id)
+    const { Run: _run, Requested: _requested, ...saved } = typedBody(repositoryKind, stored)
+    const current = existing && typedBody(repositoryKind, existing)
+    // The list is complete once this cluster has taken a backup of its own.
+    const isReadOnly = backupTargetByName(catalog, saved.Target)?.IsReadOnly
+    const hasBackups = current !== undefined && current.Backups.length > 0
+    if (hasBackups && !isReadOnly) return []
+    const volume = objectsOf(snapshot, 'volume').find(({ id }) => id === saved.Volume?.ID)
+    const last = epochFolder(saved.Name, volume ? typedBody('volume', volume).Epoch : 1)
+    const RecoveredFolders = [...new Set([last, ...foldersOf(saved)])]
+    const object = {
+      ...stored,
+      body: toJson({ ...(hasBackups ? current : saved), RecoveredFolders }),
+    }
+    return [
+      existing
+        ? { kind: 'update', object, ifVersion: existing.version }
+        : { kind: 'create', object },
+    ]
   })
   return [...duplicates, ...targets, ...repositories]
 }

@@ -3,6 +3,8 @@ import * as z from 'zod'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
+import { hasFolder } from '#model/backup/repository.ts'
+import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -87,6 +89,9 @@ export async function restoreVolume(
     const scopeOf = cause === 'restore' ? scopeOfRestore : scopeOfFailover
     const scope = scopeOf(context, view, request.reference, wanted)
     const { group, node } = scope
+    const tooOld = explainOldNode(node)
+    if (tooOld !== null)
+      throw conflict(`cannot restore on ${node.name}`, tooOld, 'upgrade that node')
     const { Backups, Warnings } = await backupsOf(context, view, scope, wanted)
     const home = group.volumes[0]?.home ?? null
     const misfit =
@@ -165,7 +170,7 @@ function confirmedBackup(
   confirmed: readonly ChosenBackup[],
 ): ChosenBackup {
   const backup = confirmed.find(({ Target, Repository }) =>
-    repositoriesFor(view, owner).some((it) => it.Target === Target && it.Name === Repository),
+    repositoriesFor(view, owner).some((it) => it.Target === Target && hasFolder(it, Repository)),
   )
   if (backup !== undefined) return backup
   throw conflict(`no backup of volume ${owner.name} was confirmed`, undefined, 'repeat the command')
@@ -288,7 +293,7 @@ function destinationOf(
   const names = group.volumes.map(({ name }) => name)
   if (reference === undefined) {
     const unusable = nodesOf(view.catalog).filter(
-      ({ id, availability }) => availability === 'drain' || isDown(view, id),
+      (it) => it.availability === 'drain' || isDown(view, it.id) || explainOldNode(it) !== null,
     )
     const picked = pickDestination(
       scratchTransferPass(view, group),

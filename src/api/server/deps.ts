@@ -73,6 +73,8 @@ export interface ApiDeps extends UsageSources {
   readonly taskAccess: (task: string) => Promise<TaskAccess>
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
+  /** Tries the backup targets from this node, and returns the problems. */
+  readonly probeTargets: () => Promise<string[]>
   /** The blobs of pushed images. */
   readonly blobs: ClusterBlobs
   readonly version: string

@@ -1,25 +1,25 @@
-// The `backup-access` kind: what a node needs to open the repository of one volume. The leader keeps
-// these objects current. A worker holds only those that name it, and only in memory. The repository
-// of the cluster's state has no such object: managers derive its password from the target.
+// The `backup-access` kind: the password of one folder of a volume's repository. The leader keeps these
+// objects current. A worker holds only those that name it, and only in memory. It never gets a target's
+// credentials. Managers need no such object, because they derive every password from the target.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { getBody, typedBody } from '../catalog-object.ts'
+import { getBody } from '../catalog-object.ts'
+import { repositoryId } from './repository.ts'
 
-/** The kind of the catalog objects. The id is that of the repository. */
+/** The kind of the catalog objects. The id is the `repositoryId` of the target and the folder. */
 export const accessKind = 'backup-access'
 
 declare module '../catalog-object.ts' {
   interface BodyByKind {
     readonly [accessKind]: {
-      /** The volume's home, and the node that restores from the repository, if there is one. */
+      /** The volume's home, and the node that restores from the folder, if there is one. */
       readonly Nodes: readonly NodeId[]
-      /** The node of a `node:` target receives this object without `Access`. */
-      readonly Access?: RepositoryAccess
+      readonly Access?: { readonly Password: string }
     }
   }
 }
 
-/** Everything that restic needs to open one repository. */
+/** Everything that a manager needs to open one restic repository. */
 export interface RepositoryAccess {
   /** The address of the target. */
   readonly Address: string
@@ -27,26 +27,23 @@ export interface RepositoryAccess {
   readonly StoreNode?: NodeId
   /** Only for an SFTP target. */
   readonly HostKeys?: string
-  /** The name of the repository. */
+  /** Nothing may be written, not even a repaired index. */
+  readonly IsReadOnly?: true
+  /** The folder on the target. */
   readonly Repository: string
-  /** The repository's own password. */
+  /** The folder's own password. */
   readonly Password: string
   /** The data of the target's secret, in Base64. */
   readonly Credentials?: string
 }
 
-/** Returns what opens the repository with this id, if `node` has been granted it. */
-export function grantedAccess(
+/** Returns the password of a folder, if `node` has been granted it. */
+export function grantedPassword(
   catalog: CatalogReader,
-  id: string,
+  target: string,
+  folder: string,
   node: NodeId,
-): RepositoryAccess | undefined {
-  const body = getBody(catalog, accessKind, id)
-  return body?.Nodes.includes(node) === true ? body.Access : undefined
+): string | undefined {
+  const body = getBody(catalog, accessKind, repositoryId(target, folder))
+  return body?.Nodes.includes(node) === true ? body.Access?.Password : undefined
 }
-
-/** Whether `node` may use a repository of this name. The node of a `node:` target asks this. */
-export const mayUseRepository = (catalog: CatalogReader, name: string, node: NodeId): boolean =>
-  catalog
-    .list(accessKind)
-    .some((it) => it.id.endsWith(`/${name}`) && typedBody(accessKind, it).Nodes.includes(node))

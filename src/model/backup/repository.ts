@@ -1,5 +1,5 @@
-// The `backup-repository` kind: what is known about one restic repository on one target, and the run
-// that a node is to perform on it. It holds no password.
+// The `backup-repository` kind: the backups of one volume, or of the cluster's state, on one target,
+// and the run that a node is to perform on them. It holds no password.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, typedBody } from '../catalog-object.ts'
@@ -17,20 +17,42 @@ declare module '../catalog-object.ts' {
 export const stateRepositoryName = 'cluster'
 
 /**
- * The name of a volume's repository, which is a folder of the target. It has a part of the id, so
- * that a new volume of the same name cannot displace the backups of an earlier one.
+ * The name of a volume's repository. It has a part of the id, so that a new volume of the same name
+ * cannot displace the backups of an earlier one.
  */
 export const volumeRepositoryName = (name: string, id: string): string =>
   `volume-${name.slice(0, 100)}-${id.slice(0, 8)}`
 
-/** The id of a repository's objects in the catalog. */
+/**
+ * The folder of the target that takes a volume's backups in one epoch. Each folder is a restic repository
+ * with a key of its own, so a former home can neither open nor damage the backups of a later one.
+ */
+export const epochFolder = (name: string, epoch: number): string =>
+  epoch > 1 ? `${name}.${epoch}` : name
+
+/** The folder of the target that holds a backup. */
+export const folderOf = ({ Name }: Pick<BackupRepository, 'Name'>, backup?: Backup): string =>
+  backup?.Folder ?? Name
+
+/** Lists the folders of a repository's backups, that of the newest first. */
+export const foldersOf = (repository: Pick<BackupRepository, 'Name' | 'Backups'>): string[] => [
+  ...new Set(repository.Backups.map((backup) => folderOf(repository, backup))),
+]
+
+/** Whether `folder` is that of any epoch of this repository. */
+export const hasFolder = ({ Name }: BackupRepository, folder: string): boolean =>
+  folder.replace(/\.\d+$/, '') === Name
+
+/** The id of a repository's object in the catalog, or of the access to one folder. */
 export const repositoryId = (target: string, name: string): string => `${target}/${name}`
 
 /** One good backup: a restic snapshot of a run that succeeded. */
 export interface Backup {
   /** The first 8 digits of restic's snapshot id. */
   readonly ID: string
-  /** When the data was copied. */
+  /** Absent if it is the repository's name. */
+  readonly Folder?: string
+  /** When the data was copied. It lies within the run, by the leader's clock. */
   readonly AtMs: number
   /** The size of the data before compression, if it is known. */
   readonly Bytes?: number
@@ -49,6 +71,13 @@ export interface BackupRun {
   readonly Action: BackupAction
   readonly Node: NodeId
   readonly StartedAtMs: number
+  /** The folder that the run writes or reads. A leader of 0.6 sets none. */
+  readonly Folder?: string
+  /**
+   * Present in the second step of a backup, whose `Node` is a manager. It confirms the newest backup
+   * and removes expired ones. With `Error` the snapshot is incomplete, and only that is removed.
+   */
+  readonly Pruning?: { readonly Error?: string }
   /** A backup stores the output of this command, which runs in a task of that service. */
   readonly Dump?: { readonly ServiceID: string; readonly Command: string }
   readonly Checks?: readonly TrialCheck[]
@@ -88,8 +117,10 @@ export interface BackupRepository {
   readonly Volume?: { readonly ID: string; readonly Name: string }
   /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
   readonly Labels?: Readonly<Record<string, string>>
-  /** The good backups, the last one taken first. A long list is cut. */
+  /** The good backups, the last one taken first. Only the leader adds one, and at most one for each run. */
   readonly Backups: readonly Backup[]
+  /** The folders to which a lost cluster may have added backups that are not listed. The next backup lists those. */
+  readonly RecoveredFolders?: readonly string[]
   /** When the next scheduled backup is due. Absent if there is none. */
   readonly NextAtMs?: number
   /** The actions that an operator has asked for, and that have not started. */

@@ -1,6 +1,119 @@
-// Decides which backups of a repository are removed after a good one was added.
-import type { KeepPolicy } from '../labels/backup-labels.ts'
-import type { Backup } from './repository.ts'
+// Decides which backups of a repository are removed after a good one was added. It counts only the
+// catalog's list, because a worker can give a snapshot any time and any tag.
+import { backupSettingsOf, type KeepPolicy } from '../labels/backup-labels.ts'
+import { folderOf, type Backup, type BackupRepository, type BackupRun } from './repository.ts'
+import { maxFoundBackups, maxRemovedBackups } from './run-record.ts'
+
+/** A snapshot as the target lists it. */
+export interface TargetSnapshot {
+  readonly folder: string
+  /** 64 hexadecimal digits. */
+  readonly id: string
+  readonly timeMs: number
+  readonly tags: readonly string[]
+}
+
+/** The tag of a snapshot that holds the file `dump`. */
+export const dumpTag = 'dump'
+/** The tag of the snapshots that a run has stored. */
+export const runTag = (run: string): string => `run=${run}`
+/** The tag of the snapshots that a cluster has stored. */
+export const clusterTag = (cluster: string): string => `cluster=${cluster}`
+
+type ListedBackups = Pick<BackupRepository, 'Name' | 'Backups'>
+
+/** Finds the snapshot of a listed backup. */
+export const snapshotOf = (
+  repository: ListedBackups,
+  backup: Backup,
+  snapshots: readonly TargetSnapshot[],
+): TargetSnapshot | undefined =>
+  snapshots.find((it) => it.id.startsWith(backup.ID) && it.folder === folderOf(repository, backup))
+
+/**
+ * Describes the snapshots that the catalog does not list, the newest first. It leaves out those of the
+ * current run and of one that has just failed, which may be incomplete.
+ */
+export function unlistedBackups(
+  repository: ListedBackups & Pick<BackupRepository, 'Run' | 'Outcomes'>,
+  snapshots: readonly TargetSnapshot[],
+): Backup[] {
+  return unlistedOf(repository, snapshots)
+    .filter((it) => !isLeftover(repository, it))
+    .map(({ id, folder, timeMs, tags }) => ({
+      ID: id.slice(0, 8),
+      AtMs: Math.max(0, timeMs || 0),
+      ...(folder !== repository.Name && { Folder: folder }),
+      ...(tags.includes(dumpTag) && { IsDump: true }),
+    }))
+    .toReversed()
+    .toSorted((left, right) => right.AtMs - left.AtMs)
+}
+
+function unlistedOf({ Backups }: ListedBackups, snapshots: readonly TargetSnapshot[]) {
+  const listed = new Set(Backups.map(({ ID }) => ID))
+  return snapshots.filter(({ id }) => !listed.has(id.slice(0, 8)))
+}
+
+function isLeftover(
+  { Run, Outcomes: { backup: last } }: Pick<BackupRepository, 'Run' | 'Outcomes'>,
+  { tags }: TargetSnapshot,
+): boolean {
+  const runs = [Run?.ID, last?.Result === 'failed' ? last.RunID : undefined]
+  return runs.some((run) => run !== undefined && tags.includes(runTag(run)))
+}
+
+/** What the manager does in the second step of a backup. */
+export interface PruningPlan {
+  /** Whether the target has the snapshot that the run has reported. Otherwise no backup expires. */
+  readonly isConfirmed: boolean
+  /** The expired backups, and what runs have left without reporting it. */
+  readonly forget: readonly TargetSnapshot[]
+  /** The ids of the listed backups that the target does not have. */
+  readonly missing: readonly string[]
+  /** Only after a recovery: the backups of the lost cluster that are to be listed. */
+  readonly found?: readonly Backup[]
+}
+
+/**
+ * Compares the catalog's list with the target. It never removes the backups of another cluster, nor
+ * an unlisted snapshot of an earlier run, as after the target was removed and added again.
+ *
+ * @param snapshots - Those of the run's folder, of the listed backups' and of the recovered ones.
+ */
+export function planPruning(
+  repository: BackupRepository & { readonly Run: BackupRun },
+  snapshots: readonly TargetSnapshot[],
+  clusterId: string,
+): PruningPlan {
+  const { Run, Backups, Labels = {}, RecoveredFolders } = repository
+  const leftovers = unlistedOf(repository, snapshots).filter((it) => isLeftover(repository, it))
+  const [added, ...listed] = Backups
+  if (added === undefined || Run.Pruning?.Error !== undefined) {
+    return { isConfirmed: false, forget: leftovers.slice(0, maxRemovedBackups), missing: [] }
+  }
+  const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
+  if (find(added)?.tags.includes(runTag(Run.ID)) !== true) {
+    return { isConfirmed: false, forget: [], missing: [added.ID] }
+  }
+  const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
+  const present = listed.filter((it) => find(it) !== undefined)
+  const expired = expiredBackups(added, present, backupSettingsOf(Labels).keep)
+  const others = snapshots.filter(
+    (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
+  )
+  return {
+    isConfirmed: true,
+    forget: [...expired.flatMap((it) => find(it) ?? []).filter(isOurs), ...leftovers].slice(
+      0,
+      maxRemovedBackups,
+    ),
+    missing: listed.flatMap((it) => (present.includes(it) ? [] : it.ID)),
+    ...(RecoveredFolders && {
+      found: unlistedBackups(repository, others).slice(0, maxFoundBackups),
+    }),
+  }
+}
 
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs

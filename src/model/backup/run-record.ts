@@ -1,29 +1,43 @@
-// The gossiped record in which a node reports on a run. It exists while the catalog has the run.
+// The gossiped record in which a node reports on one step of a run. It exists while the catalog has that step.
 import type { Backup, BackupOutcome, BackupRepository, BackupRun } from './repository.ts'
 
 /** The keys of these records begin with it. */
 export const runRecordPrefix = 'backup/'
 
-/** Bounds `Backups` in a record and in the catalog. */
-export const maxListedBackups = 100
+/** Bounds `Backups` in the catalog. An older backup stays on the target, but is not listed. */
+export const maxListedBackups = 1000
+
+/** Bound `Removed` and `Found`, so that a record fits into the gossip. A later run removes the rest. */
+export const maxRemovedBackups = 300
+export const maxFoundBackups = 50
 
 /** Bounds the text of an error in a record. */
 export const maxRunErrorLength = 800
 
-/** The key of the record about one repository of a run. */
+/** The key of the record about one repository in the current step of a run. */
 export const runRecordKey = (run: BackupRun, { Volume }: BackupRepository): string =>
-  `${runRecordPrefix}${run.ID}/${Volume?.ID ?? 'state'}`
+  `${runRecordPrefix}${run.ID}/${Volume?.ID ?? 'state'}${run.Pruning ? '/pruning' : ''}`
 
 /** How a run ended for one repository. */
 export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
-  /** The new list of good backups, if it changed. */
-  readonly Backups?: readonly Backup[]
+  /** Of a trial restore: the newest backup has passed all its checks. */
+  readonly IsVerified?: true
+  /** Only from the manager that prunes: the ids of listed backups that the target no longer has. */
+  readonly Removed?: readonly string[]
+  /** Only from the manager that prunes: the backups of a lost cluster that were not listed. */
+  readonly Found?: readonly Backup[]
 }
 
-/** Either the end of a run, or the request of the method `stop` that the volume be held. */
-export type RunRecord = RunResult | { readonly Result: 'needs-stop' }
+/** The first step of a backup has stored a snapshot. With `Error`, that is incomplete. */
+export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
+  readonly Result: 'stored'
+  readonly Error?: string
+}
 
-/** Cuts a list to `maxListedBackups`. The newest verified backup stays, because retention must spare it. */
+/** The end of a step, or the request of the method `stop` that the volume be held. */
+export type RunRecord = RunResult | StoredSnapshot | { readonly Result: 'needs-stop' }
+
+/** Cuts a list to its bound. The newest verified backup stays, because retention must spare it. */
 export function cutBackups(backups: readonly Backup[]): Backup[] {
   const verified = backups.findIndex(({ VerifiedAtMs }) => VerifiedAtMs !== undefined)
   const last = Math.max(verified, maxListedBackups - 1)

@@ -61,11 +61,11 @@ export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredO
 export const reduceImage = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
   viewer.isGranted ? object : undefined
 
-/** The node that stores a repository gets the list of its users, but not its password. */
+/** Only the password, because the object of a leader of 0.6 also has the target's credentials. */
 export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredObject | undefined {
   const { Nodes, Access } = typedBody('backup-access', object)
-  if (Nodes.includes(worker)) return object
-  return Access?.StoreNode === worker ? withBody(object, { Nodes }) : undefined
+  if (Access === undefined || !Nodes.includes(worker)) return undefined
+  return withBody(object, { Nodes, Access: { Password: Access.Password } })
 }
 
 /** Only while the worker has a run to perform on the repository. */

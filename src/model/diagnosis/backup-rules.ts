@@ -3,6 +3,7 @@ import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { backupOverviewOf } from '../backup/planning/status.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
+import type { Examination } from './observations.ts'
 import { countOf, listOf, type Finding } from './report.ts'
 
 const problems: Partial<Record<BackupStatus, string>> = {
@@ -19,14 +20,29 @@ const warning = (names: readonly string[], Problem: string, Remedy: string): Fin
 export const backupsCheck: DoctorCheck = {
   name: 'backups',
   needsManager: true,
-  findings: ({ view, nowMs }) => checkBackups(backupOverviewOf(view.catalog, nowMs)),
+  findings: ({ view, nowMs, nodes }) => [
+    ...checkBackups(backupOverviewOf(view.catalog, nowMs)),
+    ...checkManagers(nodes),
+  ],
   summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
 }
 
-function checkBackups({ reports, unserved, storedAtHome }: BackupOverview): Finding[] {
+function checkBackups({ reports, unserved, storedAtHome, toRotate }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(checkBackup),
+    ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
+      const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
+      const Problem = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
+      return node === undefined ? [] : warning(names, Problem, `upgrade ${node}`)
+    }),
+    ...toRotate.flatMap(({ target, secret }) =>
+      warning(
+        [target],
+        `workers had the credentials of backup target ${target} under meshd 0.6, and can delete its backups with them`,
+        `once every manager is upgraded, create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
+      ),
+    ),
     ...warning(
       unserved,
       `the mesh.backup labels of ${listOf(unserved)} have no effect`,
@@ -40,6 +56,20 @@ function checkBackups({ reports, unserved, storedAtHome }: BackupOverview): Find
       `add a target elsewhere with ${addTarget}`,
     ),
   ]
+}
+
+/** Reports the managers through which a worker cannot reach a target. */
+function checkManagers(nodes: Examination['nodes']): Finding[] {
+  const problems = nodes.flatMap(({ name, role, result }) =>
+    role === 'manager' && result.kind === 'observed'
+      ? (result.observation.backupProblems ?? []).map((text) => ({ name, text }))
+      : [],
+  )
+  return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
+    const Nodes = affected.map(({ name }) => name)
+    const [reason, Remedy] = splitRemedy(text, 'check the secret, and the route to the target')
+    return { Severity: 'warning', Nodes, Problem: `on ${listOf(Nodes)}, ${reason}`, Remedy }
+  })
 }
 
 /** Reports the problem of one repository, if it has one. */

@@ -159,6 +159,8 @@ export interface NodeObservation {
   readonly cleanupError?: string | undefined
   /** Why a manager could not keep its latest snapshot of the cluster. */
   readonly snapshotError?: string | undefined
+  /** What keeps a manager from serving backups, as texts of `withRemedy`. */
+  readonly backupProblems?: readonly string[] | undefined
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]

@@ -4,7 +4,7 @@ import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
 /** A target without its password. */
-export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys'>
+export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys' | 'SharedSecretID'>
 
 /** The body of `POST /mesh/backup-targets`. */
 export interface NewBackupTarget {
@@ -59,6 +59,8 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
   readonly Status: BackupStatus
   /** Present exactly if the status is an error. */
   readonly Problem?: string
+  /** Why no run starts, while the home has an earlier version. */
+  readonly Waiting?: string
   readonly Running?: { readonly ID: string; readonly Action: BackupAction }
 }
 
@@ -70,4 +72,6 @@ export interface BackupOverview {
   readonly unserved: readonly string[]
   /** The volumes whose only target is their own home. */
   readonly storedAtHome: readonly string[]
+  /** The targets whose current credentials workers had under 0.6. */
+  readonly toRotate: readonly { readonly target: string; readonly secret: string }[]
 }

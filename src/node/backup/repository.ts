@@ -1,28 +1,35 @@
-// How restic reaches one repository of a target, and the passwords.
+// How restic reaches one repository of a target, and the passwords. A manager reaches it directly, and a
+// worker through a manager.
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
-import { withTimeout } from '#mesh/base/clock.ts'
+import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { describeFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   parseS3Credentials,
   parseTargetAddress,
   repositoryUrl,
+  type S3Address,
+  type S3Credentials,
   type SftpAddress,
 } from '#model/backup/address.ts'
-import type { NodeStreams } from '../streams/node-streams.ts'
+import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { requireProgram } from './program.ts'
 import { storeService } from './store.ts'
 
-/** Everything that is needed to read and write one repository. Never log it. */
+/** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
+export type RepositoryUse = 'read' | 'add' | 'repair'
+
+/** Everything that is needed to use one repository. Never log it. */
 export interface Repository {
-  /** The target's address; see `parseTargetAddress`. */
-  readonly address: string
+  /** The target's address; see `parseTargetAddress`. Null on a worker, which only has `connect`. */
+  readonly address: string | null
   /** The repository's path below that address. */
   readonly name: string
   /** Its own password; see `repositoryPassword`. */
@@ -31,30 +38,86 @@ export interface Repository {
   readonly secret: string | null
   /** For SFTP: the result of `scanHostKeys`. */
   readonly hostKeys?: readonly string[] | undefined
-  /** For a node: opens a stream to its store. `addsData` makes it watch its free space. */
-  readonly connect?: (addsData: boolean, signal: AbortSignal) => Promise<Duplex>
+  readonly isReadOnly?: boolean | undefined
+  /**
+   * Opens a stream to the store of a `node:` target, or to a manager's proxy. `signal` also ends it.
+   *
+   * @throws MeshError `backup/failed`.
+   */
+  readonly connect?: (use: RepositoryUse, signal: AbortSignal) => Promise<Duplex>
 }
 
-/** Converts what the catalog grants a node. */
-export function toRepository(
-  access: RepositoryAccess,
-  streams: Pick<NodeStreams, 'open'>,
-): Repository {
+/** The name of the stream service of `proxy.ts`. Its parameters are `target`, `folder` and `use`. */
+export const proxyService = 'backup-proxy'
+
+const storeTimeoutMs = 20_000
+/** A manager first checks the target, and may create the repository. */
+export const proxyTimeoutMs = 90_000
+export const repairTimeoutMs = 3_600_000
+
+type StreamOpener = Pick<NodeStreams, 'open'>
+
+/** Converts a manager's access to a target. */
+export function toRepository(access: RepositoryAccess, streams: StreamOpener): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
   const secret = Credentials === undefined ? null : Buffer.from(Credentials, 'base64').toString()
-  const repository = { address, name, password, secret, hostKeys: HostKeys?.split('\n') }
-  const { StoreNode } = access
+  const { StoreNode, IsReadOnly: isReadOnly } = access
+  const hostKeys = HostKeys?.split('\n')
+  const repository = { address, name, password, secret, hostKeys, isReadOnly }
   if (StoreNode === undefined) return repository
-  return {
-    ...repository,
-    connect: (addsData, signal) =>
-      streams.open(
-        StoreNode,
-        storeService,
-        { repository: name, ...(addsData && { adds: '1' }) },
-        signal,
-      ),
+  const connect: Repository['connect'] = (use, signal) => {
+    const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
+    const opening = streams.open(StoreNode, storeService, params, signal)
+    return within(storeTimeoutMs, opening).catch((error: unknown) => {
+      throw failure(`the target ${address} is not usable: ${describeFault(error)}`)
+    })
   }
+  return { ...repository, connect }
+}
+
+/** A folder of a target, as a worker knows it. */
+export interface GrantedFolder {
+  readonly target: string
+  readonly folder: string
+  readonly password: string
+}
+
+/** Returns a repository that is reached through the first of `managers` that can serve it. */
+export function throughManagers(
+  { target, folder, password }: GrantedFolder,
+  managers: readonly { readonly id: NodeId; readonly name: string }[],
+  streams: StreamOpener,
+): Repository {
+  let ordered = managers
+  const connect: Repository['connect'] = async (use, signal) => {
+    const refusals: string[] = []
+    let hint: string | undefined
+    for (const manager of ordered) {
+      const attempt = new AbortController()
+      const ended = AbortSignal.any([signal, attempt.signal])
+      try {
+        const opening = streams.open(manager.id, proxyService, { target, folder, use }, ended)
+        const stream = await within(use === 'repair' ? repairTimeoutMs : proxyTimeoutMs, opening)
+        ordered = [manager, ...ordered.filter((it) => it !== manager)]
+        return stream
+      } catch (error) {
+        attempt.abort()
+        signal.throwIfAborted()
+        const [reason, remedy] = splitRemedy(describeFault(error))
+        const isRefusal = error instanceof StreamRefusedError
+        refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
+        hint ||= remedy
+      }
+    }
+    const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
+    throw new MeshError({ code: 'backup/failed', reason, hint: hint || 'see `meshctl doctor`' })
+  }
+  return { address: null, name: folder, password, secret: null, connect }
+}
+
+async function within(timeoutMs: number, opening: Promise<Duplex>): Promise<Duplex> {
+  using limit = deadline(systemClock, timeoutMs)
+  return await untilAborted(limit.signal, () => opening)
 }
 
 /** Returns 160 random bits, as hexadecimal digits in groups that are easy to copy by hand. */
@@ -91,8 +154,6 @@ export interface ResticSettings extends AsyncDisposable {
   readonly sshLog: string | null
 }
 
-const connectTimeoutMs = 20_000
-
 const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
 
 /**
@@ -102,36 +163,98 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
  */
 export async function prepareRestic(
   repository: Repository,
-  addsData: boolean,
+  use: RepositoryUse,
+  signal?: AbortSignal,
 ): Promise<ResticSettings> {
-  const { name, secret, connect } = repository
-  const address = parseTargetAddress(repository.address)
-  if ('problem' in address) throw failure(address.problem)
+  const { name, secret } = repository
+  const address = directAddressOf(repository)
   await using files = new AsyncDisposableStack()
   const args: string[] = []
   let sshLog: string | null = null
   const env = {
     RESTIC_PASSWORD: repository.password,
-    RESTIC_REPOSITORY: address.kind === 'node' ? `rclone:${name}` : repositoryUrl(address, name),
+    RESTIC_REPOSITORY: address === null ? `rclone:${name}` : repositoryUrl(address, name),
   }
-  if (address.kind === 's3') {
-    // Without a secret, restic uses the role of a cloud instance.
-    const credentials = secret === null ? { variables: {} } : parseS3Credentials(secret)
-    if ('problem' in credentials) throw failure(credentials.problem)
-    Object.assign(env, credentials.variables)
-  } else if (address.kind === 'sftp') {
+  if (address?.kind === 's3') {
+    Object.assign(env, s3VariablesOf(secret))
+  } else if (address?.kind === 'sftp') {
     sshLog = await memoryFile('', files)
     const words = await sshCommand(address, repository, sshLog, files)
     args.push(...commandOption('sftp.command', words.map((word) => `'${word}'`).join(' ')))
   } else {
-    if (connect === undefined) throw failure(`${address.node} is not a node of this cluster`)
-    const { signal } = files.adopt(new AbortController(), (it) => it.abort())
-    const stream = await awaitStore(address.node, connect(addsData, signal))
+    // It connects before restic starts, because restic would not report the reason of a refusal.
+    const stream = await connectTo(repository, use, files, signal)
     const pipe = files.use(await openPipe(() => Promise.resolve(stream)))
     args.push(...commandOption('rclone.program', pipe.command))
   }
   const kept = files.move()
   return { args, env, sshLog, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+}
+
+/**
+ * Returns the address of the server, or null if the repository is reached by a stream.
+ *
+ * @throws MeshError `backup/failed` if the address is invalid.
+ */
+export function directAddressOf({ address: text }: Repository): S3Address | SftpAddress | null {
+  const address = text === null ? null : parseTargetAddress(text)
+  if (address !== null && 'problem' in address) throw failure(address.problem)
+  return address?.kind === 'node' ? null : address
+}
+
+/**
+ * Opens the stream of a repository, which lasts as long as `scope`. `signal` ends only the attempt,
+ * because an interrupted restic needs the stream to remove its lock.
+ *
+ * @throws MeshError `backup/failed`, or the reason of `signal`.
+ */
+export function connectTo(
+  { address, connect }: Repository,
+  use: RepositoryUse,
+  scope: AsyncDisposableStack,
+  signal = new AbortController().signal,
+): Promise<Duplex> {
+  if (connect === undefined) throw failure(`${address} is not a node of this cluster`)
+  const closed = scope.adopt(new AbortController(), (it) => it.abort())
+  return untilAborted(signal, () => connect(use, closed.signal))
+}
+
+/**
+ * Returns the variables with the credentials of an S3 server. Without a secret there are none, and a
+ * program uses the role of its cloud instance.
+ *
+ * @throws MeshError `backup/failed` if the secret has no credentials.
+ */
+export function s3VariablesOf(secret: string | null): S3Credentials {
+  const credentials = secret === null ? { variables: {} } : parseS3Credentials(secret)
+  if ('problem' in credentials) throw failure(credentials.problem)
+  return credentials.variables
+}
+
+/**
+ * Returns the paths of the private key, and of a `known_hosts` that pins the server's keys as `alias`.
+ *
+ * @throws MeshError `backup/failed` without a secret.
+ */
+export async function sshFilesOf(
+  { secret, hostKeys = [] }: Repository,
+  alias: string,
+  files: AsyncDisposableStack,
+): Promise<{ readonly key: string; readonly knownHosts: string }> {
+  if (secret === null) throw failure('an SFTP target needs a secret with a private SSH key')
+  return {
+    // OpenSSH rejects a key without a final newline.
+    key: await memoryFile(`${secret.replaceAll('\r', '').trim()}\n`, files),
+    knownHosts: await memoryFile(hostKeys.map((key) => `${alias} ${key}\n`).join(''), files),
+  }
+}
+
+/** The daemon's proxy and trusted certificates also apply to a target. */
+export function inheritedVariables(): Record<string, string> {
+  const entries = Object.entries(process.env).filter(([name]) =>
+    /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR)|TMPDIR)$/i.test(name),
+  )
+  return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
 }
 
 /** restic reads `-o` as a line of CSV, and then splits the value as a shell does. */
@@ -140,30 +263,17 @@ const commandOption = (option: string, command: string): string[] => [
   `"${option}=${command.replaceAll('"', '""')}"`,
 ]
 
-/** Connects before restic starts, because restic would not report why a store refuses. */
-async function awaitStore(node: string, stream: Promise<Duplex>): Promise<Duplex> {
-  try {
-    return await withTimeout(systemClock, connectTimeoutMs, stream, () => {
-      throw new Error('no response')
-    })
-  } catch (error) {
-    throw failure(`the target's node ${node} is not usable: ${describeFault(error)}`)
-  }
-}
-
 async function sshCommand(
   { user, host, port }: SftpAddress,
-  { secret, hostKeys = [] }: Repository,
+  repository: Repository,
   log: string,
   files: AsyncDisposableStack,
 ): Promise<string[]> {
-  if (secret === null) throw failure('an SFTP target needs a secret with a private SSH key')
-  const knownHosts = hostKeys.map((key) => `target ${key}\n`).join('')
+  const { key, knownHosts } = await sshFilesOf(repository, 'target', files)
   const options = {
-    // OpenSSH rejects a key without a final newline.
-    IdentityFile: await memoryFile(`${secret.replaceAll('\r', '').trim()}\n`, files),
+    IdentityFile: key,
     IdentitiesOnly: 'yes',
-    UserKnownHostsFile: await memoryFile(knownHosts, files),
+    UserKnownHostsFile: knownHosts,
     GlobalKnownHostsFile: '/dev/null',
     HostKeyAlias: 'target',
     StrictHostKeyChecking: 'yes',

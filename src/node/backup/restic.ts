@@ -5,10 +5,10 @@ import { readFile } from 'node:fs/promises'
 import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
-import { isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { runProgram, type ProgramExit, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
-import { prepareRestic, type Repository } from './repository.ts'
+import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
@@ -34,7 +34,7 @@ export interface ResticSource {
   readonly onProgress?: (doneBytes: number, totalBytes: number) => void
 }
 
-/** A complete backup. */
+/** A backup that restic has stored. */
 export interface ResticSummary {
   /** In 0.14 only the first 8 digits of `ResticSnapshot.id`. */
   readonly id: string
@@ -42,11 +42,13 @@ export interface ResticSummary {
   readonly bytes: number
   /** What was new to the repository, before compression. */
   readonly addedBytes: number
+  /** Why the snapshot is incomplete, as when a file could not be read. */
+  readonly error?: string
 }
 
 /** The surroundings of all runs. */
 export interface ResticOptions {
-  /** Where restic caches indexes, which are encrypted. Default: no cache. */
+  /** Where a backup caches indexes, which are encrypted. Default: no cache. */
   readonly cacheDir?: string | undefined
   /** Interrupts the current run, which then throws the signal's reason. */
   readonly signal?: AbortSignal | undefined
@@ -67,6 +69,9 @@ const dataTimeoutMs = 24 * 3600_000
 const defaultOutputBytes = 8 << 20
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
 const maxReasonLength = 400
+/** Version 0.14 does not name the file that it cannot decrypt. */
+const damagedIndex =
+  /^restic \w+ failed: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
@@ -123,17 +128,31 @@ export class Restic {
     if (!(await this.exists())) await this.#run(['init'])
   }
 
-  /** Removes the locks of ended processes of this host, and any lock that is 30 minutes old. */
-  async unlock(): Promise<void> {
-    await this.#run(['unlock'])
+  /**
+   * Makes the repository ready for a backup. It creates a missing one, and removes the locks of ended
+   * processes of this host and any that is 30 minutes old. For a worker, the manager does both.
+   */
+  async prepare(): Promise<void> {
+    if (this.#repository.address === null) return this.#requestFromManager('add')
+    await this.#run(['unlock']).catch((error: unknown) => {
+      if (!isFault(error, 'backup/no-repository')) throw error
+      return this.#run(['init'])
+    })
   }
 
-  /** Takes a snapshot. If a file cannot be read, it removes the incomplete snapshot and throws. */
+  /** Rebuilds the index from the packs, and removes the index files that cannot be read. */
+  async repairIndex(): Promise<void> {
+    if (this.#repository.address === null) return this.#requestFromManager('repair')
+    await this.#run(['unlock'])
+    await this.#run(['rebuild-index'], { movesData: true, output: () => {} })
+  }
+
+  /** Takes a snapshot. */
   backup(source: ResticSource): Promise<ResticSummary> {
     const { timeMs, isForced, paths } = source
     const time = timeMs === undefined ? [] : [`--time=${formatTime(timeMs)}`]
     const args = [...time, ...(isForced ? ['--force'] : []), '--', ...paths]
-    return this.#backup(args, source, { cwd: source.cwd })
+    return this.#withIndex(() => this.#backup(args, source, { cwd: source.cwd }))
   }
 
   /** Takes a snapshot with one file, which never touches this node's disk. */
@@ -145,9 +164,9 @@ export class Restic {
     return this.#backup(['--stdin', '--stdin-filename', file], { tags }, { input })
   }
 
-  /** Lists the snapshots, oldest first. */
-  async snapshots(): Promise<ResticSnapshot[]> {
-    const list = await this.#query(['snapshots'], snapshotList.nullable())
+  /** Lists the snapshots, oldest first. With `ids`, it reads only those. */
+  async snapshots(...ids: string[]): Promise<ResticSnapshot[]> {
+    const list = await this.#query(['snapshots', ...ids], snapshotList.nullable())
     return (list ?? [])
       .map(({ id, time, tags, paths }) => ({
         id,
@@ -158,9 +177,10 @@ export class Restic {
       .toSorted((a, b) => a.timeMs - b.timeMs)
   }
 
-  /** Returns the bytes that a restore of the snapshot writes. */
+  /** Returns the bytes that a restore of the snapshot writes. It repairs an unreadable index. */
   async sizeOf(id: string): Promise<number> {
-    return (await this.#query(['stats', id], z.object({ total_size: z.number() }))).total_size
+    const stats = z.object({ total_size: z.number() })
+    return (await this.#withIndex(() => this.#query(['stats', id], stats))).total_size
   }
 
   /**
@@ -182,10 +202,42 @@ export class Restic {
     await this.#run(['dump', '--no-lock', id, file], { movesData: true, output })
   }
 
-  /** Removes snapshots, and the data that only they use. */
+  /**
+   * Removes snapshots, and the data that only they use. Of a blob that is stored twice, restic keeps one
+   * copy without reading it, and a worker may have added that one. So all data is checked first if the
+   * dry run does not rule out duplicates.
+   */
   async forget(ids: readonly string[]): Promise<void> {
     if (ids.length === 0) return
-    await this.#run(['forget', '--prune', ...ids], { movesData: true, output: () => {} })
+    const counted = new Set<string>()
+    const output = split(lineLimits).on('data', (line: string) => {
+      counted.add(/^(used|duplicates): +\d+ blobs/.exec(line)?.[1] ?? '')
+    })
+    const forget = ['forget', '--prune', ...ids]
+    const silent = { movesData: true, output: () => {} }
+    await this.#run([...forget, '--dry-run', '--verbose'], { movesData: true, output })
+    if (!counted.has('used') || counted.has('duplicates')) {
+      await this.#run(['check', '--read-data'], silent)
+    }
+    await this.#run(forget, silent)
+  }
+
+  /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */
+  async #withIndex<T>(call: () => Promise<T>): Promise<T> {
+    try {
+      return await call()
+    } catch (error) {
+      const isDamaged = isFault(error, 'backup/failed') && damagedIndex.test(describeFault(error))
+      if (!isDamaged || this.#repository.isReadOnly) throw error
+      await this.repairIndex().catch(() => Promise.reject(error))
+      return await call()
+    }
+  }
+
+  /** A manager does its part before it accepts the stream. */
+  async #requestFromManager(use: 'add' | 'repair'): Promise<void> {
+    await requireProgram('restic')
+    await using _ = await prepareRestic(this.#repository, use, this.#options.signal)
   }
 
   async #backup(
@@ -208,9 +260,8 @@ export class Restic {
     try {
       await this.#run(['backup', ...flags, ...args], { ...call, movesData: true, output })
     } catch (error) {
-      // A restore would take the incomplete snapshot for the newest good one.
-      if (summaries[0]) await this.#run(['forget', summaries[0].id]).catch(() => {})
-      throw error
+      if (summaries[0] === undefined) throw error
+      return { ...summaries[0], error: describeFault(error) }
     }
     if (summaries[0]) return summaries[0]
     throw new MeshError({ code: 'backup/failed', reason: 'restic backup reported no snapshot' })
@@ -229,10 +280,10 @@ export class Restic {
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
     const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
     const { output, cwd, input, maxOutputBytes = defaultOutputBytes } = call
-    await using access = await prepareRestic(this.#repository, args[0] === 'backup')
-    // The cache would hide a damaged index or directory listing on the target from a trial restore.
-    const isRestore = args[0] === 'restore' || args[0] === 'dump'
-    const cache = cacheDir === undefined || isRestore ? ['--no-cache'] : ['--cache-dir', cacheDir]
+    const isBackup = args[0] === 'backup'
+    await using access = await prepareRestic(this.#repository, isBackup ? 'add' : 'read', signal)
+    // A cache would hide damage from a trial restore, and let a worker's data fill a manager's disk.
+    const cache = isBackup && cacheDir !== undefined ? ['--cache-dir', cacheDir] : ['--no-cache']
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
     const restic = await requireProgram('restic')
     const exit = await runProgram(restic, [...cache, ...access.args, ...args], {
@@ -258,14 +309,6 @@ export class Restic {
 /** restic reads this format in the zone of `TZ`. */
 const formatTime = (timeMs: number): string =>
   new Date(timeMs).toISOString().slice(0, 19).replace('T', ' ')
-
-/** The daemon's proxy and trusted certificates also apply to a target. */
-function inheritedVariables(): Record<string, string> {
-  const entries = Object.entries(process.env).filter(([name]) =>
-    /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR)|TMPDIR)$/i.test(name),
-  )
-  return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
-}
 
 function classify({
   code,

@@ -1,4 +1,5 @@
-// The server of a `node:` target. It keeps each repository in a folder, and holds no password.
+// The server of a `node:` target. It keeps each repository in a folder, and holds no password. It serves
+// only managers, which open it only on a node that the operator has named as a target.
 
 import { mkdir } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
@@ -6,7 +7,6 @@ import type { Duplex } from 'node:stream'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { mayUseRepository } from '#model/backup/access.ts'
 import { nodeById } from '#model/node.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { usableBytes } from '../copy/programs.ts'
@@ -15,7 +15,7 @@ import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { requireProgram } from './program.ts'
 
-/** The name of the stream service. Its parameters are `repository`, and `adds` for a backup. */
+/** The name of the stream service. Its parameters are `repository`, and `adds` for a backup, which can delete nothing. */
 export const storeService = 'backup-store'
 
 /** What the store needs from the daemon. */
@@ -26,10 +26,20 @@ export interface BackupStoreDeps extends WatchedView<{ readonly catalog: Catalog
   readonly log: Log
 }
 
-const spaceCheckIntervalMs = 250
-const grantTimeoutMs = 3000
+/** Returns the arguments with which rclone serves restic's REST protocol on its standard input and output. */
+export const serveArguments = (remote: string, isAppendOnly: boolean): string[] => [
+  'serve',
+  'restic',
+  '--stdio',
+  '--config=/dev/null',
+  `--append-only=${isAppendOnly}`,
+  remote,
+]
 
-/** Serves repositories to managers, and to a node those that the catalog grants it. */
+const spaceCheckIntervalMs = 250
+const roleTimeoutMs = 3000
+
+/** Serves repositories to managers. */
 export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
   deps.streams.serve(storeService, (request) => admit(deps, request))
 
@@ -39,15 +49,12 @@ async function admit(
 ): Promise<(stream: Duplex) => void> {
   const { view, dataDir, clock, log } = deps
   const { repository = '', adds } = params
-  const isAllowed = (): boolean =>
-    nodeById(view().catalog, peer)?.body.Spec.Role === 'manager' ||
-    mayUseRepository(view().catalog, repository, peer)
-  // The peer may have received a new grant before this node.
-  using limit = deadline(clock, grantTimeoutMs, signal)
-  await waitForView(deps, limit.signal, isAllowed).catch(() => {})
-  if (!/^\w[\w.-]*$/.test(repository) || !isAllowed()) {
-    throw new Error('the calling node may not use this repository')
-  }
+  const isManager = (): boolean => nodeById(view().catalog, peer)?.role === 'manager'
+  // The peer may have learned of its promotion before this node.
+  using limit = deadline(clock, roleTimeoutMs, signal)
+  await waitForView(deps, limit.signal, isManager).catch(() => {})
+  if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
+  if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
   const rclone = await requireProgram('rclone')
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
@@ -60,7 +67,7 @@ async function admit(
       if (await isFull().catch(() => false)) stream.destroy()
     }
     const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
-    const args = ['serve', 'restic', '--stdio', '--config', '/dev/null', join(root, repository)]
+    const args = serveArguments(join(root, repository), adds !== undefined)
     void serveProgram(stream, rclone, args, { env: { HOME: root } }).then((reason) => {
       stopChecks()
       if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')

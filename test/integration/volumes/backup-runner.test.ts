@@ -32,8 +32,7 @@ class FakeRestic {
     return id
   }
 
-  async ensure(): Promise<void> {}
-  async unlock(): Promise<void> {}
+  async prepare(): Promise<void> {}
   snapshots = async () => this.stored
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
     const content = readFileSync(join(cwd, name, name === 'dump' ? '' : 'file'), 'utf8')
@@ -98,32 +97,34 @@ async function startHome(labels: Record<string, string> = {}) {
     exitCode: async () => dump.exitCode,
   })
   const restic = new FakeRestic()
-  const self = cluster.node(1)
-  scope.use(
-    new BackupRunner({
-      self,
-      clusterId: 'ours',
-      catalog: () => cluster.catalog,
-      engine,
-      taskAccess: async () => ({ exec }) as unknown as TaskAccess,
-      openRepository: () => restic as unknown as Restic,
-      state: {} as StateFile,
-      clock: systemClock,
-      log: silentLog,
-      node: {
-        isCurrent: true,
-        watchCatalog: (listener) =>
-          cluster.mesh.watchCatalog((delta) => queueMicrotask(() => listener(delta))),
-        publish(key, value) {
-          const record = decodeRunRecord(value)
-          if (record === null) cluster.records.delete(`${self} ${key}`)
-          else cluster.records.set(`${self} ${key}`, record)
-          cluster.settle()
-          return null
+  // The leader prunes.
+  for (const self of [cluster.node(1), cluster.node(0)])
+    scope.use(
+      new BackupRunner({
+        self,
+        clusterId: 'ours',
+        catalog: () => cluster.catalog,
+        engine: self === cluster.node(1) ? engine : null,
+        taskAccess: async () => ({ exec }) as unknown as TaskAccess,
+        openFolder: (_target, folder) =>
+          (folder === 'cluster' ? new FakeRestic() : restic) as unknown as Restic,
+        state: {} as StateFile,
+        clock: systemClock,
+        log: silentLog,
+        node: {
+          isCurrent: true,
+          watchCatalog: (listener) =>
+            cluster.mesh.watchCatalog((delta) => queueMicrotask(() => listener(delta))),
+          publish(key, value) {
+            const record = decodeRunRecord(value)
+            if (record === null) cluster.records.delete(`${self} ${key}`)
+            else cluster.records.set(`${self} ${key}`, record)
+            cluster.settle()
+            return null
+          },
         },
-      },
-    }),
-  )
+      }),
+    )
   const run = async (action: BackupAction = 'backup'): Promise<BackupOutcome> => {
     cluster.request(action, 'data')
     await waitFor('the run ends', () => cluster.running.length === 0)

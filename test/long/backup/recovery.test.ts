@@ -152,7 +152,8 @@ describe('recovery from backups', { concurrency: false }, () => {
 
   test('restic alone restores a volume, with the password that the documentation derives', async () => {
     const docs = readFileSync(join(import.meta.dirname, '../../../docs/backup.md'), 'utf8')
-    const name = readdirSync(s3.dir).find((it) => it.startsWith('volume-db_data-')) ?? ''
+    const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
+    const name = folders.toSorted().at(-1) ?? ''
     const steps = (/^ {4}export RESTIC_REPOSITORY=.*?\n\n/ms.exec(docs)?.[0] ?? 'false').replace(
       's3:s3.example.com/backups',
       s3.address,
@@ -177,6 +178,8 @@ describe('recovery from backups', { concurrency: false }, () => {
   test('a new cluster gets the state and every volume from the address, credentials and password', async () => {
     await shell('db', 'echo last > /data/value')
     await ok(n1, 'backup', 'run')
+    const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
+    assert.deepEqual(folders.map((it) => it.split('.')[1] ?? '1').toSorted(), ['1', '2', '3'])
     await Promise.all(fixture.machines.map(eraseMachine))
     rmSync(file('uploads'), { recursive: true })
     const snapshots = (): string[] =>

@@ -1,4 +1,4 @@
-// Backups of a worker's volumes to S3, on real engines, with the real restic and rsync.
+// Backups of a worker's volumes to S3 through a manager, on real engines, with the real restic and rsync.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -79,14 +79,26 @@ const backups = async (): Promise<string[]> =>
 const isPaused = async (): Promise<boolean> =>
   (await engine.docker('ps', '-q', '-f', 'status=paused')) !== ''
 
-/** Reads a file of the newest backup with restic alone. */
-async function readBackup(path: string): Promise<string> {
+/** Runs restic alone on the volume's repository. */
+async function restic(...args: string[]): Promise<string> {
   const name = readdirSync(s3.dir).find((it) => it.startsWith('volume-data-')) ?? assert.fail()
-  const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: repositoryPassword(password, name) }
-  const args = ['--no-cache', '--no-lock', '-r', join(s3.dir, name), 'dump', 'latest', path]
-  const { stdout, stderr } = await runProgram('restic', args, { env })
+  const env = {
+    ...Object.fromEntries(
+      s3.secret
+        .trim()
+        .split('\n')
+        .map((line) => line.split('=')),
+    ),
+    PATH: process.env['PATH'],
+    RESTIC_PASSWORD: repositoryPassword(password, name),
+  } as NodeJS.ProcessEnv
+  const flags = ['--no-cache', '--no-lock', '-r', `${s3.address}/${name}`]
+  const [program = '', ...words] = [...engine.host.prefix, 'restic', ...flags, ...args]
+  const { stdout, stderr } = await runProgram(program, words, { env })
   return stdout + stderr
 }
+
+const readBackup = (path: string): Promise<string> => restic('dump', 'latest', path)
 
 test('a new target says what it pauses and omits, and backs up without a request', async () => {
   const script =
@@ -196,6 +208,24 @@ test('a dump is stored and verified, and retention keeps the verified one', asyn
     (await backups()).filter((it) => it.startsWith('dump')),
     ['dump unrestorable', 'dump verified'],
   )
+})
+
+test('snapshots that no run has reported displace no backup, and are not restored', async () => {
+  await label('mesh.backup.keep=last=2')
+  await ctl('backup', 'run', 'db')
+  const ids = async () => (await ctl('backup', 'ls', '--format={{.ID}}', 'db')).split('\n')
+  const [earlier = ''] = await ids()
+  const [{ tags }] = JSON.parse(await restic('snapshots', '--json', earlier)) as [
+    { tags: string[] },
+  ]
+  const forge = () => restic('backup', ...tags.map((tag) => `--tag=${tag}`), join(dir, 'keys'))
+  await forge()
+  await ctl('backup', 'run', 'db')
+  assert.equal((await ids())[1], earlier)
+  assert.equal(await restic('dump', earlier, '/dump'), 'other\n')
+  await forge()
+  const refusal = await failureOf('volume', 'restore', 'data', '--as=copy')
+  assert.match(refusal, new RegExp(`${(await ids())[0]} on offsite[^]*has not recorded`))
 })
 
 test('a task whose checks fail after a pause is still replaced', async () => {

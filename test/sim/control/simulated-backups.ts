@@ -51,10 +51,10 @@ export function performBackups(deps: SimulatedBackupsDeps): void {
 
 async function perform(
   { view, engine, clock, random }: SimulatedBackupsDeps,
-  { Run, Volume, Backups }: BackupRepository,
+  { Run, Volume }: BackupRepository,
   report: (record: RunRecord) => void,
 ): Promise<RunRecord> {
-  if (Run?.Action === 'verify') return { Result: 'succeeded' }
+  if (Run?.Action === 'verify' || Run?.Pruning) return { Result: 'succeeded' }
   const isStopped = (): boolean => {
     if (Volume === undefined) return true
     const volume = volumeById(view().catalog, Volume.ID)
@@ -71,6 +71,5 @@ async function perform(
     .below(2 ** 32)
     .toString(16)
     .padStart(8, '0')
-  const backup = { ID, AtMs: clock.nowMs() }
-  return { Result: 'succeeded', Backups: [backup, ...Backups] }
+  return { Result: 'stored', ID, AtMs: clock.nowMs() }
 }

@@ -19,10 +19,16 @@ import { FakeMesh } from '../fakes/fake-mesh.ts'
 /** Nodes are given by index, 0 being the leader. Volumes and services have their name as their id. */
 export class BackupCluster {
   nowMs = Date.parse('2030-03-05T10:00:00Z')
-  readonly mesh = new FakeMesh(Object.assign(new FakeClock(), { nowMs: () => this.nowMs }))
+  readonly mesh: FakeMesh
   /** By `NODE KEY`. */
   readonly records = new Map<string, RunRecord>()
   #runCount = 0
+
+  /** @param nodes - The names of the nodes. Default: three. */
+  constructor(nodes?: readonly string[]) {
+    const clock = Object.assign(new FakeClock(), { nowMs: () => this.nowMs })
+    this.mesh = new FakeMesh(clock, nodes)
+  }
 
   get catalog(): CatalogReader {
     return this.mesh.view().catalog
@@ -130,14 +136,25 @@ export class BackupCluster {
     )
   }
 
-  /** Lets the node of a run report on it. The default is a good backup. */
+  /** Sets the version of meshd that a node has reported. */
+  setVersion(at: number, MeshVersion: string): void {
+    const { claims } = this.catalog.get('node', this.node(at)) ?? assert.fail()
+    const body = getBody(this.catalog, 'node', this.node(at))
+    const Description = { ...body?.Description, MeshVersion }
+    this.put('node', this.node(at), { ...body, Description }, claims)
+  }
+
+  /** Lets the node of a run report on it. The default is a good backup, which a manager then confirms. */
   reportRun(name: string, record?: RunRecord, from?: NodeId): void {
     const body = this.repository(name)
     assert.ok(body.Run, `${name} has no run`)
-    const Backups = [{ ID: body.Run.ID, AtMs: this.nowMs }, ...body.Backups]
-    const good = { Result: 'succeeded', ...(body.Run.Action === 'backup' && { Backups }) } as const
+    const good: RunRecord =
+      body.Run.Action === 'backup' && body.Run.Pruning === undefined
+        ? { Result: 'stored', ID: body.Run.ID, AtMs: this.nowMs }
+        : { Result: 'succeeded' }
     this.records.set(`${from ?? body.Run.Node} ${runRecordKey(body.Run, body)}`, record ?? good)
     this.settle()
+    if (record === undefined && this.repository(name).Run?.Pruning) this.reportRun(name)
   }
 
   #apply(changes: readonly Change[]): void {

@@ -1,6 +1,6 @@
 // `meshctl backup ls`, `run` and `verify`.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
-import { lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
+import { folderOf, lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
@@ -77,12 +77,22 @@ export async function listBackups(
 }
 
 function summaryRow(report: BackupReport, nowMs: number): ListingRow {
-  const { Target, Name, Status, Running, NextAtMs, Backups, Problem = '' } = report
+  const {
+    Target,
+    Name,
+    Status,
+    Running,
+    NextAtMs,
+    Backups,
+    Waiting = '',
+    Problem = Waiting,
+  } = report
   const age = (backup?: Backup): string =>
     backup ? `${humanDuration(nowMs - backup.AtMs)} ago` : 'never'
   const dueText = (dueMs: number): string =>
     dueMs > nowMs ? `in ${humanDuration(dueMs - nowMs)}` : 'due'
   const runText = Running && (Running.Action === 'backup' ? 'running' : 'verifying')
+  const waitText = Waiting ? 'waiting' : undefined
   const fields = {
     ID: Name,
     Volume: subjectOf(report),
@@ -92,8 +102,8 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
     LastBackup: age(Backups[0]),
     LastVerified: age(lastVerifiedOf([report])),
     Size: sizeOf(Backups[0]),
-    Next: runText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
-    Repository: Name,
+    Next: runText ?? waitText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
+    Repository: folderOf(report, Backups[0]),
     Error: Problem,
   }
   return { fields }
@@ -110,7 +120,7 @@ const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
       ID: backup.ID,
       Volume: subjectOf(report),
       Target: report.Target,
-      Repository: report.Name,
+      Repository: folderOf(report, backup),
       Time: new Date(backup.AtMs).toISOString().replace(/\.\d+/, ''),
       Age: humanDuration(nowMs - backup.AtMs),
       Size: sizeOf(backup),

@@ -20,10 +20,13 @@ export async function printPasswords(
       hint: 'see `meshctl backup ls`',
     })
   }
+  // A script gets one password for each repository: that of the folder with the newest backup.
+  const byRepository = Map.groupBy(entries, (it) => `${it.Target}/${it.Name.replace(/\.\d+$/, '')}`)
+  const newest = [...byRepository.values()].flatMap((folders) => folders.slice(0, 1))
   printListing(
     io,
     columns,
-    entries.map((it) => ({ fields: { ...it, ID: it.Password } })),
+    (flags.quiet ? newest : entries).map((it) => ({ fields: { ...it, ID: it.Password } })),
     flags,
   )
 }

@@ -7,7 +7,7 @@ import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backu
 import type { BackupSettings } from '../../labels/backup-labels.ts'
 import { usesByName, usesOfHome, type VolumeUse } from '../../volumes/users.ts'
 import { volumesNamed, volumesOf, type VolumeView } from '../../volumes/volume.ts'
-import { repositoryId, repositoryKind, stateRepositoryName } from '../repository.ts'
+import { epochFolder, repositoryId, repositoryKind, stateRepositoryName } from '../repository.ts'
 import { volumeRepositoryName, type BackupRepository } from '../repository.ts'
 import { backupTargetsOf, type BackupTarget } from '../target.ts'
 
@@ -21,6 +21,8 @@ export interface BackupSubject {
   readonly settings: BackupSettings
   /** False if a label excludes it from this target. */
   readonly isCovered: boolean
+  /** The folder that new backups go to. */
+  readonly folder: string
   /** Absent until the leader has created the object. */
   readonly stored: StoredObject | undefined
   /** The stored body, or a new one, with the current labels. */
@@ -69,7 +71,8 @@ function buildSubject(
   const body = Labels && !jsonEqual(Labels, former.Labels) ? { ...former, Labels } : former
   const settings = settingsOf(body.Labels ?? noLabels)
   const isCovered = !settings.isOff && (settings.targets?.includes(target.Name) ?? true)
-  return { id, target, volume, users, settings, isCovered, stored, body }
+  const folder = epochFolder(Name, volume?.epoch ?? 1)
+  return { id, target, volume, users, settings, isCovered, folder, stored, body }
 }
 
 function usersOf(

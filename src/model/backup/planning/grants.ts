@@ -1,22 +1,24 @@
-// Decides which nodes may open which repository, and keeps the `backup-access` objects current.
+// Decides which nodes get which passwords, and what a manager lets them do on a target.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson } from '../../catalog-object.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import { dataByName } from '../../secrets/data-object.ts'
-import { volumesOf } from '../../volumes/volume.ts'
+import { volumeById, volumesOf } from '../../volumes/volume.ts'
 import { accessKind, type RepositoryAccess } from '../access.ts'
 import { backupSubjectsOf } from './coverage.ts'
-import { repositoryId, stateRepositoryName } from '../repository.ts'
+import { foldersOf, repositoriesOf, repositoryId, stateRepositoryName } from '../repository.ts'
+import type { BackupRepository } from '../repository.ts'
 import { backupTargetByName, type BackupTarget } from '../target.ts'
+import { planSharedSecrets } from '../upgrade.ts'
 
 /** Computes a repository's password. Pure code has no hash function of its own. */
 export type DerivePassword = (targetPassword: string, repository: string) => string
 
-/** Returns what opens one repository of a target. It needs a manager's catalog. */
+/** Returns what opens one folder of a target. It needs a manager's catalog. */
 export function accessTo(
   catalog: CatalogReader,
-  { Address, StoreNode, HostKeys, Secret, Password }: BackupTarget,
+  { Address, StoreNode, HostKeys, IsReadOnly, Secret, Password }: BackupTarget,
   Repository: string,
   derive: DerivePassword,
 ): RepositoryAccess {
@@ -25,36 +27,73 @@ export function accessTo(
     Address,
     ...(StoreNode && { StoreNode }),
     ...(HostKeys && { HostKeys }),
+    ...(IsReadOnly && { IsReadOnly }),
     Repository,
     Password: derive(Password, Repository),
     ...(Credentials && { Credentials }),
   }
 }
 
-type Grant = readonly [target: BackupTarget, repository: string, node: NodeId]
+type Grant = readonly [target: BackupTarget, folder: string, node: NodeId]
 
-/** The home of a volume, and the destination of a restore while that lasts. */
-function grantsOf(catalog: CatalogReader): Grant[] {
-  const homes = backupSubjectsOf(catalog).flatMap(({ target, body, volume, isCovered }): Grant[] =>
-    volume?.home && isCovered ? [[target, body.Name, volume.home]] : [],
-  )
-  const restores = volumesOf(catalog).flatMap(({ body: { Transfer } }): Grant[] => {
+/** Lists the destinations of the restores that are under way. */
+export const restoreGrantsOf = (catalog: CatalogReader): Grant[] =>
+  volumesOf(catalog).flatMap(({ body: { Transfer } }): Grant[] => {
     if (Transfer?.Source.Kind !== 'backup') return []
     const { Target, Repository } = Transfer.Source
     const target = backupTargetByName(catalog, Target)
     return target && Repository !== stateRepositoryName ? [[target, Repository, Transfer.To]] : []
   })
-  return [...homes, ...restores]
+
+/** A home writes to the folder of its epoch, and verifies the newest backup, which may be in an earlier one. */
+function grantsOf(catalog: CatalogReader): Grant[] {
+  const homes = backupSubjectsOf(catalog).flatMap(({ target, body, volume, isCovered, folder }) => {
+    const home = isCovered ? volume?.home : null
+    const folders = [folder, ...foldersOf(body).slice(0, 1)]
+    return home ? folders.map((it): Grant => [target, it, home]) : []
+  })
+  return [...homes, ...restoreGrantsOf(catalog)]
 }
 
-/** Returns the changes after which every node has access to exactly the repositories that it needs. */
+/** What a node may do with a folder. It can always read it. */
+export interface FolderUse {
+  readonly target: BackupTarget
+  /** Present if it may also add files: the repository whose backup it is taking. */
+  readonly appendsTo?: BackupRepository
+}
+
+/** Returns what a manager lets `node` do with a folder now. It is null outside its runs and restores. */
+export function allowedUse(
+  catalog: CatalogReader,
+  targetName: string,
+  folder: string,
+  node: NodeId,
+): FolderUse | null {
+  const target = backupTargetByName(catalog, targetName)
+  if (target === undefined) return null
+  const running = repositoriesOf(catalog).find(
+    ({ Target, Volume, Run }) =>
+      Target === targetName &&
+      Run?.Node === node &&
+      Run.Folder === folder &&
+      Run.Pruning === undefined &&
+      volumeById(catalog, Volume?.ID ?? '')?.home === node,
+  )
+  if (running?.Run?.Action === 'backup' && !target.IsReadOnly) return { target, appendsTo: running }
+  const isRestoring = restoreGrantsOf(catalog).some(
+    ([from, name, to]) => from.Name === targetName && name === folder && to === node,
+  )
+  return running || isRestoring ? { target } : null
+}
+
+/** Returns the changes after which every node has exactly the passwords that it needs. */
 export function planGrants(catalog: CatalogReader, derive: DerivePassword): Change[] {
   const wanted = Map.groupBy(grantsOf(catalog), ([target, name]) => repositoryId(target.Name, name))
   const revoked = catalog.list(accessKind).filter(({ id }) => !wanted.has(id))
   const puts = [...wanted].flatMap(([id, grants]) =>
     grants.slice(0, 1).flatMap(([target, name]): Change[] => {
       const Nodes = [...new Set(grants.map(([, , node]) => node))]
-      const body = toJson({ Nodes, Access: accessTo(catalog, target, name, derive) })
+      const body = toJson({ Nodes, Access: { Password: derive(target.Password, name) } })
       const object = { kind: accessKind, id, claims: [], body }
       const stored = catalog.get(accessKind, id)
       if (stored === undefined) return [{ kind: 'create', object }]
@@ -66,5 +105,5 @@ export function planGrants(catalog: CatalogReader, derive: DerivePassword): Chan
     ref: { kind: accessKind, id },
     ifVersion: null,
   }))
-  return [...removals, ...puts]
+  return [...planSharedSecrets(catalog), ...removals, ...puts]
 }

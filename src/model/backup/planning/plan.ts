@@ -18,10 +18,13 @@ import {
   putRepository,
 } from './coverage.ts'
 import type { BackupSubject } from './coverage.ts'
-import { repositoriesOf, repositoryId, repositoryKind } from '../repository.ts'
+import { restoreGrantsOf } from './grants.ts'
+import { folderOf, hasFolder, repositoriesOf, repositoryId, repositoryKind } from '../repository.ts'
 import type { BackupAction, BackupRepository, BackupRun, TrialCheck } from '../repository.ts'
-import { runRecordKey, type RunRecord, type RunResult } from '../run-record.ts'
+import { cutBackups, runRecordKey } from '../run-record.ts'
+import type { RunRecord, RunResult, StoredSnapshot } from '../run-record.ts'
 import { backupTargetByName } from '../target.ts'
+import { explainOldNode } from '../upgrade.ts'
 
 /** What the leader knows. */
 export interface BackupPlanInput {
@@ -44,6 +47,8 @@ const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
 const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
 const maxRunMs = 2 * dayMs
+/** The managers run a program for each node that has a run. */
+const maxRunningNodes = 8
 
 /**
  * Returns the next transactions. Runs start only once nothing else is left to write, so each
@@ -51,7 +56,7 @@ const maxRunMs = 2 * dayMs
  */
 export function planBackups(input: BackupPlanInput): Change[][] {
   const subjects = backupSubjectsOf(input.catalog)
-  const hasNews = subjects.filter((subject) => isFirstBackup(subject, input))
+  const hasNews = subjects.filter((subject) => isFirstInFolder(subject, input))
   const updates = subjects.map((subject) => {
     const isStateStale = !subject.volume && hasNews.some(({ target }) => target === subject.target)
     const body = withNextTime(subject, withEndedRun(subject, input), input)
@@ -84,6 +89,8 @@ export function obstacleOf(
   if (home === undefined) return 'its home was removed from the cluster'
   if (home.state === 'down') return `its home ${home.name} is down`
   if (volume.body.Transfer !== undefined) return 'it is being moved or restored'
+  const tooOld = explainOldNode(home)
+  if (tooOld !== null) return withRemedy(`its home ${tooOld}`, `upgrade ${home.name}`)
   return volume.body.Setup === undefined ? null : `its home ${home.name} has not set it up yet`
 }
 
@@ -92,9 +99,18 @@ const recordOfRun = (
   { recordOf }: BackupPlanInput,
 ): RunRecord | undefined => body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
 
-/** After a total loss, only a backup of the state that knows the volume leads to its repository. */
-const isFirstBackup = ({ volume, body }: BackupSubject, input: BackupPlanInput): boolean =>
-  volume !== null && body.Backups.length === 0 && recordOfRun(body, input)?.Result === 'succeeded'
+/** After a total loss, only a backup of the state that lists a folder leads to it. */
+const isFirstInFolder = (
+  { volume, body, folder }: BackupSubject,
+  input: BackupPlanInput,
+): boolean =>
+  volume !== null &&
+  recordOfRun(body, input)?.Result === 'stored' &&
+  (body.Backups.length === 0 || folderOf(body, body.Backups[0]) !== folder)
+
+/** Whether a restore reads this repository. Retention could remove its backup, or move its data. */
+const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>
+  restoreGrantsOf(catalog).some(([, folder]) => hasFolder(body, folder))
 
 function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRepository {
   const { catalog, nowMs } = input
@@ -103,40 +119,105 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   const isBlocked = !subject.isCovered || obstacleOf(subject, catalog) !== null
   const body = isBlocked || !Requested ? idle : { ...idle, Requested }
   if (run === undefined) return isBlocked && Requested ? body : subject.body
+  // A leader of 0.6 has started it. The backup stays due.
+  if (run.Folder === undefined) return body
+  const fail = (Error: string): BackupRepository =>
+    withResult({ ...subject, body }, run, { Result: 'failed', Error }, nowMs)
   const record = recordOfRun(subject.body, input)
-  const end = (result: RunResult): BackupRepository =>
-    withResult({ ...subject, body }, run, result, nowMs)
-  if (record !== undefined && record.Result !== 'needs-stop') return end(record)
+  const hasEnded = record !== undefined && record.Result !== 'needs-stop'
+  if (!hasEnded && Math.abs(nowMs - run.StartedAtMs) > maxRunMs) {
+    return fail('the run did not end within two days')
+  }
+  if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
+  if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
   // The backup stays due, and starts again after the move.
   if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
   const node = nodeById(catalog, run.Node)
   if (node === undefined || node.state === 'down') {
-    return end({
-      Result: 'failed',
-      Error: `node ${node?.name ?? run.Node} was lost during the run`,
-    })
-  }
-  if (Math.abs(nowMs - run.StartedAtMs) > maxRunMs) {
-    return end({ Result: 'failed', Error: 'the run did not end within two days' })
+    return fail(`node ${node?.name ?? run.Node} was lost during the run`)
   }
   return subject.body
+}
+
+/**
+ * Applies the report of the node that has the data, which may be a hostile worker. It can add one backup,
+ * at a time within its run, or mark the newest one as verified. It cannot change the list otherwise.
+ */
+function afterReport(
+  subject: BackupSubject,
+  run: BackupRun,
+  record: RunResult | StoredSnapshot,
+  { leader, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const { body } = subject
+  const end = (result: RunResult, Backups = body.Backups): BackupRepository =>
+    withResult({ ...subject, body: { ...body, Backups } }, run, result, nowMs)
+  const invalid = { Result: 'failed', Error: 'the node has not reported a valid result' } as const
+  if (record.Result !== 'stored') {
+    if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
+    if (run.Action === 'backup') return end(invalid)
+    const mark = record.IsVerified && { VerifiedAtMs: nowMs }
+    const marked = body.Backups.map((it, index) => (index === 0 ? { ...it, ...mark } : it))
+    return end(record, marked)
+  }
+  const { ID, Bytes, Error } = record
+  if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
+  const { Dump, Folder = body.Name, ...step } = run
+  const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
+  if (Error !== undefined) return { ...body, Run }
+  const added = {
+    ID,
+    AtMs: Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
+    ...(Folder !== body.Name && { Folder }),
+    ...(Bytes !== undefined && { Bytes }),
+    ...(Dump && { IsDump: true }),
+  }
+  return { ...body, Backups: cutBackups([added, ...body.Backups]), Run }
+}
+
+/** Applies the report of the manager that prunes. The leader takes the place of one that is lost. */
+function afterPruning(
+  subject: BackupSubject,
+  run: BackupRun,
+  record: RunRecord | undefined,
+  { catalog, leader, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const end = (body: BackupRepository, result: RunResult): BackupRepository => {
+    const Error = run.Pruning?.Error
+    const ending: RunResult = Error === undefined ? result : { Result: 'failed', Error }
+    return withResult({ ...subject, body }, run, ending, nowMs)
+  }
+  const node = nodeById(catalog, run.Node)
+  if (node?.role !== 'manager' || node.state === 'down') {
+    return { ...subject.body, Run: { ...run, Node: leader } }
+  }
+  if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
+    const isWithdrawn = isBeingRead(subject.body, catalog)
+    return isWithdrawn ? end(subject.body, { Result: 'succeeded' }) : { ...subject.body, Run: run }
+  }
+  const { Removed = [], Found } = record
+  const { RecoveredFolders: _, ...complete } = subject.body
+  const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID))
+  if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
+  const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
+  return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)
 }
 
 function withResult(
   subject: BackupSubject,
   run: BackupRun,
-  { Backups = subject.body.Backups, ...result }: RunResult,
+  { Result, Error }: RunResult,
   nowMs: number,
 ): BackupRepository {
   const { NextAtMs: _due, ...body } = subject.body
-  const Failures =
-    result.Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
+  const Failures = Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
+  const result = { Result, ...(Error !== undefined && { Error }) }
   const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
-  const ended = { Backups, Outcomes: { ...body.Outcomes, [run.Action]: outcome } }
-  if (run.Action === 'verify') return { ...subject.body, ...ended }
+  const Outcomes = { ...body.Outcomes, [run.Action]: outcome }
+  if (run.Action === 'verify') return { ...subject.body, Outcomes }
   const retryAtMs = nowMs + (retryDelaysMs[Failures - 1] ?? Infinity)
   const NextAtMs = Math.min(nextBackupMs(subject, nowMs), retryAtMs)
-  return { ...body, ...ended, ...(NextAtMs < Infinity && { NextAtMs }) }
+  return { ...body, Outcomes, ...(NextAtMs < Infinity && { NextAtMs }) }
 }
 
 function withNextTime(
@@ -178,7 +259,7 @@ function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPl
 /** A volume is held for exactly as long as the node of a current run asks for it. */
 function updateHolds(input: BackupPlanInput): Change[] {
   const requests = repositoriesOf(input.catalog).filter(
-    (body) => recordOfRun(body, input)?.Result === 'needs-stop',
+    (body) => body.Run?.Action === 'backup' && recordOfRun(body, input)?.Result === 'needs-stop',
   )
   const held = new Set(requests.map(({ Volume }) => Volume?.ID))
   return volumesOf(input.catalog).flatMap((volume) => {
@@ -218,31 +299,31 @@ function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
  */
 function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): Change[][] {
   const { catalog, leader, nowMs } = input
-  const nodeOf = ({ body, volume }: BackupSubject): NodeId =>
-    body.Run?.Node ?? volume?.home ?? leader
+  const nodeOf = ({ volume }: BackupSubject): NodeId => volume?.home ?? leader
   const locksOf = (it: BackupSubject): string[] =>
     it.volume ? [nodeOf(it), ...it.users.map(({ service }) => service.id)] : ['state']
-  const locks = new Set(subjects.filter(({ body }) => body.Run !== undefined).flatMap(locksOf))
-  // Retention could remove the backup that another volume is being restored from.
-  const beingRead = volumesOf(catalog).flatMap(({ body: { Transfer } }) =>
-    Transfer?.Source.Kind === 'backup' ? Transfer.Source.Repository : [],
-  )
+  const running = subjects.filter(({ body }) => body.Run !== undefined)
+  const locks = new Set(running.flatMap(locksOf))
+  const homes = new Set(running.flatMap(({ volume }) => volume?.home ?? []))
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
-    .filter(({ body }) => !beingRead.includes(body.Name))
+    .filter(({ body }) => !isBeingRead(body, catalog))
   const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
   return due.flatMap(({ subject, action }) => {
     if (locksOf(subject).some((lock) => locks.has(lock))) return []
+    if (subject.volume && homes.size >= maxRunningNodes) return []
     const group = groupOf(subject, ready).filter(
       (it) => it === subject || action === 'backup' || it.body.Backups.length > 0,
     )
     if (group.flatMap(locksOf).some((lock) => locks.has(lock))) return []
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
+    if (subject.volume) homes.add(nodeOf(subject))
     const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
     const start = (member: BackupSubject): Change[] => {
       const { Requested: all = [], ...body } = member.body
       const Requested = all.filter((other) => other !== action)
-      const Run = { ...run, ...detailsOf(member, action, catalog) }
+      const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
+      const Run = { ...run, Folder, ...detailsOf(member, action, catalog) }
       return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
     }
     return [group.flatMap(start)]

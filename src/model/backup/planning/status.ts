@@ -11,6 +11,7 @@ import { backupSubjectsOf, keptVolumesOf, nextBackupMs, type BackupSubject } fro
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
 import { backupTargetByName, backupTargetsOf } from '../target.ts'
+import { explainOldNode, targetsToRotate } from '../upgrade.ts'
 
 /** A backup is overdue once it is late by its own interval, within these bounds. */
 const minGraceMs = 30_000
@@ -47,7 +48,8 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
     )
     .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
   const reports = backupReportsOf(catalog, nowMs)
-  return { reports, keptVolumes: keptVolumesOf(catalog).length, unserved, storedAtHome }
+  const keptVolumes = keptVolumesOf(catalog).length
+  return { reports, keptVolumes, unserved, storedAtHome, toRotate: targetsToRotate(catalog) }
 }
 
 /** A run has the environment of a service, which readers must not see. */
@@ -63,10 +65,12 @@ export function reportOf(
   nowMs: number,
 ): BackupReport {
   const { volume, users, settings } = subject
-  const Node = nodeById(catalog, volume?.home ?? '')?.name
+  const home = nodeById(catalog, volume?.home ?? '')
+  const tooOld = home && subject.isCovered ? explainOldNode(home) : null
   return {
     ...publicFields(subject.body),
-    ...(Node !== undefined && { Node }),
+    ...(home && { Node: home.name }),
+    ...(tooOld !== null && { Waiting: `its home ${tooOld}` }),
     Services: users.map(({ service }) => service.name),
     ...(volume && { Method: settings.dump === null ? settings.method : 'dump' }),
     ...statusOf(subject, catalog, nowMs),

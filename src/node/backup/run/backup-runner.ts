@@ -3,16 +3,13 @@ import { join } from 'node:path'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { grantedAccess, type RepositoryAccess } from '#model/backup/access.ts'
-import { accessTo } from '#model/backup/planning/grants.ts'
-import { repositoriesOf, repositoryId, repositoryKind } from '#model/backup/repository.ts'
-import { cutBackups, maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
-import type { RunRecord, RunResult } from '#model/backup/run-record.ts'
-import { backupTargetByName } from '#model/backup/target.ts'
+import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
+import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
+import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { Controller } from '#platform/runtime/controller.ts'
-import { repositoryPassword } from '../repository.ts'
 import type { Restic } from '../restic.ts'
+import { pruneBackups } from './prune-backups.ts'
 import {
   runFault,
   scratchRoot,
@@ -26,10 +23,14 @@ import { verifyBackups } from './trial-restore.ts'
 /** What the runner needs of the daemon. */
 export interface BackupRunnerDeps extends RunDeps {
   readonly node: Pick<MeshNode, 'publish' | 'watchCatalog' | 'isCurrent'>
-  readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
+  /** @throws MeshError if this node has no access to the folder. */
+  readonly openFolder: (target: string, folder: string, signal: AbortSignal) => Restic
   readonly log: Log
 }
 
+type StepResult = RunResult | StoredSnapshot
+
+const volumeQueue = 'volumes'
 const spec = { name: 'backup runs', kinds: [repositoryKind], resyncMs: 2000 }
 
 /**
@@ -39,22 +40,21 @@ const spec = { name: 'backup runs', kinds: [repositoryKind], resyncMs: 2000 }
 export class BackupRunner implements AsyncDisposable {
   readonly #deps: BackupRunnerDeps
   readonly #controller: Controller
-  /** The runs that this daemon has begun and that the catalog still has, with the keys of their records. */
+  /** The steps that this daemon has begun and that the catalog still has, with the keys of their records. */
   readonly #runs = new Map<string, { abort: AbortController; keys: Set<string> }>()
-  /** Ends when the last run for a volume has. The cluster's state needs no disk, and does not wait. */
-  #queue: Promise<void>
-  #stateQueue = Promise.resolve()
+  /** The end of each queue. Only the steps that use a volume's disk share one. */
+  readonly #queues = new Map<string, Promise<void>>()
 
   constructor(deps: BackupRunnerDeps) {
     this.#deps = deps
-    this.#queue = this.#cleanUp()
+    this.#queues.set(volumeQueue, this.#cleanUp())
     this.#controller = new Controller({ ...spec, pass: () => this.#reconcile() }, deps)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#controller[Symbol.dispose]()
     for (const { abort } of this.#runs.values()) abort.abort()
-    await Promise.all([this.#queue, this.#stateQueue])
+    await Promise.all(this.#queues.values())
   }
 
   #reconcile(): void {
@@ -62,7 +62,9 @@ export class BackupRunner implements AsyncDisposable {
     // A catalog from the disk may have runs that ended long ago.
     if (!node.isCurrent) return
     const items = repositoriesOf(catalog()).filter((it): it is RunItem => it.Run?.Node === self)
-    const wanted = Map.groupBy(items, ({ Run }) => Run.ID)
+    const wanted = Map.groupBy(items, (it) =>
+      it.Run.Pruning ? runRecordKey(it.Run, it) : it.Run.ID,
+    )
     for (const [id, { abort, keys }] of this.#runs) {
       if (wanted.has(id)) continue
       abort.abort()
@@ -86,8 +88,12 @@ export class BackupRunner implements AsyncDisposable {
       this.#perform(items, abort.signal, report).catch((error: unknown) =>
         this.#controller.report(error),
       )
-    if (items[0]?.Volume === undefined) this.#stateQueue = this.#stateQueue.then(perform)
-    else this.#queue = this.#queue.then(perform)
+    const [{ Run, Volume }] = items as [RunItem]
+    const name = Run.Pruning ? Run.ID : Volume ? volumeQueue : 'state'
+    const end = (this.#queues.get(name) ?? Promise.resolve()).then(perform).then(() => {
+      if (this.#queues.get(name) === end) this.#queues.delete(name)
+    })
+    this.#queues.set(name, end)
   }
 
   async #perform(
@@ -95,20 +101,21 @@ export class BackupRunner implements AsyncDisposable {
     signal: AbortSignal,
     report: (item: RunItem, record: RunRecord | null) => void,
   ): Promise<void> {
-    const { log, openRepository } = this.#deps
+    const { log, openFolder } = this.#deps
     const scope = new AsyncDisposableStack()
     const context: BackupContext = {
       ...this.#deps,
       signal,
       scope,
-      open: (item) => openRepository(this.#accessTo(item), signal),
+      open: (item, folder = item.Run.Folder ?? item.Name) =>
+        openFolder(item.Target, folder, signal),
       requestStop: (held) => {
         for (const item of held) report(item, { Result: 'needs-stop' })
         return { [Symbol.dispose]: () => held.forEach((item) => report(item, null)) }
       },
     }
-    const action = items[0]?.Run.Action
-    const results = await (action === 'verify' ? verifyBackups : takeBackups)(items, context).catch(
+    const action = items[0]?.Run.Pruning ? 'prune' : items[0]?.Run.Action
+    const results = await performStep(items, context).catch(
       (error: Error) => new Map(items.map((item) => [item, error])),
     )
     await scope
@@ -122,17 +129,6 @@ export class BackupRunner implements AsyncDisposable {
       else log.warn({ ...fields, task: item.Run.ID, reason: result.Error }, 'backup run failed')
       report(item, result)
     }
-  }
-
-  #accessTo({ Target, Name, Volume }: RunItem): RepositoryAccess {
-    const catalog = this.#deps.catalog()
-    const target = backupTargetByName(catalog, Target)
-    const access =
-      Volume === undefined
-        ? target && accessTo(catalog, target, Name, repositoryPassword)
-        : grantedAccess(catalog, repositoryId(Target, Name), this.#deps.self)
-    if (access === undefined) throw runFault(`this node has no access to the repository ${Name}`)
-    return access
   }
 
   async #cleanUp(): Promise<void> {
@@ -151,21 +147,30 @@ export class BackupRunner implements AsyncDisposable {
   }
 }
 
-/** Converts the outcome of a run to its result, cut to the bounds of a record. */
-function toResult(outcome: RunResult | Error): RunResult {
-  const {
-    Result,
-    Error: text,
-    Backups,
-  }: RunResult = 'Result' in outcome
-    ? outcome
-    : {
-        Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
-        Error: describeFault(outcome),
-      }
-  return {
-    Result,
-    ...(text !== undefined && { Error: truncateProblem(text, maxRunErrorLength) }),
-    ...(Backups && { Backups: cutBackups(Backups) }),
+async function performStep(
+  items: readonly RunItem[],
+  context: BackupContext,
+): Promise<ReadonlyMap<RunItem, StepResult | Error>> {
+  const [{ Run }] = items as [RunItem]
+  // Such a leader would record a success without listing the backup.
+  if (Run.Folder === undefined) {
+    throw runFault('backups on this node wait until the leader is upgraded', 'upgrade all managers')
   }
+  if (Run.Pruning) return pruneBackups(items, context)
+  return Run.Action === 'verify' ? verifyBackups(items, context) : takeBackups(items, context)
+}
+
+/** Converts the outcome of a step to its result, cut to the bounds of a record. */
+function toResult(outcome: StepResult | Error): StepResult {
+  const result: StepResult =
+    'Result' in outcome
+      ? outcome
+      : {
+          Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
+          Error: describeFault(outcome),
+        }
+  const { Error: text } = result
+  return text === undefined
+    ? result
+    : { ...result, Error: truncateProblem(text, maxRunErrorLength) }
 }

@@ -43,8 +43,12 @@ export interface BackupContext extends RunDeps {
   readonly signal: AbortSignal
   /** Deletes the run's scratch folders at its end. */
   readonly scope: AsyncDisposableStack
-  /** @throws MeshError if this node has no access to the repository. */
-  readonly open: (item: RunItem) => Restic
+  /**
+   * Opens a folder of a repository, by default that of its run.
+   *
+   * @throws MeshError if this node has no access to it.
+   */
+  readonly open: (item: RunItem, folder?: string) => Restic
   /** Asks the leader to hold these volumes until disposal. */
   readonly requestStop: (items: readonly RunItem[]) => Disposable
 }

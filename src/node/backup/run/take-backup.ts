@@ -1,18 +1,10 @@
-// Stores one backup for each repository of a run, and then removes those that have expired.
-import { describeFault } from '#mesh/base/mesh-error.ts'
-import type { Backup } from '#model/backup/repository.ts'
-import { expiredBackups } from '#model/backup/retention.ts'
-import type { RunResult } from '#model/backup/run-record.ts'
-import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+// The first step of a backup: stores one snapshot for each repository of a run.
+import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
+import type { StoredSnapshot } from '#model/backup/run-record.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
-import type { Restic, ResticSnapshot, ResticSummary } from '../restic.ts'
-import { requireEngine, runFault, type BackupContext, type RunItem } from './run-context.ts'
+import type { Restic } from '../restic.ts'
+import { requireEngine, type BackupContext, type RunItem } from './run-context.ts'
 import { stageVolumes, type StagedData } from './stage-volumes.ts'
-
-/** Marks a snapshot that holds the file `dump`. */
-const dumpTag = 'dump'
-const runTag = (id = ''): string => `run=${id}`
-const shortId = (id: string): string => id.slice(0, 8)
 
 /**
  * Backs up the repositories of one run.
@@ -23,26 +15,23 @@ const shortId = (id: string): string => id.slice(0, 8)
 export async function takeBackups(
   items: readonly RunItem[],
   context: BackupContext,
-): Promise<Map<RunItem, RunResult | Error>> {
-  for (const item of items) {
-    const restic = context.open(item)
-    await restic.ensure()
-    await restic.unlock()
-  }
+): Promise<Map<RunItem, StoredSnapshot | Error>> {
+  const opened = items.map((item) => [item, context.open(item)] as const)
+  for (const [, restic] of opened) await restic.prepare()
   const staged = await stageVolumes(
     items.filter(({ Volume }) => Volume !== undefined),
     context,
   )
   // One time for all, so that `--at` selects the backups that were copied together.
   const timeMs = context.clock.nowMs()
-  const results = new Map<RunItem, RunResult | Error>()
-  for (const item of items) {
+  const results = new Map<RunItem, StoredSnapshot | Error>()
+  for (const [item, restic] of opened) {
     const data = staged.get(item)
     results.set(
       item,
       data instanceof Error
         ? data
-        : await store(item, data, timeMs, context).catch((error: Error) => error),
+        : await store(item, restic, data, timeMs, context).catch((error: Error) => error),
     )
   }
   return results
@@ -51,15 +40,14 @@ export async function takeBackups(
 /** @param data - Absent for the cluster's state. */
 async function store(
   item: RunItem,
+  restic: Restic,
   data: StagedData | undefined,
   timeMs: number,
   context: BackupContext,
-): Promise<RunResult> {
-  const restic = context.open(item)
+): Promise<StoredSnapshot> {
   const { state } = context
-  const clusterTag = `cluster=${context.clusterId}`
-  const tags = [clusterTag, runTag(item.Run.ID)]
-  const summary = await (data === undefined
+  const tags = [clusterTag(context.clusterId), runTag(item.Run.ID)]
+  const { id, bytes, error } = await (data === undefined
     ? restic.backupBytes(state.name, await state.encode(), tags)
     : restic.backup({
         cwd: data.parent,
@@ -68,7 +56,8 @@ async function store(
         isForced: data.isLive !== true,
         tags: [...tags, ...(await contentTags(data, context))],
       }))
-  return applyRetention(item, summary, clusterTag, restic)
+  const stored = { ID: id.slice(0, 8), AtMs: timeMs, Bytes: bytes }
+  return { Result: 'stored', ...stored, ...(error !== undefined && { Error: error }) }
 }
 
 async function contentTags({ name }: StagedData, context: BackupContext): Promise<string[]> {
@@ -77,42 +66,3 @@ async function contentTags({ name }: StagedData, context: BackupContext): Promis
   const idRange = idRangeOf(await requireEngine(context).volumes.dataRoot())
   return idRange === '' ? [] : [`userns=${idRange}`]
 }
-
-/** The backups of another cluster, such as the one that this was recovered from, are never removed. */
-async function applyRetention(
-  { Run, Backups: known, Outcomes: { backup: last }, Labels = {} }: RunItem,
-  summary: ResticSummary,
-  clusterTag: string,
-  restic: Restic,
-): Promise<RunResult> {
-  const snapshots = await restic.snapshots()
-  const own = snapshots.find(({ id }) => id.startsWith(summary.id))
-  if (own === undefined)
-    throw runFault('the target does not list the snapshot that was just stored')
-  // An interrupted attempt may have left a snapshot that nothing has confirmed as complete.
-  const doubtfulTags = [runTag(Run.ID), ...(last?.Result === 'failed' ? [runTag(last.RunID)] : [])]
-  const ours = snapshots.filter((it) => it !== own && it.tags.includes(clusterTag))
-  const doubtful = ours.filter(({ tags }) => tags.some((tag) => doubtfulTags.includes(tag)))
-  const confirmed = known.filter(({ ID }) => snapshots.some(({ id }) => id.startsWith(ID)))
-  const unlisted = ours.filter(
-    (it) => !doubtful.includes(it) && !known.some(({ ID }) => it.id.startsWith(ID)),
-  )
-  const earlier = [...confirmed, ...unlisted.toReversed().map(toBackup)]
-  const added = { ...toBackup(own), Bytes: summary.bytes }
-  const expired = expiredBackups(added, earlier, backupSettingsOf(Labels).keep).filter(({ ID }) =>
-    ours.some(({ id }) => id.startsWith(ID)),
-  )
-  try {
-    await restic.forget([...doubtful.map(({ id }) => id), ...expired.map(({ ID }) => ID)])
-  } catch (error) {
-    const Error = `the backup was stored, but old ones were not removed: ${describeFault(error)}`
-    return { Result: 'succeeded', Error, Backups: [added, ...earlier] }
-  }
-  return { Result: 'succeeded', Backups: [added, ...earlier.filter((it) => !expired.includes(it))] }
-}
-
-const toBackup = ({ id, timeMs, tags }: ResticSnapshot): Backup => ({
-  ID: shortId(id),
-  AtMs: timeMs,
-  ...(tags.includes(dumpTag) && { IsDump: true }),
-})

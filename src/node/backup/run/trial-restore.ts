@@ -44,14 +44,11 @@ export async function verifyBackups(
   for (const ofService of Map.groupBy(mounts, ({ check }) => check.ServiceID).values()) {
     await runCheck(ofService, context)
   }
-  const VerifiedAtMs = context.clock.nowMs()
   return new Map(
-    items.map((item) => {
-      const Backups = item.Backups.map((it, index) =>
-        index === 0 && complete.has(item) ? { ...it, VerifiedAtMs } : it,
-      )
-      return [item, { Result: 'succeeded', Backups }]
-    }),
+    items.map((item) => [
+      item,
+      { Result: 'succeeded', ...(complete.has(item) && { IsVerified: true }) },
+    ]),
   )
 }
 

@@ -3,7 +3,7 @@ import type { Writable } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
-import { volumeRepositoryName } from '#model/backup/repository.ts'
+import { volumeRepositoryName, type Backup } from '#model/backup/repository.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { createVolume, volumesOf } from '#model/volumes/volume.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
@@ -30,7 +30,7 @@ function fakeRestic(
   const readFile = async (id: string) => (await list()).find((it) => it.id.startsWith(id))?.content
   const copyFile = async (id: string, _file: string, to: Writable) =>
     void to.write(await readFile(id))
-  return { snapshots: list, readFile, copyFile } as unknown as Restic
+  return { snapshots: list, sizeOf: async () => 0, readFile, copyFile } as unknown as Restic
 }
 
 /** A snapshot of `hours` ago, whose id repeats `digit`. */
@@ -39,6 +39,13 @@ export const snapshotOf = (digit: string, hours: number, ...tags: string[]): Res
   timeMs: Date.now() - hours * 3_600_000,
   tags,
   paths: [],
+})
+
+/** The entry of a snapshot in the catalog. */
+export const toBackup = ({ id, timeMs, tags }: ResticSnapshot): Backup => ({
+  ID: id.slice(0, 8),
+  AtMs: timeMs,
+  ...(tags.includes('dump') && { IsDump: true }),
 })
 
 /** @param nodes - The names of the managers, which all have an engine. */
@@ -82,7 +89,7 @@ export async function startCluster(targets: FakeTargets = new Map(), nodes?: rea
       ])
       return id
     },
-    /** Gives a volume a repository. With null, its target cannot be read. */
+    /** Gives a volume a repository. Its snapshots are listed, unless `more` has a list. With null, its target cannot be read. */
     addBackups(
       Target: string,
       volume: string,
@@ -95,7 +102,7 @@ export async function startCluster(targets: FakeTargets = new Map(), nodes?: rea
         Target,
         Name,
         Volume,
-        Backups: [],
+        Backups: (snapshots ?? []).map(toBackup).toReversed(),
         Outcomes: {},
         ...more,
       })

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { obstacleOf } from '#model/backup/planning/plan.ts'
+import { repositoriesOf } from '#model/backup/repository.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { presetLabelsOf } from '#model/cluster/node-preset.ts'
 import { nodeById } from '#model/node.ts'
@@ -61,6 +62,7 @@ test('volumes arrive before services and targets last, with the new address and 
   const catalog = cluster.catalog()
   assert.equal(nodeById(catalog, cluster.volumes()[0]?.Home ?? ''), undefined)
   assert.equal(backupTargetsOf(catalog)[0]?.Address, Address)
+  assert.deepEqual(repositoriesOf(catalog)[0]?.RecoveredFolders, ['volume-data-data0000'])
   assert.equal(dataByName(catalog, 'secret', 'keys')?.body.Spec.Data, btoa('id:new'))
   assert.deepEqual(nodeById(catalog, cluster.node(0))?.body.Spec.Labels, { was: 'n2' })
   assert.deepEqual(presetLabelsOf(catalog, 'n3'), { was: 'n3' })

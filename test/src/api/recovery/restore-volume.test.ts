@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { toJson, typedBody } from '#model/catalog-object.ts'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
-import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
 test('a restore states the age of the newest good backup, and changes nothing unless confirmed', async () => {
   await using cluster = await startCluster()
@@ -9,7 +10,8 @@ test('a restore states the age of the newest good backup, and changes nothing un
   cluster.addVolume('data')
   const Outcomes = { backup: { RunID: 'bad', Result: 'failed', EndedAtMs: 0, Failures: 1 } }
   const snapshots = [snapshotOf('a', 30), snapshotOf('b', 5), snapshotOf('c', 1, 'run=bad')]
-  cluster.addBackups('offsite', 'data', snapshots, { Outcomes })
+  const Backups = snapshots.slice(0, 2).map(toBackup).toReversed()
+  cluster.addBackups('offsite', 'data', snapshots, { Backups, Outcomes })
   const restore = (...flags: string[]) => cluster.meshctl('volume', 'restore', 'data', ...flags)
   const { code, out } = await restore()
   assert.match(out, /The backup of data is 5 hours old .*: bbbbbbbb on offsite, not verified/)
@@ -24,6 +26,59 @@ test('a restore states the age of the newest good backup, and changes nothing un
   assert.equal((await restore('--at', '2001-01-01')).code, 3)
   assert.equal((await restore('--at', 'soon')).code, 2)
   assert.match((await restore('--as', 'data')).err, /already exists/)
+})
+
+test('a snapshot that the catalog does not list is used only by its id, or after a recovery', async () => {
+  await using cluster = await startCluster()
+  cluster.addTarget('offsite')
+  const listed = snapshotOf('a', 30)
+  const snapshots = [listed, snapshotOf('b', 5), snapshotOf('c', -100)]
+  for (const name of ['data', 'recovered', 'bare']) cluster.addVolume(name)
+  const Backups = [toBackup(listed)]
+  cluster.addBackups('offsite', 'data', snapshots, { Backups })
+  cluster.addBackups('offsite', 'recovered', snapshots.slice(0, 2), {
+    Backups,
+    RecoveredFolders: ['volume-recovered-recovere'],
+  })
+  cluster.addBackups('offsite', 'bare', snapshots, { Backups: [] })
+  const restore = (...args: string[]) => cluster.meshctl('volume', 'restore', ...args)
+  const newest = await restore('data')
+  assert.match(newest.out, /aaaaaaaa on offsite/)
+  assert.match(newest.err, /has not recorded .* --at cccccccc selects it/)
+  assert.match((await restore('data', '--at', '1h')).out, /aaaaaaaa/)
+  for (const args of [['data', '--at', 'bbbbbbbb'], ['recovered']]) {
+    const { out, err } = await restore(...args)
+    assert.match(out, /bbbbbbbb on offsite/)
+    assert.match(err, /no manager has a record of backup bbbbbbbb/)
+  }
+  assert.match((await restore('bare')).err, /has no backup[^]*--at cccccccc/)
+})
+
+test('a restore reads the folder of its backup, and needs a node that is upgraded', async () => {
+  await using cluster = await startCluster()
+  cluster.addTarget('offsite')
+  cluster.addVolume('data')
+  const first = snapshotOf('a', 30)
+  const second = snapshotOf('b', 5)
+  const Folder = 'volume-data-data0000.2'
+  const Backups = [{ ...toBackup(second), Folder }, toBackup(first)]
+  cluster.addBackups('offsite', 'data', [first], { Backups })
+  cluster.targets.set(`s3:host/offsite/${Folder}`, [second])
+  const post = (body: object) => cluster.api.call('POST', '/mesh/volumes/data/restore', body)
+  const folderAt = async (At?: string) =>
+    ((await post({ At })).json as VolumeRestorePlan).Backups[0]?.Repository
+  assert.deepEqual([await folderAt(), await folderAt('aaaaaaaa')], [Folder, Folder.slice(0, -2)])
+  const passwords = async (...flags: string[]) =>
+    (await cluster.meshctl('backup', 'password', ...flags, 'data')).out.match(/[\da-f]{64}/g)
+  const all = await passwords()
+  assert.deepEqual([all?.length, await passwords('-q')], [2, all?.slice(0, 1)])
+
+  const { mesh } = cluster.api
+  const stored = mesh.view().catalog.get('node', cluster.node(1)) ?? assert.fail()
+  const node = typedBody('node', stored)
+  const body = toJson({ ...node, Description: { ...node.Description, MeshVersion: '0.6.0' } })
+  mesh.apply([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
+  assert.match((await post({})).text, /cannot restore on n2.*runs meshd 0\.6\.0/)
 })
 
 test('a target that responds is preferred, with a warning about the other', async () => {

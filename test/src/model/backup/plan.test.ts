@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { grantedAccess } from '#model/backup/access.ts'
+import { grantedPassword } from '#model/backup/access.ts'
+import { allowedUse } from '#model/backup/planning/grants.ts'
 import { skippedMountsOf } from '#model/backup/planning/status.ts'
-import { repositoriesOf, repositoryId } from '#model/backup/repository.ts'
+import { repositoriesOf } from '#model/backup/repository.ts'
+import type { RunRecord } from '#model/backup/run-record.ts'
+import { nameClaim } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { backupsCheck } from '#model/diagnosis/backup-rules.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
@@ -129,6 +132,17 @@ describe('a run', () => {
     assert.deepEqual(cluster.running, ['backup replica', 'backup unused'])
   })
 
+  test('starts on at most eight nodes at a time', () => {
+    const nodes = Array.from({ length: 10 }, (_, at) => `n${at + 1}`)
+    const cluster = new BackupCluster(nodes)
+    for (const at of nodes.keys()) cluster.addVolume(`v${at}`, at)
+    cluster.addTarget()
+    cluster.settle()
+    cluster.settle(minute)
+    cluster.reportRun('v0')
+    assert.deepEqual([cluster.running.length, cluster.running.includes('backup v8')], [8, true])
+  })
+
   test('ends only by the record of its own node', () => {
     const cluster = started()
     cluster.reportRun('data', undefined, cluster.node(2))
@@ -204,6 +218,17 @@ describe('doctor', () => {
     assert.equal(cluster.report('data').Status, 'ok')
     cluster.settle(day)
     assert.equal(cluster.report('data').Status, 'overdue')
+  })
+
+  test('names the managers that cannot serve backups, and believes no worker', () => {
+    const { mesh, nowMs } = backedUp()
+    const base = examinationOf({ view: mesh.view(), nowMs })
+    const observation = { backupProblems: ['rclone is not installed (try: install it)'] }
+    const nodes = ['manager', 'manager', 'worker'].map((role, at) => {
+      return { name: `n${at + 1}`, role, result: { kind: 'observed', observation } }
+    }) as unknown as typeof base.nodes
+    const [finding, ...others] = backupsCheck.findings({ ...base, nodes }, null as never)
+    assert.deepEqual([finding?.Nodes, finding?.Remedy, others], [['n1', 'n2'], 'install it', []])
   })
 
   test('reports a failed trial restore', () => {
@@ -291,15 +316,31 @@ describe('what is backed up', () => {
 const seenBy = (cluster: BackupCluster, at: number): string =>
   JSON.stringify(meshPolicy.project(cluster.catalog, cluster.node(at)))
 
+function useOf(cluster: BackupCluster, at: number, folder = 'volume-data-data'): string {
+  const use = allowedUse(cluster.catalog, 'offsite', folder, cluster.node(at))
+  return use === null ? 'none' : use.appendsTo ? 'append' : 'read'
+}
+
+function addSecret(cluster: BackupCluster, Name: string, Revision: number): void {
+  cluster.put('data-name', Name, {}, [nameClaim('secret', Name)])
+  const Spec = { Name, Data: 'credentials' }
+  cluster.put('secret', `${Name}${Revision}`, { Spec, NameID: Name, Revision })
+}
+
 describe('a worker', () => {
   test('gets only the passwords of its own volumes, and does not save them', () => {
     const cluster = started()
+    addSecret(cluster, 'keys', 1)
+    cluster.addTarget('offsite', { Secret: 'keys' })
     cluster.addTarget('spare', { StoreNode: cluster.node(2) })
     cluster.settle()
     assert.match(seenBy(cluster, 1), /"Password":"13-volume-data-data"/)
-    assert.doesNotMatch(seenBy(cluster, 1), /main-password|13-cluster/)
-    assert.match(seenBy(cluster, 2), /spare\/volume-data-data/)
-    assert.doesNotMatch(seenBy(cluster, 2), /Password|offsite/)
+    assert.doesNotMatch(seenBy(cluster, 1), /main-password|13-cluster|credentials/)
+    assert.doesNotMatch(seenBy(cluster, 2), /Password|offsite|spare/)
+    // A leader of 0.6 writes the credentials into the object.
+    const Access = { Password: 'own', Credentials: 'credentials' }
+    cluster.put('backup-access', 'offsite/old', { Nodes: [cluster.node(1)], Access })
+    assert.doesNotMatch(seenBy(cluster, 1), /credentials/)
     assert.ok(meshPolicy.unsavedKinds.includes('backup-access'))
     for (const kind of ['target', 'access', 'repository']) {
       assert.equal(rowOf(`backup-${kind}`)?.debug, 'private')
@@ -309,8 +350,10 @@ describe('a worker', () => {
   test('has the password of a repository that it restores from only meanwhile', () => {
     const cluster = backedUp()
     const Repository = cluster.repository('data').Name
-    const access = () =>
-      grantedAccess(cluster.catalog, repositoryId('offsite', Repository), cluster.node(2))
+    const access = () => [
+      grantedPassword(cluster.catalog, 'offsite', Repository, cluster.node(2)),
+      useOf(cluster, 2),
+    ]
     const source = {
       Kind: 'backup',
       Target: 'offsite',
@@ -320,9 +363,168 @@ describe('a worker', () => {
     } as const
     cluster.changeVolume('data', { Transfer: transferTo(cluster, 2, source) })
     cluster.settle()
-    assert.equal(access()?.Repository, Repository)
+    assert.deepEqual(access(), [`13-${Repository}`, 'read'])
+    assert.equal(useOf(cluster, 2, `${Repository}.2`), 'none')
     cluster.changeVolume('data', { Transfer: undefined })
     cluster.settle()
-    assert.equal(access(), undefined)
+    assert.deepEqual(access(), [undefined, 'none'])
+  })
+
+  test('appends only during its own backup, and reads only during its own trial restore', () => {
+    const cluster = started()
+    const uses = () => [useOf(cluster, 1), useOf(cluster, 2), useOf(cluster, 1, 'cluster')].join()
+    assert.equal(uses(), 'append,none,none')
+    cluster.reportRun('data', { Result: 'stored', ID: 'a', AtMs: 0 })
+    assert.equal(uses(), 'none,none,none')
+    cluster.reportRun('data')
+    cluster.request('verify', 'data')
+    assert.equal(uses(), 'read,none,none')
+  })
+
+  test('that is no longer the home loses its access at once, and never has the next password', () => {
+    const cluster = backedUp()
+    cluster.request('backup', 'data')
+    cluster.changeVolume('data', { Home: cluster.node(2), Epoch: 2 })
+    assert.equal(useOf(cluster, 1), 'none')
+    cluster.settle()
+    cluster.request('backup', 'data')
+    assert.doesNotMatch(seenBy(cluster, 1), /Password/)
+    const next = 'volume-data-data.2'
+    assert.deepEqual([useOf(cluster, 2), useOf(cluster, 2, next)], ['none', 'append'])
+    assert.equal(cluster.repository('cluster').Run, undefined)
+    cluster.reportRun('data')
+    const folders = cluster.repository('data').Backups.map(({ Folder }) => Folder)
+    assert.deepEqual(folders, [next, undefined])
+    assert.equal(cluster.repository('cluster').Run?.Action, 'backup')
+  })
+
+  test('can neither unlist, redate nor repeat a backup by its report', () => {
+    const cluster = backedUp()
+    const before = cluster.repository('data').Backups
+    const { ID } = before[0] ?? assert.fail()
+    const lists = { Removed: [ID], Found: [{ ID: 'forged', AtMs: 0 }] }
+    const records: RunRecord[] = [
+      { Result: 'succeeded', IsVerified: true, ...lists },
+      { Result: 'failed', ...lists },
+      { Result: 'stored', ID, AtMs: cluster.nowMs },
+    ]
+    for (const record of records) {
+      cluster.request('backup', 'data')
+      cluster.reportRun('data', record)
+      const { Backups, Status } = cluster.report('data')
+      assert.deepEqual([Backups, Status], [before, 'failed'])
+    }
+    for (const record of [
+      { Result: 'stored', ID: 'b', AtMs: 0 },
+      { Result: 'succeeded', ...lists },
+    ] as const) {
+      cluster.request('verify', 'data')
+      cluster.reportRun('data', record)
+      assert.deepEqual(cluster.repository('data').Backups, before)
+    }
+    for (const AtMs of [0, 8e15]) {
+      cluster.request('backup', 'data')
+      cluster.reportRun('data', { Result: 'stored', ID: `at${AtMs}`, AtMs })
+      assert.equal(cluster.repository('data').Backups[0]?.AtMs, cluster.nowMs)
+      cluster.reportRun('data', { Result: 'succeeded', ...lists }, cluster.node(1))
+      cluster.reportRun('data')
+    }
+    assert.deepEqual(cluster.repository('data').Backups.slice(2), before)
+  })
+})
+
+function pruning(Error?: string): BackupCluster {
+  const cluster = backedUp()
+  cluster.request('backup', 'data')
+  cluster.reportRun('data', { Result: 'stored', ID: 'new', AtMs: 0, ...(Error && { Error }) })
+  return cluster
+}
+const idsOf = (cluster: BackupCluster) => cluster.repository('data').Backups.map(({ ID }) => ID)
+
+describe('the pruning after a backup', () => {
+  test('runs on the leader, whose report unlists what it has removed', () => {
+    const cluster = pruning()
+    assert.equal(cluster.repository('data').Run?.Node, cluster.node(0))
+    cluster.reportRun('data', { Result: 'succeeded', Removed: idsOf(cluster).slice(1) })
+    assert.deepEqual([idsOf(cluster), cluster.report('data').Status], [['new'], 'ok'])
+  })
+
+  test('of an incomplete snapshot lists nothing, and the backup fails', () => {
+    const cluster = pruning('a file is unreadable')
+    cluster.reportRun('data')
+    assert.ok(!idsOf(cluster).includes('new'))
+    assert.equal(cluster.report('data').Problem, 'a file is unreadable')
+  })
+
+  test('leaves a manager that is lost, and gives way to a restore with the new backup listed', () => {
+    const cluster = pruning()
+    const body = cluster.repository('data')
+    const Run = { ...body.Run, Node: cluster.node(2) }
+    cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Run })
+    cluster.setNodeState(2, 'down')
+    cluster.settle()
+    assert.equal(cluster.repository('data').Run?.Node, cluster.node(0))
+    const source = { Target: 'offsite', Repository: body.Name, Snapshot: '', TakenAt: '' }
+    cluster.changeVolume('data', {
+      Transfer: transferTo(cluster, 1, { Kind: 'backup', ...source }),
+    })
+    cluster.settle()
+    assert.deepEqual([cluster.running, idsOf(cluster)[0]], [[], 'new'])
+  })
+
+  test('lists the backups of a lost cluster once', () => {
+    const cluster = pruning()
+    const body = cluster.repository('data')
+    cluster.put('backup-repository', `offsite/${body.Name}`, {
+      ...body,
+      RecoveredFolders: [body.Name],
+    })
+    cluster.reportRun('data', {
+      Result: 'succeeded',
+      Found: [{ ID: 'found', AtMs: cluster.nowMs }],
+    })
+    assert.deepEqual(idsOf(cluster).slice(0, 2), ['new', 'found'])
+    assert.equal(cluster.repository('data').RecoveredFolders, undefined)
+  })
+})
+
+describe('an upgrade from 0.6', () => {
+  test('lets the backups of an old home wait, says so, and reports them as overdue', () => {
+    const cluster = backedUp()
+    cluster.setVersion(1, '0.6.0')
+    cluster.settle(14 * hour)
+    const warning = 'warning: the backups of data wait, because n2 runs an earlier version'
+    assert.deepEqual([cluster.running, findingsOf(cluster)], [[], [warning]])
+    cluster.settle(hour)
+    assert.match(findingsOf(cluster).join(), /^error: .* overdue: its home n2 runs meshd 0\.6\.0/)
+    cluster.setVersion(1, '0.7.0')
+    cluster.settle()
+    assert.deepEqual(cluster.running, ['backup data'])
+  })
+
+  test('starts the run of an old leader again', () => {
+    const cluster = started()
+    const body = cluster.repository('data')
+    const { Folder: _, ...Run } = body.Run ?? assert.fail()
+    cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Run })
+    cluster.settle()
+    assert.equal(cluster.repository('data').Run?.Folder, body.Name)
+  })
+
+  test('names a secret until it is rotated after the last manager', () => {
+    const cluster = backedUp()
+    const isNamed = (revision: number): boolean => {
+      addSecret(cluster, 'keys', revision)
+      cluster.settle()
+      return reportOf(cluster).Findings.some(({ Remedy }) => Remedy.includes('secret rotate keys'))
+    }
+    cluster.addTarget('offsite', { Secret: 'keys', SharedSecretID: '' })
+    assert.ok(!isNamed(1))
+    cluster.addTarget('offsite', { Secret: 'keys' })
+    assert.ok(isNamed(1))
+    cluster.setVersion(2, '0.6.0')
+    assert.ok(isNamed(2))
+    cluster.setVersion(2, '0.7.0')
+    assert.deepEqual([isNamed(2), isNamed(3)], [true, false])
   })
 })

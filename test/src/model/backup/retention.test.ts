@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { describe, test } from 'node:test'
 import type { Backup } from '#model/backup/repository.ts'
-import { expiredBackups } from '#model/backup/retention.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { expiredBackups, planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { cutBackups, maxListedBackups } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -42,11 +43,11 @@ test('the newest verified backup, a backup of the other form and one from the fu
 })
 
 test('a list that is cut keeps its newest verified backup', () => {
-  const backups = Array.from({ length: 300 }, (_, at) =>
-    on(String(at), at >= 200 ? { VerifiedAtMs: 1 } : {}),
+  const backups = Array.from({ length: 1300 }, (_, at) =>
+    on(String(at), at >= 1200 ? { VerifiedAtMs: 1 } : {}),
   )
   const cut = cutBackups(backups)
-  assert.deepEqual([cut.length, cut[0]?.ID, cut.at(-1)?.ID], [maxListedBackups, '0', '200'])
+  assert.deepEqual([cut.length, cut[0]?.ID, cut.at(-1)?.ID], [maxListedBackups, '0', '1200'])
 })
 
 test('malformed backup labels are rejected, and valid ones are read', () => {
@@ -66,4 +67,66 @@ test('malformed backup labels are rejected, and valid ones are read', () => {
   assert.deepEqual(parseMeshLabels(labels).problems, [])
   const { isOff, keep, targets } = backupSettingsOf(labels)
   assert.deepEqual([isOff, keep, targets], [true, { hourly: 2, yearly: 1 }, ['a', 'b']])
+})
+
+const snapshot = (id: string, timeMs: number, ...tags: string[]): TargetSnapshot => {
+  return { id: id.repeat(64), folder: 'r', timeMs, tags }
+}
+
+describe('the pruning', () => {
+  const day = 86_400_000
+  /** One backup a day, `a` being the oldest. The run has reported `d`. */
+  const stored = ['a', 'b', 'c', 'd'].map((id, at) =>
+    snapshot(id, at * day, 'cluster=us', `run=${id}`),
+  )
+  const Run = {
+    ID: 'd',
+    Action: 'backup',
+    Node: nodeId('n'),
+    StartedAtMs: 3 * day,
+    Pruning: {},
+  } as const
+  const repository = {
+    Target: 't',
+    Name: 'r',
+    Labels: { 'mesh.backup.keep': 'last=3' },
+    Backups: stored.map(({ id, timeMs }) => ({ ID: id.slice(0, 8), AtMs: timeMs })).toReversed(),
+    Outcomes: {},
+    Run,
+  }
+  const forgotten = (snapshots: readonly TargetSnapshot[], fields: object = {}): string =>
+    planPruning({ ...repository, ...fields }, snapshots, 'us')
+      .forget.map(({ id }) => id[0])
+      .join('')
+
+  test('counts no snapshot that the catalog does not list, and removes only those of the run', () => {
+    const flood = ['1', '2', '3', '4'].map((id) => snapshot(id, 3 * day - 1, 'cluster=us'))
+    assert.equal(forgotten([...stored, ...flood, snapshot('5', 0, 'run=d')]), 'a5')
+  })
+
+  test('removes nothing unless the target has the snapshot of this run', () => {
+    for (const last of [[], [snapshot('d', 0, 'cluster=us', 'run=earlier')]]) {
+      const plan = planPruning(repository, [...stored.slice(0, 3), ...last], 'us')
+      assert.deepEqual(plan, { isConfirmed: false, forget: [], missing: ['dddddddd'] })
+    }
+  })
+
+  test('does not count a listed backup that the target lacks', () => {
+    assert.equal(forgotten(stored.toSpliced(2, 1)), '')
+  })
+
+  test('removes only the snapshot of a run that is incomplete', () => {
+    const fields = { Run: { ...Run, ID: 'e', Pruning: { Error: 'unreadable' } } }
+    assert.equal(forgotten([...stored, snapshot('e', 4 * day, 'run=e')], fields), 'e')
+  })
+
+  test('finds only the earlier backups of another cluster, and only after a recovery', () => {
+    const others = [snapshot('1', day), snapshot('2', 9 * day), snapshot('3', day, 'cluster=us')]
+    const found = (fields: object) =>
+      planPruning({ ...repository, ...fields }, [...stored, ...others], 'us').found
+    assert.deepEqual(
+      [found({}), found({ RecoveredFolders: ['r'] })],
+      [undefined, [{ ID: '11111111', AtMs: day }]],
+    )
+  })
 })

@@ -49,12 +49,36 @@ test('a repository that cannot be read is not created again', async (t) => {
   assert.doesNotMatch(calls(), /init/)
 })
 
-test('an incomplete snapshot is removed', async (t) => {
+test('an incomplete snapshot is reported with its error', async (t) => {
   const counts = { total_files_processed: 1, total_bytes_processed: 1, data_added: 1 }
   const summary = JSON.stringify({ message_type: 'summary', snapshot_id: '0123abcd', ...counts })
-  const calls = fakeRestic(t, `echo '${summary}'; exit 3`)
-  await assert.rejects(new Restic(repository).backup({ cwd: '/', paths: ['a'] }), /exit code 3/)
-  assert.match(calls(), /forget 0123abcd/)
+  fakeRestic(t, `echo '${summary}'; exit 3`)
+  const { id, error = '' } = await new Restic(repository).backup({ cwd: '/', paths: ['a'] })
+  assert.equal(id, '0123abcd')
+  assert.match(error, /exit code 3/)
+})
+
+for (const [counts, isChecked] of [
+  ['used: 3 blobs / 1 B', false],
+  ['used: 3 blobs / 1 B\nduplicates: 1 blobs / 1 B', true],
+  ['another format', true],
+] as const) {
+  test(`a prune ${isChecked ? 'needs' : 'skips'} a check of all data after ${JSON.stringify(counts)}`, async (t) => {
+    const calls = fakeRestic(t, `echo "${counts}"; [ "$2" != check ]`)
+    const isPruned = await new Restic(repository).forget(['0123abcd']).then(
+      () => true,
+      () => false,
+    )
+    assert.deepEqual([isPruned, calls().endsWith('--prune 0123abcd\n')], [!isChecked, !isChecked])
+  })
+}
+
+test('an unreadable index is repaired once, but not on a read-only target', async (t) => {
+  const calls = fakeRestic(t, '[ "$2" != stats ] || ! echo ciphertext verification failed >&2')
+  await assert.rejects(new Restic({ ...repository, isReadOnly: true }).sizeOf('a'), /ciphertext/)
+  await assert.rejects(new Restic(repository).sizeOf('a'), /ciphertext/)
+  const commands = calls().match(/stats|rebuild-index/g)
+  assert.deepEqual(commands, ['stats', 'stats', 'rebuild-index', 'stats'])
 })
 
 test('the time of a snapshot is given in UTC', async (t) => {

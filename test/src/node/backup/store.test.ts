@@ -7,7 +7,7 @@ import type { NodeStreams, StreamService } from '#node/streams/node-streams.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
-test('a request waits for a grant that arrives late, and is refused without one', async (t) => {
+test('a store waits for a promotion that arrives late, and refuses a worker even its own repository', async (t) => {
   const path = process.env['PATH']
   t.after(() => void (process.env['PATH'] = path))
   process.env['PATH'] = '/nonexistent'
@@ -29,13 +29,17 @@ test('a request waits for a grant that arrives late, and is refused without one'
     log: silentLog,
   })
   const admit = await served
-  const peer = nodeId('worker')
   const { signal } = new AbortController()
-  // The store looks for rclone only after it has admitted the request.
-  const granted = assert.rejects(admit({ peer, params: { repository: 'own' }, signal }), /rclone/)
-  const other = assert.rejects(admit({ peer, params: { repository: 'other' }, signal }), /may not/)
-  const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [peer] } }
+  const params = { repository: 'own' }
+  const worker = nodeId('worker')
+  const promoted = nodeId('promoted')
+  const grant = { kind: 'backup-access', id: 'spare/own', claims: [], body: { Nodes: [worker] } }
   await mesh.propose([{ kind: 'create', object: grant }])
+  // The store looks for rclone only after it has admitted the request.
+  const granted = assert.rejects(admit({ peer: promoted, params, signal }), /rclone/)
+  const other = assert.rejects(admit({ peer: worker, params, signal }), /only a manager/)
+  const { body } = mesh.view().catalog.get('node', mesh.self) ?? assert.fail()
+  await mesh.propose([{ kind: 'create', object: { kind: 'node', id: promoted, claims: [], body } }])
   await granted
   assert.equal(mesh.watcherCount, 1)
   clock.advance(3000)

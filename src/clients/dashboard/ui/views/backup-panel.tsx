@@ -90,7 +90,7 @@ const columns: TableColumn<BackupReport>[] = [
     cell: (report) => (
       <>
         <Status tone={tones[report.Status]}>{report.Status}</Status>
-        {report.Problem !== undefined && <div class="note">{report.Problem}</div>}
+        <div class="note">{report.Problem ?? report.Waiting}</div>
       </>
     ),
   },

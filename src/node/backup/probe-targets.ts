@@ -1,0 +1,60 @@
+// Tries the backup targets from this manager, for the doctor.
+
+import type { Clock } from '#mesh/base/clock.ts'
+import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { accessTo } from '#model/backup/planning/grants.ts'
+import { stateRepositoryName } from '#model/backup/repository.ts'
+import { backupTargetsOf } from '#model/backup/target.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import { findProgram } from '#platform/runtime/run-program.ts'
+import type { NodeStreams } from '../streams/node-streams.ts'
+import { repositoryPassword, toRepository, type Repository } from './repository.ts'
+import { Restic } from './restic.ts'
+import { checkTarget, openTargetSession } from './target-session.ts'
+
+/** A node's whole observation may take 10 s. */
+const probeTimeoutMs = 8000
+
+const lacks = async (name: string, effect: string): Promise<string[]> =>
+  (await findProgram(name)) === null
+    ? [withRemedy(`${name} is not installed, so ${effect}`, `apt-get install ${name}`)]
+    : []
+
+/** Returns what keeps this manager from serving backups, as texts of `withRemedy`. A worker has no targets. */
+export async function probeTargets(
+  catalog: CatalogReader,
+  streams: Pick<NodeStreams, 'open'>,
+  clock: Clock,
+): Promise<string[]> {
+  const targets = backupTargetsOf(catalog)
+  if (targets.length === 0) return []
+  const needsRclone = targets.some(({ StoreNode }) => StoreNode === undefined)
+  using limit = deadline(clock, probeTimeoutMs)
+  const problems = await Promise.all([
+    lacks('restic', 'backups cannot be started or pruned there'),
+    needsRclone ? lacks('rclone', 'workers cannot reach a backup target through it') : [],
+    ...targets.map(async (target) => {
+      const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
+      try {
+        if (await hasRepository(toRepository(access, streams), limit.signal)) return []
+        return `backup target ${target.Name} does not have its repository ${stateRepositoryName}`
+      } catch (error) {
+        if (isFault(error, 'backup/program-missing')) return []
+        return `backup target ${target.Name} cannot be reached: ${describeFault(error)}`
+      }
+    }),
+  ])
+  return problems.flat()
+}
+
+/** Takes the way of a worker's requests, or that of restic if rclone is missing. */
+async function hasRepository(repository: Repository, signal: AbortSignal): Promise<boolean> {
+  try {
+    await using session = await openTargetSession(repository, 'read', signal)
+    return (await checkTarget(session, repository, 'keys', signal)).size > 0
+  } catch (error) {
+    if (!isFault(error, 'backup/program-missing')) throw error
+    return await new Restic(repository, { signal }).exists()
+  }
+}

@@ -1,0 +1,245 @@
+// A manager's proxy between a worker's restic and a target. The worker has no credentials, and gets
+// only the requests through that `classifyRequest` and `allowedUse` permit.
+
+import { performServerHandshake } from 'node:http2'
+import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
+import { Writable, type Duplex } from 'node:stream'
+import QuickLRU from 'quick-lru'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { accessTo, allowedUse, type FolderUse } from '#model/backup/planning/grants.ts'
+import { addLimits, classifyRequest } from '#model/backup/proxy-rules.ts'
+import type { AddedFileType, ProxyRequest } from '#model/backup/proxy-rules.ts'
+import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
+import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
+import { proxyService, proxyTimeoutMs, repairTimeoutMs, repositoryPassword } from './repository.ts'
+import { toRepository } from './repository.ts'
+import { Restic } from './restic.ts'
+import {
+  checkTarget,
+  openTargetSession,
+  responseOf,
+  sessionOptions,
+  widenWindow,
+} from './target-session.ts'
+import type { FileNames, TargetSession } from './target-session.ts'
+
+/** What the proxy needs of the daemon. */
+export interface BackupProxyDeps {
+  readonly node: Pick<MeshNode, 'barrier' | 'leader'>
+  readonly streams: Pick<NodeStreams, 'serve' | 'open'>
+  readonly catalog: () => CatalogReader
+  readonly clock: Clock
+  readonly log: Log
+}
+
+const checkIntervalMs = 1000
+/** A manager without a leader does not learn that a run has ended. An election is much shorter. */
+const maxLeaderlessChecks = 30
+/** Leaves time for the reason of a refusal to reach the worker. */
+const admitTimeoutMs = proxyTimeoutMs - 10_000
+const unlockTimeoutMs = 10_000
+const listTimeoutMs = 600_000
+const batchBytes = 512 * 1024
+
+/** Serves a worker the folders of its current runs and restores. */
+export function serveBackupProxy(deps: BackupProxyDeps): Disposable {
+  const shared: SharedState = { added: new QuickLRU({ maxSize: 1024 }), preparing: new Set() }
+  return deps.streams.serve(proxyService, (request) => admit(deps, shared, request))
+}
+
+interface SharedState {
+  /** By run, folder and type: how many files the run has added through this manager. */
+  readonly added: QuickLRU<string, number>
+  /** The folders on which this manager runs restic for a worker. Two `restic init` at once break one. */
+  readonly preparing: Set<string>
+}
+
+async function admit(
+  deps: BackupProxyDeps,
+  { added, preparing }: SharedState,
+  { peer, params, signal: closed }: StreamRequest,
+): Promise<(stream: Duplex) => void> {
+  const { node, streams, catalog, clock } = deps
+  const { target = '', folder = '', use } = params
+  // The worker may have heard of its run before this manager.
+  await node.barrier()
+  const currentUse = (): FolderUse | null => allowedUse(catalog(), target, folder, peer)
+  const allowed = currentUse()
+  const run = use === 'add' ? allowed?.appendsTo?.Run?.ID : undefined
+  if (allowed === null || (use === 'add' && run === undefined)) {
+    throw new Error('the calling node has no run or restore that uses this repository')
+  }
+  const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
+  const repository = toRepository(access, streams)
+  using limit = deadline(clock, use === 'repair' ? repairTimeoutMs : admitTimeoutMs, closed)
+  const runRestic = async (action: 'prepare' | 'repairIndex'): Promise<void> => {
+    const key = `${target}/${folder}`
+    if (access.IsReadOnly) throw new Error('the target is read-only')
+    if (preparing.has(key)) throw new Error('the repository is being prepared already')
+    preparing.add(key)
+    const restic = new Restic(repository, { signal: limit.signal })
+    await restic[action]().finally(() => preparing.delete(key))
+  }
+  if (use === 'repair') await runRestic('repairIndex')
+  await using scope = new AsyncDisposableStack()
+  const upstream = scope.use(
+    await openTargetSession(repository, run ? 'add' : 'read', limit.signal),
+  )
+  // restic would report only a status, so the reason why a target is unusable is found here.
+  const locks = await checkTarget(upstream, repository, 'locks', limit.signal)
+  if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
+    await runRestic('prepare')
+  }
+  const isAllowed = (): boolean => (run ? currentUse()?.appendsTo?.Run?.ID === run : !!currentUse())
+  const mayAdd = (type: AddedFileType, name: string): boolean => {
+    const key = `${run}/${folder}/${type}`
+    const count = (added.get(key) ?? 0) + 1
+    added.set(key, count)
+    // The catalog has only the first digits of a backup's id, so no other snapshot may begin with them.
+    const listed = type === 'snapshots' ? (currentUse()?.appendsTo?.Backups ?? []) : []
+    return count <= addLimits[type].files && !listed.some(({ ID }) => name.startsWith(ID))
+  }
+  limit.signal.throwIfAborted()
+  scope.move()
+  const session = new ProxySession(
+    upstream,
+    { isAllowed, mayAdd: run ? mayAdd : () => false },
+    deps,
+  )
+  // HTTP/2 takes over the socket, which must have no write pending. It has just been given the 101 response.
+  return (stream) => void stream.write('', () => setImmediate(() => session.serve(stream)))
+}
+
+/** The decisions that depend on the catalog. */
+interface ProxyPermit {
+  readonly isAllowed: () => boolean
+  /** Also counts the file. */
+  readonly mayAdd: (type: AddedFileType, name: string) => boolean
+}
+
+/** One stream of a worker. It owns the session with the target. */
+class ProxySession {
+  readonly #upstream: TargetSession
+  readonly #permit: ProxyPermit
+  readonly #deps: Pick<BackupProxyDeps, 'node' | 'clock' | 'log'>
+  /** The files that each folder had before this session first added to it. */
+  readonly #existing = new Map<AddedFileType, Promise<FileNames>>()
+  /** The locks that the worker has written and not removed. */
+  readonly #locks = new Set<string>()
+
+  constructor(
+    upstream: TargetSession,
+    permit: ProxyPermit,
+    deps: Pick<BackupProxyDeps, 'node' | 'clock' | 'log'>,
+  ) {
+    this.#upstream = upstream
+    this.#permit = permit
+    this.#deps = deps
+  }
+
+  /** Serves requests until the stream closes, the target's session ends or the permit is withdrawn. */
+  serve(stream: Duplex): void {
+    if (stream.destroyed || stream.readableEnded) return void [stream.destroy(), this.#close()]
+    const { node, clock } = this.#deps
+    const session = performServerHandshake(stream, sessionOptions).on('error', () => {})
+    const end = (): void => void stream.destroy()
+    let leaderlessChecks = 0
+    const stopChecks = clock.every(checkIntervalMs, () => {
+      leaderlessChecks = node.leader().leader === null ? leaderlessChecks + 1 : 0
+      if (leaderlessChecks > maxLeaderlessChecks || !this.#permit.isAllowed()) end()
+    })
+    // A stream between nodes stays half open after its end, and HTTP/2 does not notice.
+    stream.once('end', end).once('close', () => {
+      stopChecks()
+      session.destroy()
+      void this.#close()
+    })
+    widenWindow(session.once('close', end))
+    session.on('stream', (request, head) => {
+      request.on('error', () => {})
+      this.#handle(request, head).catch((error: unknown) => {
+        this.#deps.log.warn({ reason: describeFault(error) }, 'cannot pass a request to a target')
+        refuse(request, 502)
+      })
+    })
+    this.#upstream.onClose(end)
+  }
+
+  async #handle(request: ServerHttp2Stream, head: IncomingHttpHeaders): Promise<void> {
+    const { ':method': method = '', ':path': path = '' } = head
+    const wanted = classifyRequest(method, path, head['content-length'])
+    // restic first asks for a file that does not exist.
+    if (wanted === null) return refuse(request, method === 'GET' ? 404 : 403)
+    if (!(await this.#permits(wanted)) || !this.#permit.isAllowed()) return refuse(request, 403)
+    if (request.destroyed) return
+    if (wanted.kind === 'add' && wanted.type === 'locks') this.#locks.add(wanted.name)
+    const fields = pick(head, wanted.kind === 'add' ? ['content-length'] : ['range'])
+    const upstream = this.#upstream.request(method, path, fields)
+    // A request that is cut must not end like a complete one.
+    request.once('close', () => upstream.destroy(new Error('the request was cancelled')))
+    if (wanted.kind === 'add') upload(request, upstream)
+    else request.resume()
+    upstream.once('close', () => upstream.readableEnded || refuse(request, 502))
+    const response = await responseOf(upstream)
+    const status = Number(response[':status'])
+    // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
+    if (!status || (wanted.kind === 'list' && status !== 200)) return refuse(request, 502)
+    if (wanted.kind === 'unlock' && status === 200) this.#locks.delete(wanted.name)
+    if (request.destroyed || request.closed) return
+    const passed = pick(response, ['content-length', 'content-range', 'content-type'])
+    request.respond({ ':status': status, ...passed })
+    if (method === 'HEAD') upstream.resume()
+    else upstream.pipe(request)
+  }
+
+  /** A worker deletes only its own locks, and adds only files that a complete listing does not have. */
+  async #permits(wanted: ProxyRequest): Promise<boolean> {
+    if (wanted.kind === 'unlock') return this.#locks.has(wanted.name)
+    if (wanted.kind !== 'add') return true
+    if (!this.#permit.mayAdd(wanted.type, wanted.name)) return false
+    const existing = this.#existing.getOrInsertComputed(wanted.type, async (type) => {
+      using limit = deadline(this.#deps.clock, listTimeoutMs)
+      return await this.#upstream.list(type, limit.signal)
+    })
+    return !(await existing).has(wanted.name)
+  }
+
+  /** Removes the locks that the worker has left, because they would stop the pruning or a later backup. */
+  async #close(): Promise<void> {
+    await withDeadline(this.#deps.clock, unlockTimeoutMs, async () => {
+      for (const name of this.#locks) await this.#upstream.statusOf('DELETE', `/locks/${name}`)
+    }).catch(() => {})
+    await this.#upstream[Symbol.asyncDispose]()
+  }
+}
+
+/**
+ * Passes a body on in large batches, because each costs several system calls. It reuses one buffer: the
+ * garbage collector frees buffers only in its slowest cycle.
+ */
+function upload(request: ServerHttp2Stream, upstream: ClientHttp2Stream): void {
+  const batch = Buffer.allocUnsafeSlow(batchBytes)
+  let bytes = 0
+  const write = (chunk: Buffer, _: unknown, done: (error?: Error | null) => void): void => {
+    const copied = chunk.copy(batch, bytes)
+    if ((bytes += copied) < batchBytes) return done()
+    bytes = 0
+    upstream.write(batch, (error) => (error ? done(error) : write(chunk.subarray(copied), _, done)))
+  }
+  const final = (): void => void (request.closed || upstream.end(batch.subarray(0, bytes)))
+  request.pipe(new Writable({ write, final }).on('error', () => {}))
+}
+
+const pick = (head: IncomingHttpHeaders, names: readonly string[]): IncomingHttpHeaders =>
+  Object.fromEntries(Object.entries(head).filter(([name]) => names.includes(name)))
+
+/** Responds with `status`, or resets the stream if its response has begun. */
+function refuse(request: ServerHttp2Stream, status: number): void {
+  if (request.destroyed || request.closed) return
+  if (request.headersSent) return void request.destroy(new Error('the response was cut'))
+  request.unpipe().resume().respond({ ':status': status }, { endStream: true })
+}

@@ -1,0 +1,64 @@
+// The second step of a backup, on a manager: confirms the new snapshot, and removes the expired ones.
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
+import { foldersOf } from '#model/backup/repository.ts'
+import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
+import { maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
+import type { BackupContext, RunItem } from './run-context.ts'
+
+/**
+ * Prunes the folders of each repository. A folder that cannot be read or pruned keeps its backups, and
+ * does not hold up the others.
+ */
+export async function pruneBackups(
+  items: readonly RunItem[],
+  context: BackupContext,
+): Promise<Map<RunItem, RunResult>> {
+  const results = new Map<RunItem, RunResult>()
+  for (const item of items) results.set(item, await prune(item, context))
+  return results
+}
+
+async function prune(item: RunItem, context: BackupContext): Promise<RunResult> {
+  const { Folder: current = item.Name } = item.Run
+  const errors = new Map<string, unknown>()
+  const snapshots: TargetSnapshot[] = []
+  for (const folder of new Set([current, ...foldersOf(item), ...(item.RecoveredFolders ?? [])])) {
+    try {
+      const listed = await context.open(item, folder).snapshots()
+      for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
+    } catch (error) {
+      if (folder === current) return withCleanupError({ Result: 'succeeded' }, error, folder)
+      if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
+    }
+  }
+  const Backups = item.Backups.filter(({ Folder = item.Name }) => !errors.has(Folder))
+  const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId)
+  const Found = errors.size === 0 ? plan.found : undefined
+  const removed: string[] = []
+  for (const [folder, expired] of Map.groupBy(plan.forget, (it) => it.folder)) {
+    const restic = context.open(item, folder)
+    try {
+      // The current folder's stale locks were removed before the backup.
+      if (folder !== current) await restic.prepare()
+      await restic.forget(expired.map(({ id }) => id))
+      removed.push(...expired.map(({ id }) => id.slice(0, 8)))
+    } catch (error) {
+      // A manager that died during the previous run has left its lock, which expires within 30 minutes.
+      const isExpected =
+        isFault(error, 'backup/locked') && item.Outcomes.backup?.Result === 'failed'
+      if (!isExpected) errors.set(folder, error)
+    }
+  }
+  const Removed = [...removed, ...plan.missing].slice(0, maxRemovedBackups)
+  if (!plan.isConfirmed) {
+    return { Result: 'failed', Error: 'the target does not have the reported snapshot', Removed }
+  }
+  const result = { Result: 'succeeded', Removed, ...(Found && { Found }) } as const
+  const [failed] = errors
+  return failed ? withCleanupError(result, failed[1], failed[0]) : result
+}
+
+const withCleanupError = (result: RunResult, error: unknown, folder: string): RunResult => ({
+  ...result,
+  Error: `the backup was stored, but old ones were not removed from ${folder}: ${describeFault(error)}`,
+})

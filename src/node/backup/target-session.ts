@@ -1,0 +1,269 @@
+// A manager's HTTP/2 session with one repository of a target, in restic's REST protocol. The server is
+// rclone: on this node for S3 and SFTP, and otherwise on the target's node.
+
+import { connect, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2'
+import type { Http2Session, IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http2'
+import { userInfo } from 'node:os'
+import { duplexPair, PassThrough, type Duplex } from 'node:stream'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
+import type { S3Address, SftpAddress } from '#model/backup/address.ts'
+import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { requireProgram } from './program.ts'
+import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
+import { sshFilesOf, type Repository } from './repository.ts'
+import { Restic } from './restic.ts'
+import { serveArguments } from './store.ts'
+
+/** The flow-control window of a stream. With the default of 64 KiB, a backup waits for round trips. */
+const windowBytes = 4 << 20
+
+/** The options of both of a proxy's sessions. `maxSessionMemory` is in MB. */
+export const sessionOptions = {
+  maxSessionMemory: 64,
+  settings: {
+    initialWindowSize: windowBytes,
+    maxFrameSize: 1 << 18,
+    maxConcurrentStreams: 16,
+    enablePush: false,
+  },
+} as const
+
+/** Gives a session's connection the window of two streams. */
+export function widenWindow(session: Http2Session): void {
+  session.once('connect', () => session.destroyed || session.setLocalWindowSize(2 * windowBytes))
+}
+
+/** The media type of a listing. */
+const listingType = 'application/vnd.x.restic.rest.v2'
+
+/** That many packs hold about 30 TB. */
+const maxListedFiles = 2_000_000
+const exitTimeoutMs = 1000
+const maxErrorLength = 300
+
+/** The names of the files in one folder. It keeps 52 bits of each, so that a large folder needs little memory. */
+export class FileNames {
+  readonly #prefixes = new Set<number>()
+
+  get size(): number {
+    return this.#prefixes.size
+  }
+
+  add(name: string): void {
+    this.#prefixes.add(Number.parseInt(name.slice(0, 13), 16))
+  }
+
+  has(name: string): boolean {
+    return this.#prefixes.has(Number.parseInt(name.slice(0, 13), 16))
+  }
+}
+
+/** An open session. Disposal ends it, and its rclone. */
+export class TargetSession implements AsyncDisposable {
+  readonly #session: ClientHttp2Session
+  readonly #scope: AsyncDisposableStack
+  readonly #endServer: () => Promise<string>
+
+  /** @param endServer - Ends the server, and resolves with its last error, if that is known. */
+  constructor(stream: Duplex, scope: AsyncDisposableStack, endServer: () => Promise<string>) {
+    this.#scope = scope
+    this.#endServer = endServer
+    this.#session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
+    this.#session.on('error', () => {})
+    stream.once('end', () => this.#session.destroy())
+    widenWindow(this.#session)
+  }
+
+  /** Calls `listener` when the session has ended for any reason. */
+  onClose(listener: () => void): void {
+    if (this.#session.destroyed) listener()
+    else this.#session.once('close', listener)
+  }
+
+  /**
+   * Starts a request. It emits `close` without `response` if it fails.
+   *
+   * @throws If the session has ended.
+   */
+  request(method: string, path: string, fields: OutgoingHttpHeaders = {}): ClientHttp2Stream {
+    const head = { ...fields, ':method': method, ':path': path, accept: listingType }
+    return this.#session.request(head, { endStream: method !== 'POST' }).on('error', () => {})
+  }
+
+  /** Sends a request without a body, and resolves with its status. That is 0 if there is no response. */
+  async statusOf(method: 'HEAD' | 'DELETE', path: string): Promise<number> {
+    return this.#session.destroyed ? 0 : responseStatus(this.request(method, path).resume())
+  }
+
+  /**
+   * Lists a folder, which may be missing. It reads the response in chunks, so that it never blocks for long.
+   *
+   * @throws MeshError `backup/failed` unless the whole listing has arrived. The session is then unusable.
+   */
+  async list(type: string, signal: AbortSignal): Promise<FileNames> {
+    try {
+      return await untilAborted(signal, () => readNames(this.request('GET', `/${type}/`)))
+    } catch (error) {
+      const reason = (await this.#endServer()) || describeFault(error)
+      throw new MeshError({ code: 'backup/failed', reason })
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#session.destroy()
+    await this.#endServer()
+    await this.#scope.disposeAsync()
+  }
+}
+
+/** Resolves with the head of the response, which is empty if the request fails. */
+export const responseOf = (request: ClientHttp2Stream): Promise<IncomingHttpHeaders> =>
+  new Promise((resolve) => request.once('response', resolve).once('close', () => resolve({})))
+
+const responseStatus = async (request: ClientHttp2Stream): Promise<number> =>
+  Number((await responseOf(request))[':status'] ?? 0)
+
+async function readNames(request: ClientHttp2Stream): Promise<FileNames> {
+  const names = new FileNames()
+  let tail = ''
+  // Iterating can report a premature close after a complete response.
+  request.setEncoding('latin1').on('data', (chunk: string) => {
+    const text = tail + chunk
+    for (const [, name = ''] of text.matchAll(/"([\da-f]{64})"/g)) names.add(name)
+    if (names.size > maxListedFiles) request.destroy()
+    tail = text.slice(-66)
+  })
+  const closed = new Promise((resolve) => request.once('close', resolve))
+  const [status] = await Promise.all([responseStatus(request), closed])
+  if (status !== 200) throw new Error(status === 0 ? 'the connection ended' : `status ${status}`)
+  if (names.size > maxListedFiles) throw new Error('the repository has too many files')
+  if (!tail.trimEnd().endsWith(']')) throw new Error('the list of files is incomplete')
+  return names
+}
+
+/**
+ * Opens a session that can delete nothing but locks.
+ *
+ * @param signal - Ends only the attempt.
+ * @throws MeshError `backup/program-missing` or `backup/failed`.
+ */
+export async function openTargetSession(
+  repository: Repository,
+  use: 'read' | 'add',
+  signal: AbortSignal,
+): Promise<TargetSession> {
+  await using scope = new AsyncDisposableStack()
+  const address = directAddressOf(repository)
+  if (address === null) {
+    const stream = await connectTo(repository, use, scope, signal)
+    return new TargetSession(stream, scope.move(), () => Promise.resolve(''))
+  }
+  const rclone = await requireProgram('rclone')
+  const { remote, flags, env } =
+    address.kind === 's3'
+      ? s3Remote(address, repository)
+      : await sftpRemote(address, repository, scope)
+  const [ours, theirs] = duplexPair()
+  for (const end of [ours, theirs]) end.on('error', () => {})
+  const input = theirs.pipe(new PassThrough())
+  const stop = new AbortController()
+  // restic repeats a failed request itself.
+  const retries = ['--contimeout=20s', '--low-level-retries=2']
+  const exit = runProgram(rclone, [...serveArguments(remote, true), ...retries, ...flags], {
+    env: { ...inheritedVariables(), ...env, HOME: '/nonexistent' },
+    input,
+    output: theirs,
+    signal: stop.signal,
+  })
+  const errors = exit.then(({ errors }) => lastErrorOf(errors)).catch(() => '')
+  void errors.then(() => theirs.end())
+  return new TargetSession(ours, scope.move(), async () => {
+    // rclone exits at the end of its input, unless it is still connecting.
+    theirs.unpipe().resume()
+    input.end()
+    return withDeadline(systemClock, exitTimeoutMs, () => errors).catch(() => {
+      stop.abort()
+      return errors
+    })
+  })
+}
+
+/**
+ * Lists a folder as a check of the target.
+ *
+ * @throws MeshError with the reason. rclone 1.60 gives only an address in memory for that of an S3
+ *   server, so restic is then asked too.
+ */
+export async function checkTarget(
+  session: TargetSession,
+  repository: Repository,
+  type: 'keys' | 'locks',
+  signal: AbortSignal,
+): Promise<FileNames> {
+  try {
+    return await session.list(type, signal)
+  } catch (error) {
+    if (describeFault(error).includes(')(0x')) await new Restic(repository, { signal }).exists()
+    throw error
+  }
+}
+
+interface RcloneRemote {
+  readonly remote: string
+  /** An rclone that lacks one of them refuses to start. It would ignore an unknown variable. */
+  readonly flags: readonly string[]
+  readonly env: Readonly<Record<string, string>>
+}
+
+/** restic asks the server for the region, and rclone does not. Most providers have it in the host name. */
+function s3Remote({ url }: S3Address, { name, secret }: Repository): RcloneRemote {
+  const { origin, hostname, pathname } = new URL(url)
+  const env = s3VariablesOf(secret)
+  const named = /^s3[.-](?:dualstack\.)?([a-z]+-[a-z\d-]+)\.[^.]+\./.exec(hostname)?.[1]
+  const region = env['AWS_DEFAULT_REGION'] ?? named
+  // Without an endpoint, rclone follows Amazon's redirect to the region of the bucket.
+  const server =
+    origin === 'https://s3.amazonaws.com'
+      ? ['--s3-provider=AWS']
+      : ['--s3-provider=Other', `--s3-endpoint=${origin}`]
+  return {
+    remote: `:s3:${pathname.slice(1)}/${name}`,
+    flags: [...server, '--s3-env-auth', ...(region === undefined ? [] : [`--s3-region=${region}`])],
+    env: { ...env, RCLONE_S3_NO_CHECK_BUCKET: 'true' },
+  }
+}
+
+async function sftpRemote(
+  { user, host, port, path }: SftpAddress,
+  repository: Repository,
+  files: AsyncDisposableStack,
+): Promise<RcloneRemote> {
+  const { key, knownHosts } = await sshFilesOf(repository, `[${host}]:${port}`, files)
+  const options = {
+    host: host.includes(':') ? `[${host}]` : host,
+    port,
+    user: user ?? userInfo().username,
+    'key-file': key,
+    'known-hosts-file': knownHosts,
+    'disable-hashcheck': true,
+    'set-modtime': false,
+  }
+  return {
+    remote: `:sftp:${path}/${repository.name}`,
+    flags: Object.entries(options).map(([option, value]) => `--sftp-${option}=${value}`),
+    // Otherwise rclone tries to run commands on the server.
+    env: { RCLONE_SFTP_SHELL_TYPE: 'none' },
+  }
+}
+
+/** Returns rclone's most useful error. That is the first, because a later one is only a dump of a Go value. */
+function lastErrorOf(errors: string): string {
+  const entries = errors.split(/^(?=\d{4}\/\d\d\/\d\d |Error: )/m)
+  const entry =
+    entries.find((it) => /ERROR|Failed|^Error: /.test(it) && !it.includes('directory not found')) ??
+    ''
+  const text = entry.replace(/^[\d/: ]*(?:ERROR|CRITICAL|NOTICE)?[ :]*/, '').replaceAll(/\s+/g, ' ')
+  return text && `rclone: ${text.trim().slice(0, maxErrorLength)}`
+}

@@ -1,0 +1,80 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { BackupOutcome } from '#model/backup/repository.ts'
+import { pruneBackups } from '#node/backup/run/prune-backups.ts'
+import type { BackupContext, RunItem } from '#node/backup/run/run-context.ts'
+
+type FaultCode = 'backup/failed' | 'backup/locked' | 'backup/no-repository'
+
+/** By folder: its one backup. Only the last is kept. */
+const ids = { 'r.3': 'cccccccc', 'r.2': 'bbbbbbbb', r: 'aaaaaaaa' }
+
+/** @param faults - By `CALL FOLDER`. */
+async function prune(faults: Record<string, FaultCode>, last?: BackupOutcome['Result']) {
+  const item: RunItem = {
+    Target: 't',
+    Name: 'r',
+    Labels: { 'mesh.backup.keep': 'last=1' },
+    Backups: Object.entries(ids).map(([Folder, ID], index) => ({ ID, Folder, AtMs: 9 - index })),
+    Outcomes: last ? { backup: { RunID: 'last', Result: last, EndedAtMs: 0, Failures: 0 } } : {},
+    Run: {
+      ID: 'now',
+      Action: 'backup',
+      Node: nodeId('n'),
+      StartedAtMs: 0,
+      Folder: 'r.3',
+      Pruning: {},
+    },
+  }
+  const forgotten: string[] = []
+  const open = (_: RunItem, folder: keyof typeof ids) => {
+    const call = async <T>(name: string, result: () => T): Promise<T> => {
+      const code = faults[`${name} ${folder}`]
+      if (code !== undefined) throw new MeshError({ code, reason: 'broken' })
+      return result()
+    }
+    const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
+    return {
+      prepare: async () => {},
+      snapshots: () => call('list', () => [snapshot]),
+      forget: (expired: string[]) =>
+        call('forget', () => forgotten.push(`${folder}/${expired.join()}`)),
+    }
+  }
+  const context = { clusterId: 'us', open } as unknown as BackupContext
+  const { Removed = [], Error } = (await pruneBackups([item], context)).get(item) ?? assert.fail()
+  return { forgotten, Removed, failed: /removed from (\S+): broken/.exec(Error ?? '')?.[1] }
+}
+
+test('retention counts the backups of all folders together', async () => {
+  assert.deepEqual(await prune({}), {
+    forgotten: ['r.2/bbbbbbbb', 'r/aaaaaaaa'],
+    Removed: ['bbbbbbbb', 'aaaaaaaa'],
+    failed: undefined,
+  })
+})
+
+test('a folder that fails keeps its backups listed, and does not hold up the others', async () => {
+  for (const call of ['list', 'forget']) {
+    const expected = { forgotten: ['r/aaaaaaaa'], Removed: ['aaaaaaaa'], failed: 'r.2' }
+    assert.deepEqual(await prune({ [`${call} r.2`]: 'backup/failed' }), expected)
+  }
+})
+
+test('nothing is removed while the new backup cannot be confirmed', async () => {
+  const expected = { forgotten: [], Removed: [], failed: 'r.3' }
+  assert.deepEqual(await prune({ 'list r.3': 'backup/no-repository' }), expected)
+})
+
+test('the backups of a folder that the operator has deleted are unlisted', async () => {
+  const { Removed, failed } = await prune({ 'list r': 'backup/no-repository' })
+  assert.deepEqual([Removed, failed], [['bbbbbbbb', 'aaaaaaaa'], undefined])
+})
+
+test('a lock is an error, except right after a run that failed', async () => {
+  const faults = { 'forget r': 'backup/locked' } as const
+  assert.equal((await prune(faults, 'succeeded')).failed, 'r')
+  assert.equal((await prune(faults, 'failed')).failed, undefined)
+})
