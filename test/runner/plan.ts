@@ -166,17 +166,48 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
  * Tests that need nothing of the machine, but take too long for `npm test`. CI runs them, with the same
  * `PATH`. Each entry is the start of a path below `test/`.
  */
-export const slowTests: readonly string[] = [
-  ...['fuzz/http2', 'fuzz/storage', 'sim/control', 'sim/jobs', 'sim/membership', 'sim/traffic/'],
-  ...['mesh/node/consensus/removed-check', 'src/node/state/incremental', 'src/platform/io/chaos'],
-  ...['src/manager/acme/certificate-manager', 'src/manager/notify/'],
-  'src/manager/orchestrator/reconcile',
-  ...[
-    ...['dead-task', 'drain', 'early-responses', 'metrics', 'resource-exhaustion', 'slow-clients'],
-    ...['tcp-edge-cases', 'timeouts', 'two-nodes', 'entry-point/', 'router/open-connection'],
-    ...['http/h1/conformance', 'http/h2/', 'http/two-nodes', 'tunnel/hostile-peer', 'udp/flow'],
-  ].map((path) => `src/ingress/${path}`),
-]
+export const slowTests: readonly string[] = Object.entries({
+  fuzz: ['http2', 'storage'],
+  sim: ['control', 'jobs', 'membership', 'traffic/'],
+  'mesh/node/consensus': ['disk-quota', 'removed-check'],
+  'src/api': [
+    'auth/roles',
+    'networks/networks',
+    'stats/stats',
+    'task-sessions/',
+    'volumes/volumes',
+  ],
+  'src/clients/meshctl': ['image', 'stack'],
+  'src/ingress': [
+    'dead-task',
+    'drain',
+    'early-responses',
+    'entry-point/',
+    'metrics',
+    'resource-exhaustion',
+    'slow-clients',
+    'tcp',
+    'timeouts',
+    'tunnel/',
+    'two-nodes',
+    'udp/',
+  ],
+  'src/ingress/http': [
+    'access-log',
+    'chaos',
+    'failing-tasks',
+    'h1/conformance',
+    'h2/',
+    'sleep',
+    'two-nodes',
+  ],
+  'src/ingress/router': ['dynamic-file', 'open-connection'],
+  'src/manager': ['acme/certificate-manager', 'notify/', 'orchestrator/reconcile'],
+  'src/model/edge': ['label-cases'],
+  'src/node': ['images/', 'state/incremental'],
+  'src/platform/io': ['chaos'],
+  'tools/packaging': ['bundle'],
+}).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
 
 /** `npm test`: unit tests, short simulations and fuzzing, and one cluster of three nodes. */
 export function defaultPlan(): Plan {
