@@ -1,10 +1,10 @@
 // Fills the folder of a transfer from a backup.
 
-import { chmod, readdir, rename, rm, rmdir } from 'node:fs/promises'
+import { chmod, readdir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
-import { diskUsage, usableBytes } from '../copy/programs.ts'
+import { diskUsage, removeTree, usableBytes } from '../copy/programs.ts'
 import type { Restic } from './restic.ts'
 
 /** What to restore, and where. */
@@ -51,7 +51,7 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   if (content !== '_data') throw failure(`backup ${request.snapshot} is not that of a volume`)
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
-  await rm(outer, { recursive: true, force: true })
+  await removeTree(outer, signal)
   await rename(folder, outer)
   await rename(join(outer, '_data'), folder)
   await rmdir(outer)

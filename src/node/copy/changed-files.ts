@@ -1,10 +1,11 @@
 // Finds the files that may have changed since a pre-copy began. Size and mtime cannot tell: a rewrite
 // can keep both, even to the nanosecond. A program cannot set the ctime, so that decides.
+import { hash } from 'node:crypto'
 import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
-import { runCopyProgram, syncFileSystem } from './programs.ts'
+import { copyFault, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
 /** The state of a tree just before its pre-copy. */
@@ -13,7 +14,7 @@ export interface CopyBaseline {
   readonly sinceMs: number
   /** The wall clock minus the monotonic clock, which changes when the wall clock is set. */
   readonly clockOffsetMs: number
-  /** `INODE PATH` of each directory. The files of a renamed directory keep their ctime. */
+  /** The `digestOf` each directory. The files of a renamed directory keep their ctime. */
   readonly directories: ReadonlySet<string>
 }
 
@@ -30,6 +31,8 @@ const marginMs = 2000
 const maxClockStepMs = 500
 /** The files of further directories count as changed. */
 const maxDirectories = 500_000
+/** `PATH_MAX`, which includes the final NUL. rsync cannot copy a longer path. */
+const maxPathLength = 4096
 /** With a longer list, the whole tree counts as changed. */
 const maxListLength = 16 * 1024 * 1024
 /**
@@ -62,11 +65,18 @@ export async function takeBaseline(
   await syncFileSystem(root, signal)
   const directories = new Set<string>()
   // find exits with 1 if a directory disappears meanwhile.
-  await walk(root, 'd', { signal, allowedCodes: [1] }, ({ inode, path }) => {
-    if (directories.size < maxDirectories) directories.add(`${inode} ${path}`)
+  await walk(root, 'd', { signal, allowedCodes: [1] }, (entry) => {
+    if (directories.size < maxDirectories) directories.add(digestOf(entry))
   })
   return { sinceMs, clockOffsetMs, directories }
 }
+
+/** Returns an empty list of paths. A joined string would keep all of find's output alive, through its slices. */
+const newList = () => ({ bytes: Buffer.allocUnsafeSlow(maxListLength), length: 0 })
+
+/** Returns 72 bits that identify a directory at its path, so that a long path takes no more memory. */
+const digestOf = ({ inode, path }: TreeEntry): string =>
+  hash('sha256', `${inode} ${path}`, 'buffer').toString('base64', 0, 9)
 
 /**
  * Lists the regular files that are not clearly unchanged. Nothing may write to `root` meanwhile,
@@ -84,33 +94,29 @@ export async function planFinalCopy(
   const sinceMs = stepMs > maxClockStepMs ? -Infinity : baseline.sinceMs
   /** The directories above the current entry, and whether each is new at its path. */
   const isNewAtDepth: boolean[] = []
-  const lists = { changed: '', 'changed-sparse': '' }
+  const lists = { changed: newList(), 'changed-sparse': newList() }
   const largeFiles: string[] = []
-  await walk(
-    root,
-    'd,f',
-    { signal, allowedCodes: isLive ? [1] : [] },
-    ({ type, depth, inode, ctimeMs, bytes, isSparse, path }) => {
-      const pass = isSparse ? 'changed-sparse' : 'changed'
-      if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(`${inode} ${path}`)
-      else if (
-        lists[pass].length <= maxListLength &&
-        (ctimeMs >= sinceMs || isNewAtDepth[depth - 1])
-      ) {
-        lists[pass] += `./${path}\0`
-        const isLarge = !isSparse && bytes >= minLargeBytes && path.length <= maxLargePathLength
-        if (isLarge && largeFiles.length < maxLargeFiles) largeFiles.push(path)
-      }
-    },
-  )
-  if (Object.values(lists).some(({ length }) => length > maxListLength))
-    Object.assign(lists, { changed: '', 'changed-sparse': '.\0' })
+  await walk(root, 'd,f', { signal, allowedCodes: isLive ? [1] : [] }, (entry) => {
+    const { type, depth, ctimeMs, bytes, isSparse, path } = entry
+    if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(digestOf(entry))
+    else if (ctimeMs >= sinceMs || isNewAtDepth[depth - 1]) {
+      const list = lists[isSparse ? 'changed-sparse' : 'changed']
+      list.length += list.bytes.write(`./${path}\0`, list.length, 'latin1')
+      const isLarge = !isSparse && bytes >= minLargeBytes && path.length <= maxLargePathLength
+      if (isLarge && largeFiles.length < maxLargeFiles) largeFiles.push(structuredClone(path))
+    }
+  })
+  if (Object.values(lists).some(({ length }) => length === maxListLength)) {
+    lists.changed.length = 0
+    lists['changed-sparse'].length = lists['changed-sparse'].bytes.write('.\0')
+  }
   await using scope = new AsyncDisposableStack()
   const { path: folder } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-copy-')))
   const passes = new Map<CopyPass, string>()
   for (const pass of ['changed', 'changed-sparse'] as const) {
-    if (lists[pass] === '') continue
-    await writeFile(join(folder, pass), lists[pass], 'latin1')
+    const { bytes, length } = lists[pass]
+    if (length === 0) continue
+    await writeFile(join(folder, pass), bytes.subarray(0, length))
     passes.set(pass, join(folder, pass))
   }
   return Object.assign(scope.move(), { passes: passes.set('rest', ''), largeFiles })
@@ -127,13 +133,18 @@ interface TreeEntry {
   readonly path: string
 }
 
-/** Visits each directory before its contents. */
+/**
+ * Visits each directory before its contents.
+ *
+ * @throws MeshError `volume/copy-failed`, also for a path beyond `PATH_MAX`.
+ */
 function walk(
   root: string,
   types: string,
   options: { readonly signal: AbortSignal; readonly allowedCodes?: readonly number[] },
   visit: (entry: TreeEntry) => void,
 ): Promise<void> {
+  const refused = new AbortController()
   let rest = ''
   const onOutput = (text: string): void => {
     const lines = (rest + text).split('\0')
@@ -142,6 +153,7 @@ function walk(
       const slash = line.indexOf('/')
       const [type = '', depth, inode = '', ctime, blocks, size] = line.slice(0, slash).split(' ')
       const path = line.slice(slash + 1)
+      if (path.length >= maxPathLength) return refused.abort(longPathFault(path))
       const bytes = Number(size)
       const ctimeMs = Number(ctime) * 1000
       const isSparse = Number(blocks) * 512 < bytes * maxSparseDensity
@@ -151,6 +163,13 @@ function walk(
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`
   return runCopyProgram('find', [`${root}/`, '-type', types, '-printf', format], {
     ...options,
+    signal: AbortSignal.any([options.signal, refused.signal]),
     onOutput,
   })
 }
+
+const longPathFault = (path: string): Error =>
+  copyFault(
+    `the volume has a path of more than ${maxPathLength - 1} bytes, which begins with ${JSON.stringify(path.slice(0, 60))}`,
+    'remove or shorten it',
+  )

@@ -1,5 +1,5 @@
 // Runs the distribution's programs that read and write whole directory trees.
-import { statfs } from 'node:fs/promises'
+import { lstat, rmdir, statfs, unlink } from 'node:fs/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
@@ -17,7 +17,6 @@ const packageOf = {
   find: 'findutils',
   du: 'coreutils',
   sync: 'coreutils',
-  rm: 'coreutils',
 } as const
 const maxErrorLength = 400
 
@@ -56,6 +55,27 @@ export async function diskUsage(path: string, signal: AbortSignal): Promise<numb
   const bytes = Number.parseInt(output, 10)
   if (Number.isNaN(bytes)) throw copyFault(`cannot read ${path}`)
   return bytes
+}
+
+/**
+ * Deletes a folder with a task's files, but nothing on another file system, and follows no link.
+ * Node's `rm` would hold all names in memory, keep its few threads busy, and fail beyond `PATH_MAX`.
+ *
+ * @throws MeshError `volume/copy-failed`, or the error of the file system. A missing path is none.
+ */
+export async function removeTree(
+  path: string,
+  signal = new AbortController().signal,
+): Promise<void> {
+  const found = await lstat(path).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'ENOENT' && error.code !== 'ENOTDIR') throw error
+  })
+  if (found === undefined) return
+  if (!found.isDirectory()) return unlink(path)
+  await rmdir(path).catch(async () => {
+    await runCopyProgram('find', [path, '-xdev', '-mindepth', '1', '-delete'], { signal })
+    await rmdir(path)
+  })
 }
 
 const maxReserveBytes = 1024 ** 3

@@ -1,5 +1,5 @@
 // Restores a volume with `o=bind`. Its folder belongs to the operator, so it is never renamed or emptied.
-import { readdir } from 'node:fs/promises'
+import { opendir } from 'node:fs/promises'
 import { copyFault, diskUsage, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
 
@@ -9,8 +9,10 @@ import { runPass } from '../copy/rsync.ts'
  * @throws MeshError `volume/copy-failed` unless `folder` is an empty folder.
  */
 export async function requireEmptyFolder(folder: string, node: string): Promise<void> {
-  const entries = await readdir(folder).catch(() => null)
-  if (entries?.every((name) => name === 'lost+found')) return
+  // `readdir` would hold every name of a task's folder in memory.
+  await using entries = await opendir(folder).catch(() => null)
+  const first = [await entries?.read(), await entries?.read()]
+  if (entries !== null && first.every((entry) => !entry || entry.name === 'lost+found')) return
   const remedy = entries === null ? 'create it' : 'stop the service, and move the files away'
   throw copyFault(`${folder} on ${node} must be an empty folder`, `${remedy}; or use --as`)
 }

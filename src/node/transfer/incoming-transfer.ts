@@ -11,7 +11,7 @@ import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
-import { copyFault, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import { copyFault, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
@@ -27,7 +27,6 @@ import {
 import {
   installIncoming,
   readState,
-  removeTree,
   setAside,
   unlessMissing,
   writeState,

@@ -2,6 +2,7 @@
 import { readdir, rename, rm, stat } from 'node:fs/promises'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { volumeById, volumesNamed } from '#model/volumes/volume.ts'
+import { removeTree } from '../copy/programs.ts'
 import { readMarker, type VolumePaths } from '../volumes/volume-files.ts'
 import type { TransferContext } from './transfer-context.ts'
 import {
@@ -9,7 +10,6 @@ import {
   hasEntries,
   listOldCopies,
   readState,
-  removeTree,
   setAside,
   statePath,
   unlessMissing,

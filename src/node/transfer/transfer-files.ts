@@ -3,7 +3,6 @@ import { mkdir, opendir, readdir, readFile, rename, rmdir } from 'node:fs/promis
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { runCopyProgram } from '../copy/programs.ts'
 import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
 
 const stateSchema = z.object({
@@ -78,10 +77,6 @@ export async function hasEntries(path: string): Promise<boolean> {
   await using folder = await opendir(path).catch(unlessMissing(null))
   return folder !== null && (await folder.read()) !== null
 }
-
-/** A large tree would keep Node's few file system threads busy, so `rm` deletes it. */
-export const removeTree = (path: string, signal: AbortSignal): Promise<void> =>
-  runCopyProgram('rm', ['-rf', '--one-file-system', path], { signal })
 
 /** Returns a rejection handler that replaces a missing file with `fallback`. */
 export const unlessMissing =

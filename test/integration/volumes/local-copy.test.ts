@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
 import { mkdir, mkdtempDisposable, readFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Clock } from '#mesh/base/clock.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { planFinalCopy, takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
+import { removeTree } from '#node/copy/programs.ts'
 import { requireRsync } from '#node/copy/rsync.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
@@ -54,4 +57,35 @@ test('old files are skipped, unless their folder was renamed or the clock was se
   assert.deepEqual(await listed(), ['./a/x', './b/x'])
   aheadMs = 0
   assert.deepEqual(await listed(), ['./a/x', './b/x', './c/x'])
+})
+
+const isTooLong = (error: unknown): boolean => /more than 4095 bytes/.test(describeFault(error))
+
+test('a baseline keeps no paths, and a tree beyond PATH_MAX is refused but can be removed', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'copy-'))
+  const root = join(folder.path, 'data')
+  const nest = (depth: number): string =>
+    shellIn(folder.path, `mkdir -p data/${`${'d'.repeat(250)}/`.repeat(depth)}`)
+  nest(12)
+  const baseline = await takeBaseline(root, systemClock, signal)
+  assert.equal([...baseline.directories].join('').length, 13 * 12)
+  nest(40)
+  await assert.rejects(takeBaseline(root, systemClock, signal), isTooLong)
+  await assert.rejects(planFinalCopy(root, baseline, systemClock, { signal }), isTooLong)
+  shellIn(folder.path, 'mkdir kept; echo >kept/file; ln -s kept link; ln -s ../kept data/link')
+  for (const name of ['data', 'link', 'missing']) await removeTree(join(folder.path, name))
+  assert.deepEqual(
+    [existsSync(root), shellIn(folder.path, 'ls . kept')],
+    [false, '.:\nkept\n\nkept:\nfile\n'],
+  )
+})
+
+test('with too many changed files for a list, the whole tree counts as changed', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'copy-'))
+  const baseline = await takeBaseline(folder.path, systemClock, signal)
+  const deep = `${'d'.repeat(250)}/`.repeat(15)
+  shellIn(folder.path, `mkdir -p ${deep}; cd ${deep}; seq 4600 | xargs touch`)
+  await using final = await planFinalCopy(folder.path, baseline, systemClock, { signal })
+  assert.deepEqual([...final.passes.keys()], ['changed-sparse', 'rest'])
+  assert.equal(await readFile(final.passes.get('changed-sparse') ?? '', 'latin1'), '.\0')
 })

@@ -1,4 +1,4 @@
-import { readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
@@ -8,6 +8,7 @@ import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { Controller } from '#platform/runtime/controller.ts'
+import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
 import { pruneBackups } from './prune-backups.ts'
 import {
@@ -138,8 +139,7 @@ export class BackupRunner implements AsyncDisposable {
       await engine.cleanUp()
       const dataRoot = await engine.volumes.dataRoot()
       for (const entry of await readdir(join(dataRoot, 'volumes'), { withFileTypes: true })) {
-        if (entry.isDirectory())
-          await rm(scratchRoot(dataRoot, entry.name), { recursive: true, force: true })
+        if (entry.isDirectory()) await removeTree(scratchRoot(dataRoot, entry.name))
       }
     } catch (err) {
       log.debug({ err }, 'cannot look for what an interrupted backup has left')

@@ -1,5 +1,5 @@
 // What the steps of a run share.
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -8,7 +8,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
 import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
-import { usableBytes } from '../../copy/programs.ts'
+import { removeTree, usableBytes } from '../../copy/programs.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import type { Restic } from '../restic.ts'
 import type { VolumeEngine } from './volume-engine.ts'
@@ -88,7 +88,7 @@ export async function createScratch(
   name: 'staged' | 'restored',
 ): Promise<string> {
   const root = scratchRoot(await requireEngine(context).volumes.dataRoot(), volume)
-  const remove = (): Promise<void> => rm(root, { recursive: true, force: true, maxRetries: 3 })
+  const remove = (): Promise<void> => removeTree(root)
   await remove()
   context.scope.defer(remove)
   // With `userns-remap`, an unprivileged user mounts a trial restore.
