@@ -188,7 +188,7 @@ export function connectPeers(node: MeshNode, store: ClusterStore, scope: AsyncDi
 /** Creates this node's streams to other nodes. `startApi` accepts theirs, and ends them. */
 export function createStreams(node: MeshNode, store: ClusterStore): NodeStreams {
   return new NodeStreams({
-    isMember: (peer) => nodeById(store.view.catalog, peer) !== undefined,
+    roleOf: (peer) => nodeById(store.view.catalog, peer)?.role,
     request: (to, path, options) => {
       // A stream never returns its connection, so there is no pool to keep.
       const endpoint = new ApiDialer(node, clock).endpoint(to, controlAddressOf(store, to))

@@ -23,16 +23,25 @@ export type StreamService = (request: StreamRequest) => Promise<(stream: Duplex)
 interface NodeStreamsDeps {
   /** Starts an HTTP request over a connection that has authenticated `node`. */
   readonly request: (node: NodeId, path: string, options: RequestOptions) => ClientRequest
-  /** Whether the catalog has this node. */
-  readonly isMember: (node: NodeId) => boolean
+  /** Undefined if the catalog does not have this node. */
+  readonly roleOf: (node: NodeId) => keyof typeof maxStreamsByRole | undefined
+  /** Default: `defaultIdleTimeoutMs`. */
+  readonly idleTimeoutMs?: number | undefined
 }
 
 const pathPrefix = '/mesh/streams/'
 const protocol = 'meshd-stream'
 const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n\r\n`
-const maxStreams = 64
+const maxStreams = 128
+/**
+ * The most streams of one peer. A worker needs about ten, for two copies, a backup and six image layers.
+ * A manager also opens one to a backup store for each that it accepts from any worker.
+ */
+const maxStreamsByRole = { worker: 16, manager: 64 } as const
+/** Longer than any run of restic, which sends nothing while it verifies a restore. */
+const defaultIdleTimeoutMs = 25 * 3_600_000
 const maxErrorBytes = 16 * 1024
-/** TCP keep-alive ends the stream of a lost peer. A stream may be idle for any time. */
+/** TCP keep-alive ends the stream of a lost peer. */
 const keepAliveDelayMs = 10_000
 
 /** The other node has declined to serve a stream. Its message gives the reason. */
@@ -49,7 +58,7 @@ export const isStreamUrl = (url: string | undefined): boolean =>
 export class NodeStreams implements Disposable {
   readonly #deps: NodeStreamsDeps
   readonly #handlers = new Map<string, StreamService>()
-  readonly #accepted = new Set<Duplex>()
+  readonly #accepted = new Map<Duplex, NodeId>()
 
   constructor(deps: NodeStreamsDeps) {
     this.#deps = deps
@@ -106,10 +115,10 @@ export class NodeStreams implements Disposable {
       // With a request body, Node passes a wrapper and not the socket.
       if (req.headers.upgrade !== protocol || !(socket instanceof Socket))
         throw new Error(`the request needs an upgrade to ${protocol}, without a body`)
-      if (!this.#deps.isMember(peer)) throw new Error('the caller is not a member of the cluster')
+      this.#requireShare(peer)
       if (handler === undefined) throw new Error('the node does not serve this kind of stream')
-      if (this.#accepted.size >= maxStreams) throw new Error('the node serves too many streams')
-      this.#accepted.add(configure(socket))
+      this.#accepted.set(configure(socket), peer)
+      socket.setTimeout(this.#deps.idleTimeoutMs ?? defaultIdleTimeoutMs, () => socket.destroy())
       const params = Object.fromEntries(url.searchParams)
       const receive = await handler({ peer, params, signal: closed.signal })
       socket.write(switchingProtocols)
@@ -117,13 +126,34 @@ export class NodeStreams implements Disposable {
     } catch (error) {
       const body = JSON.stringify({ message: describeFault(error) })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
-      if (socket.writable) socket.resume().end(`HTTP/1.1 403 Refused\r\n${fields}\r\n\r\n${body}`)
+      const response = `HTTP/1.1 403 Refused\r\n${fields}\r\n\r\n${body}`
+      // The peer could otherwise keep its direction open.
+      if (socket.writable) socket.resume().end(response, () => socket.destroy())
     }
+  }
+
+  /**
+   * Throws unless a peer may open a further stream. It must also hold fewer than are free, so that several
+   * peers at their limits leave room for one that has none. It first ends the streams of removed nodes.
+   */
+  #requireShare(peer: NodeId): void {
+    const { roleOf } = this.#deps
+    const role = roleOf(peer)
+    if (role === undefined) throw new Error('the caller is not a member of the cluster')
+    let held = 0
+    let free = maxStreams
+    for (const [socket, owner] of this.#accepted) {
+      if (roleOf(owner) === undefined) socket.destroy()
+      else free--
+      if (owner === peer) held++
+    }
+    if (held >= Math.min(maxStreamsByRole[role], free))
+      throw new Error(`the node serves too many streams, ${held} of them to the caller`)
   }
 
   [Symbol.dispose](): void {
     this.#handlers.clear()
-    for (const socket of this.#accepted) socket.destroy()
+    for (const socket of this.#accepted.keys()) socket.destroy()
   }
 }
 

@@ -7,14 +7,19 @@ import { NodeStreams } from '#node/streams/node-streams.ts'
 /** The streams of several nodes over plain HTTP. A header takes the place of the certificate. */
 export class StreamNetwork implements Disposable {
   readonly members = new Set<NodeId>()
+  readonly managers = new Set<NodeId>()
   readonly #ports = new Map<NodeId, number>()
   readonly #scope = new DisposableStack()
 
   /** Adds a node, or replaces its streams as a restart does. */
-  async add(self: NodeId): Promise<NodeStreams> {
+  async add(self: NodeId, idleTimeoutMs?: number): Promise<NodeStreams> {
     this.members.add(self)
     const streams = new NodeStreams({
-      isMember: (node) => this.members.has(node),
+      idleTimeoutMs,
+      roleOf: (node) => {
+        if (!this.members.has(node)) return undefined
+        return this.managers.has(node) ? 'manager' : 'worker'
+      },
       request: (node, path, options) => {
         const address = { host: '127.0.0.1', port: this.#ports.get(node), agent: false }
         return request({ ...options, ...address, path }).setHeader('x-node', self)
