@@ -3,6 +3,8 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, typedBody } from '../catalog-object.ts'
+import type { ContainerSettings } from '../container-spec.ts'
+import type { ResourceLimits } from '../task-spec.ts'
 
 /** The kind of the catalog objects. For the id, see `repositoryId`. */
 export const repositoryKind = 'backup-repository'
@@ -95,7 +97,27 @@ export interface TrialCheck {
   readonly Env: readonly string[]
   readonly User: string
   readonly Dir: string
+  /** Absent in a run that version 0.6 has started. */
+  readonly Limits?: TrialLimits
 }
+
+/** What confines the tasks of a service, and so the check of the data that they have written. */
+export interface TrialLimits {
+  readonly Resources: ResourceLimits
+  readonly Settings: Pick<ContainerSettings, (typeof trialSettings)[number]>
+  /** From the service's labels. */
+  readonly SecurityOptions: readonly string[]
+}
+
+/** Without `ReadOnly`, because a check lacks the mounts in which such a task writes temporary files. */
+export const trialSettings = [
+  'CapabilityAdd',
+  'CapabilityDrop',
+  'Groups',
+  'OomScoreAdj',
+  'Privileges',
+  'Ulimits',
+] as const
 
 /** How the last run of an action ended. */
 export interface BackupOutcome {

@@ -6,6 +6,7 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson } from '../../catalog-object.ts'
 import { correctedDueMs } from '../../labels/schedule-labels.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
+import { containerOptionsOf } from '../../labels/container-options.ts'
 import { nodeById } from '../../node.ts'
 import { tasksOfService } from '../../task.ts'
 import type { VolumeUse } from '../../volumes/users.ts'
@@ -19,7 +20,14 @@ import {
 } from './coverage.ts'
 import type { BackupSubject } from './coverage.ts'
 import { restoreGrantsOf } from './grants.ts'
-import { folderOf, hasFolder, repositoriesOf, repositoryId, repositoryKind } from '../repository.ts'
+import {
+  folderOf,
+  hasFolder,
+  repositoriesOf,
+  repositoryId,
+  repositoryKind,
+  trialSettings,
+} from '../repository.ts'
 import type { BackupAction, BackupRepository, BackupRun, TrialCheck } from '../repository.ts'
 import { cutBackups, runRecordKey } from '../run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '../run-record.ts'
@@ -374,5 +382,14 @@ function detailsOf(
 function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean): TrialCheck {
   const container = service.body.Spec.TaskTemplate.ContainerSpec
   const { Image, Env = [], User = '', Dir = '' } = container ?? { Image: '' }
-  return { ServiceID: service.id, Command, IsDump, Target: mount.target, Image, Env, User, Dir }
+  const { limits, settings } = service.template
+  const Limits = {
+    Resources: limits,
+    Settings: Object.fromEntries(
+      trialSettings.flatMap((key) => (settings[key] === undefined ? [] : [[key, settings[key]]])),
+    ),
+    SecurityOptions: containerOptionsOf(service.labels).securityOptions ?? [],
+  }
+  const Target = mount.target
+  return { ServiceID: service.id, Command, IsDump, Target, Image, Env, User, Dir, Limits }
 }

@@ -10,6 +10,7 @@ import { entryScripts } from '#platform/runtime/paths.ts'
 import { DockerCalls } from '../../containers/docker/calls.ts'
 import { lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
 import type { ContainerOwner } from '../../containers/docker/container-state.ts'
+import { limitsConfig } from '../../containers/docker/create-options.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import { readDockerLogOnce } from '../../containers/docker/log.ts'
 import { engineFault } from '../../containers/engine-fault.ts'
@@ -114,7 +115,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     request: CheckRequest,
     signal: AbortSignal,
   ): Promise<readonly [number, string | null]> {
-    const { ServiceID, Command, Env, User, Dir: WorkingDir, mounts } = request
+    const { ServiceID, Command, Env, User, Dir: WorkingDir, Limits, mounts } = request
     // The registry may be unreachable, and the image of a task's container is never pruned.
     const ofService = [...ownerFilter(this.#options), `com.docker.swarm.service.id=${ServiceID}`]
     const [newest] = await this.#list(ofService, true)
@@ -127,6 +128,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       Labels: { [checkLabel]: this.#options.node },
       Healthcheck: { Test: ['NONE'] },
       HostConfig: {
+        ...(Limits && limitsConfig(Limits.Resources, Limits.Settings, Limits.SecurityOptions)),
         NetworkMode: 'none',
         LogConfig: { Type: 'json-file', Config: { 'max-size': '1m' } },
         Binds: mounts.map(({ Source, Target }) => `${Source}:${Target}:z`),

@@ -2,6 +2,7 @@ import type { ContainerCreateOptions, HostConfig } from 'dockerode'
 import type { ContainerSettings, Healthcheck, Privileges } from '#model/container-spec.ts'
 import type { HostModePort } from '#model/docker.ts'
 import { isSameHostPort, type ContainerOptions } from '#model/labels/container-options.ts'
+import type { ResourceLimits } from '#model/task-spec.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import { endpointOf, type NetworkAttachment } from './attachments.ts'
 import { mountSettings } from './min-api-version.ts'
@@ -55,17 +56,10 @@ export function createOptions(
 }
 
 function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig {
-  const { settings, swapBytes, swappiness, memoryBytes, pidsLimit, logDriver, hostPorts } = request
-  const { options = {} } = request
+  const { settings, logDriver, hostPorts, options = {} } = request
   const config = {
-    ...hostSettings(settings),
+    ...limitsConfig({ ...request, pids: request.pidsLimit }, settings, options.securityOptions),
     ...labelSettings(options),
-    ...security(settings.Privileges, options.securityOptions),
-    NanoCpus: request.nanoCpus,
-    Memory: memoryBytes,
-    ...(swapBytes !== null && { MemorySwap: swapBytes < 0 ? -1 : memoryBytes + swapBytes }),
-    ...(swappiness !== null && { MemorySwappiness: swappiness }),
-    ...(pidsLimit !== 0 && { PidsLimit: pidsLimit }),
     ...(logDriver !== null && {
       LogConfig: { Type: logDriver.Name ?? '', Config: { ...logDriver.Options } },
     }),
@@ -74,6 +68,23 @@ function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig 
     RestartPolicy: { Name: 'no' },
   }
   return config
+}
+
+/** Returns the part of a `HostConfig` with a container's resources, settings and security options. */
+export function limitsConfig(
+  { nanoCpus, memoryBytes, pids, swapBytes, swappiness }: ResourceLimits,
+  settings: ContainerSettings,
+  addedOptions?: readonly string[],
+): HostConfig {
+  return {
+    ...hostSettings(settings),
+    ...security(settings.Privileges, addedOptions),
+    NanoCpus: nanoCpus,
+    Memory: memoryBytes,
+    ...(swapBytes !== null && { MemorySwap: swapBytes < 0 ? -1 : memoryBytes + swapBytes }),
+    ...(swappiness !== null && { MemorySwappiness: swappiness }),
+    ...(pids !== 0 && { PidsLimit: pids }),
+  }
 }
 
 function hostSettings(settings: ContainerSettings): object {
