@@ -46,15 +46,26 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
   await restic.restore(snapshot.id, folder).finally(stopWatching)
   onProgress(bytes, bytes)
-  const content = (await readdir(folder)).join()
-  if (content === 'dump') return chmod(folder, 0o755)
-  if (content !== '_data') throw failure(`backup ${request.snapshot} is not that of a volume`)
+  if ((await restoredEntryOf(folder, request.snapshot)) === 'dump') return chmod(folder, 0o755)
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
   await removeTree(outer, signal)
   await rename(folder, outer)
   await rename(join(outer, '_data'), folder)
   await rmdir(outer)
+}
+
+/**
+ * Returns the only entry of a folder into which a snapshot was restored. Any home of the volume may
+ * have written that snapshot, and a link in place of the entry would lead to the files of this node.
+ *
+ * @throws MeshError `backup/failed` unless it is the folder `_data` or the regular file `dump`.
+ */
+export async function restoredEntryOf(folder: string, snapshot: string): Promise<'_data' | 'dump'> {
+  const [entry, ...more] = await readdir(folder, { withFileTypes: true })
+  if (more.length === 0 && entry?.name === '_data' && entry.isDirectory()) return '_data'
+  if (more.length === 0 && entry?.name === 'dump' && entry.isFile()) return 'dump'
+  throw failure(`backup ${snapshot} is not that of a volume: it must hold one folder or one dump`)
 }
 
 /** restic 0.14 reports no progress of a restore. */

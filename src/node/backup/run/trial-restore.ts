@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { restoredEntryOf } from '../restore.ts'
 import {
   createScratch,
   stepDeadline,
@@ -66,6 +67,8 @@ async function restore(
   const scratch = await createScratch(context, item.Volume.Name, 'restored')
   await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
   await restic.restore(backup.ID, scratch)
+  if ((await restoredEntryOf(scratch, backup.ID)) !== (backup.IsDump ? 'dump' : '_data'))
+    throw runFault(`backup ${backup.ID} does not hold what was recorded for it`)
   // The check of a dump mounts this folder, and may run as any user.
   await chmod(scratch, 0o777)
   const folder = backup.IsDump ? scratch : join(scratch, '_data')
