@@ -103,7 +103,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     engine.volumes &&
     new VolumeKeeper({
       node: node.self,
-      volumes: new DiskVolumes(engine.volumes),
+      volumes: new DiskVolumes(engine.volumes, node.self),
       catalog,
       publish: (key, value) => sizes.publish(key, value),
       clock,

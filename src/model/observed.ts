@@ -25,6 +25,8 @@ export interface Observed {
   readonly dataPath: ReadonlyMap<NodeId, boolean>
   /** Results of the managers' probes. A node without a problem has no entry. */
   readonly contacts: ReadonlyMap<NodeId, NodeContact>
+  /** Verifies the `proof` of a node's record. That is costly, so it is done only on demand. */
+  readonly isProofValid?: (node: NodeId, record: VolumeRecord) => boolean
   /** Tells which entries changed since an earlier revision. If absent, any may have. */
   readonly revision?: Revision<ObservedKey>
 }
@@ -136,11 +138,19 @@ export interface ContainerRecord {
   readonly hasRouteLabels?: boolean
 }
 
-/** The content of `meshd.json`, which says what the data beside it is a copy of. */
+/** The public part of `meshd.json`, which says what the data beside it is a copy of. */
 export interface VolumeMarker {
   /** The id of the catalog object. */
   readonly id: string
   readonly epoch: number
+}
+
+/** Shows that a node has the secret of a marker. Both fields are base64url. */
+export interface MarkerProof {
+  /** The public key of the secret. */
+  readonly key: string
+  /** It covers the marker and the id of the node. */
+  readonly signature: string
 }
 
 /**
@@ -153,11 +163,13 @@ export interface VolumeRecord {
   /** It is not empty. If it does not exist, this describes the `Device` of a survey. */
   readonly hasData: boolean
   readonly marker?: VolumeMarker
+  /** Absent for a marker of version 0.6, which has no secret. */
+  readonly proof?: MarkerProof
   /** The space that its data takes on disk. Absent until it is measured. */
   readonly sizeBytes?: number
   /** It lies on a network or FUSE file system, or has another driver. */
   readonly isShared?: true
-  /** The `device` option of a local volume, such as the directory of `o=bind`. */
+  /** The `device` option of a local volume, such as the directory of `o=bind`. No other node uses it. */
   readonly device?: string
   /** meshd cannot read the engine's data root. There is no marker, and data is assumed. */
   readonly isOpaque?: true

@@ -16,6 +16,7 @@ import {
   type VolumeRecord,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
+import { markerKeyPattern } from './marker-proof.ts'
 
 const maxTextLength = 1024
 const maxLabels = 256
@@ -99,6 +100,7 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   hasData: z.boolean(),
   sizeBytes: count.exactOptional(),
   marker: z.object({ id: text, epoch: count }).exactOptional(),
+  proof: z.object({ key: z.string().regex(markerKeyPattern), signature: text }).exactOptional(),
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
   isOpaque: z.literal(true).exactOptional(),

@@ -63,7 +63,7 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
   const IsResumed = hasState(view.catalog, snapshot, target)
   const formerNodes = formerNodesOf(view.catalog, snapshot)
   // One that was removed after the first attempt stays removed.
-  const Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
+  let Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
     ({ ID }) => !IsResumed || view.catalog.get('volume', ID) !== undefined,
   )
   if (wanted.Confirmed !== undefined) {
@@ -79,6 +79,9 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
       planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
     )
     await write(planSurvivors)
+    // The constraints are known only now that the services are restored.
+    const waiting = lostVolumesOf(await context.linearizableView(), snapshot, formerNodes)
+    Volumes = Volumes.map((volume) => waiting.find(({ ID }) => ID === volume.ID) ?? volume)
     if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
   }

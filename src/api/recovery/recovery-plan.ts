@@ -12,7 +12,7 @@ import { toJson, typedBody } from '#model/catalog-object.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
 import { receiverKind } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LostVolume } from '#model/responses/recovery.ts'
@@ -224,12 +224,13 @@ export function lostVolumesOf(
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
     const successor = formerNodes.find(({ id }) => id === volume.Home)?.successor
-    const survivor = nodeById(catalog, survivorOf(view, saved.id, volume) ?? '')
+    const survivor = survivorOf(view, saved.id, volume)
     return {
       ID: saved.id,
       Name: volume.Name,
       ...(successor && { NodeID: successor.id }),
-      ...(survivor && { FoundOn: survivor.name }),
+      ...(survivor && { FoundOn: survivor.node.name }),
+      ...(survivor && survivor.kind !== 'valid' && { NeedsAdoption: true }),
     }
   })
 }

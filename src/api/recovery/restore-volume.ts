@@ -15,10 +15,13 @@ import type {
 } from '#model/responses/recovery.ts'
 import { classifyMounts, maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { copiesOf } from '#model/volumes/report.ts'
+import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
 import { groupOf, startTransfer, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
+import { deviceOf } from '#model/volumes/users.ts'
 import {
   buildVolumeView,
   createVolume,
+  deviceAtHome,
   updateVolume,
   volumesNamed,
   type VolumeView,
@@ -98,9 +101,7 @@ export async function restoreVolume(
       home === node.id ? null : checkDestination(scratchTransferPass(view, group), node.id, group)
     if (misfit !== null)
       Warnings.push(`${node.name} cannot run ${misfit.reason}, so that service will wait`)
-    for (const { Device } of group.volumes.map(({ body }) => body)) {
-      if (Device !== undefined) Warnings.push(`${Device} must be an empty folder on ${node.name}`)
-    }
+    Warnings.push(...folderWarnings(view, scope), ...survivorWarnings(view, group))
     const Now = formatRfc3339(clock.nowMs())
     const planned = {
       Backups,
@@ -131,6 +132,26 @@ export async function restoreVolume(
     return { ...planned, TransferID: Id }
   })
   sendJson<VolumeRestorePlan>(request, 200, plan)
+}
+
+/** A copy that could not become the home by itself may still be newer than the backup. */
+const survivorWarnings = (view: ClusterView, { volumes }: VolumeGroup): string[] =>
+  volumes.flatMap(({ id, name, body }) => {
+    const node = isHomeRemoved(view.catalog, body) && survivorOf(view, id, body)?.node.name
+    if (!node) return []
+    return `${node} reports a copy of volume ${name}; if that is the right data, run \`meshctl volume adopt ${name} ${node}\` instead`
+  })
+
+/** Names the folders that the destination fills: those of a spec, or of its own engine's volumes. */
+function folderWarnings({ observed }: ClusterView, { group, node }: RestoreScope): string[] {
+  const services = group.users.map(({ service }) => service)
+  return group.volumes.flatMap((volume) => {
+    const { name } = volume
+    const device = observed.volumes.get(node.id)?.get(name)?.device ?? deviceOf(services, name)
+    if (device !== undefined) return `${device} must be an empty folder on ${node.name}`
+    if (deviceAtHome(observed, volume) === undefined) return []
+    return `volume ${name} had mount options that no service names, so it becomes a plain volume; for a folder, first create it with o=bind on ${node.name}`
+  })
 }
 
 async function backupsOf(

@@ -2,10 +2,10 @@
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { nodeById, type NodeView } from '#model/node.ts'
+import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, type ServiceView } from '#model/service.ts'
-import { copiesOf } from '#model/volumes/report.ts'
+import { confirmsShared } from '#model/volumes/claims.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
@@ -46,7 +46,9 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
 
 const isShared = (view: ClusterView, name: string): boolean =>
   volumesNamed(view.catalog, name).some(({ body }) => body.IsShared) ||
-  copiesOf(view, name).some(({ record }) => record.isShared)
+  confirmsShared(
+    nodesOf(view.catalog).filter(({ id }) => view.observed.volumes.get(id)?.get(name)?.isShared),
+  )
 
 interface KnownHome {
   readonly node: NodeView

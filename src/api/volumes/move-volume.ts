@@ -67,7 +67,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
   }
   const isDown = (id: string): boolean =>
     nodeById(view.catalog, id) === undefined || nodeState(findNode(view, id, id), view) === 'down'
-  const immovable = findImmovable(volume)
+  const immovable = findImmovable(view.observed, volume)
   if (immovable !== null) refuse(immovable)
   if (body.Transfer !== undefined) {
     const why = `it is already being copied to ${nameOfNode(view, body.Transfer.To)}`

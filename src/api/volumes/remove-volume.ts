@@ -10,6 +10,7 @@ import { usesByName, usesOfHome, wantsTasks, type VolumeUse } from '#model/volum
 import {
   adoptedVolume,
   createVolume,
+  deviceAtHome,
   updateVolume,
   volumeById,
   volumesNamed,
@@ -129,7 +130,8 @@ async function removeHome(
   volume: VolumeView,
   isForced: boolean,
 ): Promise<string[]> {
-  const { id, name, home, body } = volume
+  const { id, name, home } = volume
+  const device = deviceAtHome(view.observed, volume)
   requireUnused(name, usesOf(view, name, volume))
   requireNoTransfer([volume])
   const remaining: NodeId[] = []
@@ -150,7 +152,7 @@ async function removeHome(
     if (changes.length > 0) await context.write(changes)
   })
   return [
-    ...(body.Device === undefined ? [] : [`the data in ${body.Device} was not removed`]),
+    ...(device === undefined ? [] : [`the data in ${device} was not removed`]),
     ...remaining.map((node) => {
       const place = nameOfNode(view, node)
       return `${place} still has data in a volume ${name}, which no service will start on; remove it with \`meshctl volume rm ${name}@${place}\``

@@ -5,7 +5,7 @@ import type { ServiceView } from '#model/service.ts'
 import { compareTaskStates, type TaskView } from '#model/task.ts'
 import type { ClassifiedMount } from '#model/volumes/mounts.ts'
 import { isHeld, type Volume, type VolumeView } from '#model/volumes/volume.ts'
-import { volumeRecordOf, type HomeReader } from './home-store.ts'
+import type { HomeReader } from './home-store.ts'
 import {
   startSurvey,
   keptMountsOf,
@@ -40,10 +40,7 @@ function bind(
 ): string[] {
   let body = withService(volume.body, service)
   if (body.IsShared !== true) {
-    const Device = body.Device ?? volumeRecordOf(store, node, volume.name)?.device
-    if (body.Home === null) {
-      body = { ...body, Home: node, Setup: body.Setup ?? 'as-is', ...(Device && { Device }) }
-    }
+    if (body.Home === null) body = { ...body, Home: node, Setup: body.Setup ?? 'as-is' }
     if (service.mode.kind === 'replicated' && !mount.isPerSlot)
       body = withSlot(store, body, service.id, task.slot)
   }
@@ -128,56 +125,6 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
   }
   store.volumes.replace(own, { ...own.body, Services })
   return present ?? startSurvey(store, mount)
-}
-
-/**
- * Records what the homes report: that a setup has ended, or that a volume is shared after all. A
- * machine that has joined again under a new id gets its volumes back.
- */
-export function followRecords(reader: HomeReader): void {
-  for (const volume of reader.volumes.all()) {
-    const { id, name, home, epoch } = volume
-    const { Setup, ...body } = volume.body
-    if (home === null && body.Transfer === undefined) followImport(reader, volume)
-    if (home === null || body.Transfer !== undefined) continue
-    const hasMarker = (node: NodeId): boolean => {
-      const marker = volumeRecordOf(reader, node, name)?.marker
-      return marker?.id === id && marker.epoch === epoch
-    }
-    if (reader.node(home) === undefined) {
-      const [found, ...more] = reader.nodes().filter((node) => hasMarker(node.id))
-      if (found !== undefined && more.length === 0)
-        reader.volumes.replace(volume, { ...body, Home: found.id })
-      continue
-    }
-    const record = Setup === undefined ? undefined : volumeRecordOf(reader, home, name)
-    if (record?.isOpaque === true && !record.exists)
-      reader.volumes.replace(volume, { ...body, Setup: 'as-is' })
-    if (record?.exists !== true) continue
-    if (record.isShared === true)
-      reader.volumes.replace(volume, { ...body, Home: null, IsShared: true })
-    else if (hasMarker(home) || (record.isOpaque === true && Setup === 'as-is'))
-      reader.volumes.replace(volume, body)
-  }
-}
-
-/** The machine that had a volume in a Swarm becomes its home once it shows the volume. */
-function followImport(reader: HomeReader, volume: VolumeView): void {
-  const { FormerHost, ...body } = volume.body
-  if (FormerHost === undefined) return
-  const [found, ...more] = reader.nodes().filter(({ id, hostname }) => {
-    const record = volumeRecordOf(reader, id, volume.name)
-    const hasLooked = record?.surveys?.includes(volume.id) === true
-    return hostname.toLowerCase() === FormerHost && hasLooked && record.exists
-  })
-  if (found === undefined || more.length > 0) return
-  const Device = volumeRecordOf(reader, found.id, volume.name)?.device
-  reader.volumes.replace(volume, {
-    ...body,
-    Home: found.id,
-    Setup: 'as-is',
-    ...(Device && { Device }),
-  })
 }
 
 /** Whether a task runs at the home of a kept volume, so that no other node could replace it. */

@@ -2,9 +2,10 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { namespaceLabel, servicesOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs, type TaskView } from '#model/task.ts'
+import { suitsAll } from '#model/volumes/claims.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
 import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
-import { suitsAll, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { keepsVolumes, volumeFor, type HomeStore } from './kept-mounts.ts'
 
 /** The docker CLI creates the services of a stack one by one, and asks the registry for each. */
@@ -76,10 +77,13 @@ export function releaseUnusedHomes(store: ReleaseStore): void {
 function isUnused(store: ReleaseStore, volume: VolumeView, home: NodeId): boolean {
   const { id, name, body } = volume
   // The directory of `o=bind` is also empty while its disk is not mounted.
-  if (body.Device ?? body.Setup ?? body.Transfer ?? body.LastTransfer) return false
   const record = volumeRecordOf(store, home, name)
+  if (record?.device ?? body.Device ?? body.Setup ?? body.Transfer ?? body.LastTransfer)
+    return false
   if (isHeld(volume) || record === undefined || findDataFault(volume, record) !== null) return false
-  if (store.nodes().some((node) => volumeRecordOf(store, node.id, name)?.hasData)) return false
+  // The next survey ignores other workers, so their records do not hold the task here either.
+  const witnesses = store.nodes().filter((node) => node.id === home || node.role === 'manager')
+  if (witnesses.some((node) => volumeRecordOf(store, node.id, name)?.hasData)) return false
   return store
     .tasksOn(home)
     .filter((task) => task.body.KeptVolumes?.includes(id))

@@ -3,10 +3,10 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { NodeView } from '#model/node.ts'
 import type { Observed, VolumeRecord } from '#model/observed.ts'
-import { serviceByName, type ServiceView } from '#model/service.ts'
-import { classifyMounts } from '#model/volumes/mounts.ts'
+import type { ServiceView } from '#model/service.ts'
+import { claimsTo, type VolumeClaim } from '#model/volumes/claims.ts'
+import { servicesOfVolume } from '#model/volumes/users.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
-import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import type { VolumeEdits } from './volume-edits.ts'
 
 /** The cluster as a pass sees it, with its edits. */
@@ -26,16 +26,12 @@ export const volumeRecordOf = (
 ): VolumeRecord | undefined => observed.volumes.get(node)?.get(name)
 
 /** The services of a volume that exist and still mount it. */
-export function usersOf({ catalog }: HomeReader, { name, body }: VolumeView): ServiceView[] {
-  const mountsIt = ({ id, body: { Spec } }: ServiceView): boolean =>
-    classifyMounts(Spec, 1, id).some(({ source, isPerSlot }) => source === name || isPerSlot)
-  return body.Services.flatMap((service) => serviceByName(catalog, service) ?? []).filter(mountsIt)
-}
+export const usersOf = ({ catalog }: HomeReader, { body }: VolumeView): ServiceView[] =>
+  servicesOfVolume(catalog, body)
 
-/** Whether a node could run all of these services, whatever its health and load. */
-export const suitsAll = (node: NodeView, services: readonly ServiceView[]): boolean =>
-  node.runtime === 'docker' &&
-  services.every(({ template }) => findUnsatisfied(node, template.constraints) === undefined)
+/** The claims of the nodes to a volume whose home was removed. */
+export const claimsOf = (reader: HomeReader, volume: VolumeView): VolumeClaim[] =>
+  claimsTo(reader.observed, reader.nodes(), { ...volume, users: usersOf(reader, volume) })
 
 /** The name of a node for a message. */
 export const nameOf = (reader: HomeReader, node: NodeId): string => reader.node(node)?.name ?? node

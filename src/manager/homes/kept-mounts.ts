@@ -4,9 +4,10 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
+import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
-import { suitsAll, usersOf, type HomeReader } from './home-store.ts'
+import { usersOf, type HomeReader } from './home-store.ts'
 
 /** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
 export interface HomeStore extends HomeReader {

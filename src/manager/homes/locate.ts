@@ -5,9 +5,10 @@ import { lastBackupOf, repositoriesOfVolume } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { suitsAll } from '#model/volumes/claims.ts'
 import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
-import { suitsAll, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import { claimsOf, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
 import { VolumeEdits } from './volume-edits.ts'
 
@@ -54,16 +55,33 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   if (isHeld(volume)) return held(name)
   if (home === null) return locateData(reader, volume)
   const node = reader.node(home)
-  if (node === undefined) {
-    const hint = `meshctl volume failover ${name} restores a backup; meshctl volume adopt ${name} takes another copy, or --empty`
-    return wait('removed', `volume ${name} is on a node that was removed`, hint)
-  }
+  if (node === undefined)
+    return wait(
+      'removed',
+      `volume ${name} is on a node that was removed`,
+      hintAfterRemoval(reader, volume),
+    )
   const location = locateOn(reader, volume, node)
   const record = volumeRecordOf(reader, home, name)
   const fault = record === undefined || body.Setup ? null : findDataFault(volume, record)
   if (location.kind === 'wait' || fault === null) return location
   const { text, hint } = fault
   return wait(fault.kind, `${text} on ${node.name}`, hint)
+}
+
+function hintAfterRemoval(reader: HomeReader, volume: VolumeView): string {
+  const { name } = volume
+  const failover = `meshctl volume failover ${name} restores a backup`
+  const claims = claimsOf(reader, volume)
+  const claim = claims.find(({ kind }) => kind !== 'unproven') ?? claims[0]
+  if (claim === undefined)
+    return `${failover}; meshctl volume adopt ${name} takes another copy, or --empty`
+  const node = claim.node.name
+  const adopt = `meshctl volume adopt ${name} ${node}`
+  if (claim.kind === 'valid') return `${node} has its data, which ${adopt} takes; ${failover}`
+  if (claim.kind === 'excluded')
+    return `${node} has its data, but the constraints exclude it: give it its labels again, or run ${adopt}`
+  return `${node} reports a copy, but cannot prove that it was the home: run ${adopt} only if it was; ${failover}`
 }
 
 function locateOn(reader: HomeReader, { name, body }: VolumeView, node: NodeView): VolumeLocation {

@@ -4,11 +4,12 @@ import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
+import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
-import { nameOf, suitsAll, usersOf, volumeRecordOf } from './home-store.ts'
+import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
 import {
   startSurvey,
   keepsVolumes,

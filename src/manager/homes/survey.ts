@@ -3,9 +3,11 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import { runningAtMs, tasksOfService } from '#model/task.ts'
+import { confirmsShared, hasSecret, suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
-import type { VolumeView } from '#model/volumes/volume.ts'
-import { suitsAll, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import type { HomeStore } from './kept-mounts.ts'
 
 /** Where the first task of a volume may start. */
 export type SurveyResult =
@@ -16,31 +18,79 @@ export type SurveyResult =
   | { readonly kind: 'several'; readonly nodes: readonly NodeView[] }
   /** Only nodes that the constraints exclude have data. */
   | { readonly kind: 'excluded'; readonly nodes: readonly NodeView[] }
-  /** No volume has data. `preferred` have an empty one, or data in the directory of `o=bind`. */
+  /**
+   * No volume has data. `preferred` have an empty one, data in the directory of `o=bind`, or a shared
+   * one that only a single worker reports.
+   */
   | { readonly kind: 'none'; readonly preferred: readonly NodeId[] }
 
+/** A worker that is up and has reported no such volume is awaited for this long. */
+const responseTimeoutMs = 30_000
+
+/** The nodes whose records count. Once a volume has had a home, a worker needs the marker's secret. */
+function witnessesOf(reader: HomeReader, { id, name, epoch, body }: VolumeView): NodeView[] {
+  const others = reader.volumes.named(name).filter((other) => other.id !== id)
+  return reader
+    .nodes()
+    .filter((node) => node.runtime === 'docker' && !others.some(({ home }) => home === node.id))
+    .filter(
+      (node) => epoch === 1 || node.role === 'manager' || hasSecret(reader.observed, node, body),
+    )
+}
+
+const hasResponded = (reader: HomeReader, { id, name }: VolumeView, node: NodeView): boolean =>
+  volumeRecordOf(reader, node.id, name)?.surveys?.includes(id) === true
+
 /**
- * Evaluates the nodes' answers. A node that is down cannot answer, so it counts as having data if it
- * last reported the volume, or has run a task with it. Any other is not waited for.
+ * Returns the body with the workers that have not answered in time, and asks for a pass at the next
+ * deadline. A new leader waits again, because it may not have their earlier records yet.
+ */
+export function withSilentNodes(
+  store: HomeStore,
+  volume: VolumeView,
+  leadsSinceMs: number,
+): Volume {
+  const { SilentNodes: earlier, ...body } = volume.body
+  if (body.Home ?? body.IsShared ?? body.Setup ?? body.FormerHost)
+    return earlier ? body : volume.body
+  const SilentNodes = witnessesOf(store, volume).flatMap((node) => {
+    if (node.role === 'manager' || hasResponded(store, volume, node) || isDown(store, node))
+      return []
+    const sinceMs = Math.max(volume.updatedAtMs, node.createdAtMs, leadsSinceMs)
+    // A time far in the future comes from a wrong clock.
+    if (earlier?.includes(node.id) || Math.abs(store.nowMs - sinceMs) >= responseTimeoutMs)
+      return node.id
+    store.requeueAt(null, sinceMs + responseTimeoutMs)
+    return []
+  })
+  return SilentNodes.length === 0 ? body : { ...body, SilentNodes }
+}
+
+/**
+ * Evaluates the nodes' answers. A node that is down or silent counts as having data if it last
+ * reported the volume, or has run a task with it. Any other is not waited for.
  */
 export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   const recordOf = ({ id }: NodeView) => volumeRecordOf(reader, id, volume.name)
   const others = reader.volumes.named(volume.name).filter(({ id }) => id !== volume.id)
-  const nodes = reader
-    .nodes()
-    .filter(({ id, runtime }) => runtime === 'docker' && !others.some(({ home }) => home === id))
-  const silent = nodes.filter((node) => recordOf(node)?.surveys?.includes(volume.id) !== true)
-  const awaited = silent.filter((node) => !isDown(reader, node))
-  if (awaited.length > 0) return { kind: 'awaited', nodes: awaited }
-  const users = usersOf(reader, volume)
-  const suitable = nodes.filter((node) => suitsAll(node, users))
-  if (suitable.some((node) => recordOf(node)?.isShared === true)) return { kind: 'shared' }
+  const nodes = witnessesOf(reader, volume)
+  const silent = nodes.filter((node) => !hasResponded(reader, volume, node))
   const former = formerNodesOf(reader, volume)
+  const sharing = nodes.filter((node) => recordOf(node)?.isShared === true)
+  const isShared = confirmsShared(sharing)
   const hasData = (node: NodeView): boolean => {
     const record = recordOf(node)
+    if (record?.isShared === true && !isShared) return false
     if (!silent.includes(node)) return record?.exists === true && record.hasData
     return record?.exists === true || former.has(node.id)
   }
+  const awaited = silent
+    .filter((node) => !isDown(reader, node))
+    .filter((node) => hasData(node) || volume.body.SilentNodes?.includes(node.id) !== true)
+  if (awaited.length > 0) return { kind: 'awaited', nodes: awaited }
+  const users = usersOf(reader, volume)
+  const suitable = nodes.filter((node) => suitsAll(node, users))
+  if (isShared && sharing.some((node) => suitable.includes(node))) return { kind: 'shared' }
   const [first, ...more] = suitable.filter(hasData)
   if (first !== undefined)
     return more.length > 0
@@ -51,7 +101,9 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
     .filter(hasData)
     .filter((node) => !others.some((other) => suitsAll(node, usersOf(reader, other))))
   if (excluded.length > 0) return { kind: 'excluded', nodes: excluded }
-  const filled = suitable.filter((node) => recordOf(node)?.hasData === true)
+  const filled = suitable.filter(
+    (node) => recordOf(node)?.hasData === true || sharing.includes(node),
+  )
   const created = suitable.filter((node) => recordOf(node)?.exists === true)
   return { kind: 'none', preferred: (filled.length > 0 ? filled : created).map(({ id }) => id) }
 }
@@ -78,7 +130,15 @@ function formerNodesOf(reader: HomeReader, volume: VolumeView): ReadonlySet<Node
 /** Ends the surveys that no service waits for any more, so that a later one gets current answers. */
 export function endUnusedSurveys(reader: HomeReader): void {
   for (const volume of reader.volumes.all()) {
-    const { Name: _name, Home, Epoch, Services, Device: _device, ...decisions } = volume.body
+    const {
+      Name: _name,
+      Home,
+      Epoch,
+      Services,
+      Device: _device,
+      SilentNodes: _silent,
+      ...decisions
+    } = volume.body
     const isSurvey = Home === null && Epoch === 1 && Object.keys(decisions).length === 0
     if (isSurvey && Services.length > 0 && usersOf(reader, volume).length === 0)
       reader.volumes.remove(volume)

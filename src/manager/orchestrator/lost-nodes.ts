@@ -236,6 +236,8 @@ export interface LeaderState {
   /** The times of the evictions in the last minute, for the rate limit. */
   readonly evictedAtMs: readonly number[]
   readonly addressCursors?: AddressCursors
+  /** The time of the first pass. */
+  readonly leadsSinceMs?: number
 }
 
 /** The state with which a leader starts its term. */

@@ -7,7 +7,8 @@ import type { ClusterView, Observed } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
-import { followRecords, reviewTasks } from '../homes/bind-tasks.ts'
+import { reviewTasks } from '../homes/bind-tasks.ts'
+import { followRecords } from '../homes/follow-records.ts'
 import { releaseUnusedHomes } from '../homes/first-home.ts'
 import { endUnusedSurveys } from '../homes/survey.ts'
 import { ClusterLoad } from '../scheduler/cluster-load.ts'
@@ -156,7 +157,8 @@ export class Reconciler {
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
-    followRecords(changeSet)
+    const leadsSinceMs = state.leadsSinceMs ?? changeSet.nowMs
+    followRecords(changeSet, leadsSinceMs)
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
@@ -186,7 +188,7 @@ export class Reconciler {
     for (const id of changeSet.serviceIds()) {
       tracker.queue.setWaits(id, changeSet.dependenciesOf(id), changeSet.timerOf(id))
     }
-    return lost.state
+    return { ...lost.state, leadsSinceMs }
   }
 
   #fillScope(changeSet: ChangeSet, lost: readonly TaskView[]): void {

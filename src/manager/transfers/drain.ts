@@ -77,7 +77,7 @@ function drainGroup(pass: TransferPass, group: VolumeGroup): void {
 function findObstacle(store: TransferStore, { volumes, users }: VolumeGroup): string | null {
   const staying = users.find(({ service }) => readLabel(service.labels, onDrainLabel) === 'stay')
   if (staying !== undefined) return `${staying.service.name} has ${onDrainLabel}=stay`
-  const immovable = volumes.map(findImmovable).find(Boolean)
+  const immovable = volumes.map((volume) => findImmovable(store.observed, volume)).find(Boolean)
   if (immovable) return immovable
   if (isGone(store, volumes[0]?.home ?? null)) return 'its home is down'
   return volumes.some(({ body }) => body.Setup) ? 'its home has not set it up yet' : null

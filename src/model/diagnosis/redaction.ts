@@ -25,7 +25,7 @@ const allowedFields = setOf(`
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust PingEntryPoint Failure KeptVolumes Home Services Device Setup
-  FormerHost
+  FormerHost SilentNodes
   Transfer LastTransfer Id To Cause Phase HeldAt EndedAt Drain Tried RetryAt
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http

@@ -65,8 +65,10 @@ export interface LostVolume {
   readonly Name: string
   /** The id of the node that has the name of its former home. */
   readonly NodeID?: string
-  /** The name of a node that still has its valid copy. No backup is then needed. */
+  /** The name of a node that still has its valid copy. No backup is then restored. */
   readonly FoundOn?: string
+  /** That node cannot prove it, or a constraint excludes it, so an operator must choose the data. */
+  readonly NeedsAdoption?: true
 }
 
 /** What a recovery will do, or has done. */

@@ -1,6 +1,7 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
+import { isHomeRemoved } from './survivors.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 
@@ -37,7 +38,7 @@ export function findProblems(
 ): VolumeFinding[] {
   // A transfer stops tasks and fills another node on purpose.
   if (examined.volume.body.Transfer !== undefined) return []
-  return [...checkStart(view, examined, findObstacle), ...checkStrayCopies(examined)]
+  return [...checkStart(view, examined, findObstacle), ...checkStrayCopies(view, examined)]
 }
 
 function checkStart(
@@ -75,18 +76,25 @@ function checkStart(
   return [{ Severity: 'warning', Nodes, Problem: reason, Remedy: orRemove }]
 }
 
-function checkStrayCopies({ volume, home, uses, otherNodes }: ExaminedVolume): VolumeFinding[] {
+function checkStrayCopies(
+  { catalog }: ClusterView,
+  { volume, home, uses, otherNodes }: ExaminedVolume,
+): VolumeFinding[] {
   const hasOwnCopies = uses.some(({ mount }) => mount.class !== 'kept')
   const [first] = otherNodes
   if (first === undefined || home === '' || hasOwnCopies) return []
   const { name } = volume
   const node = otherNodes.length === 1 ? first : 'NODE'
+  // Without its home, such a copy may be the only one.
+  const remove = isHomeRemoved(catalog, volume.body)
+    ? ''
+    : `save what you need from it, then meshctl volume rm ${name}@${node}; `
   return [
     {
       Severity: 'warning',
       Nodes: otherNodes,
       Problem: `volume ${name} is on ${home}, but a copy that no task uses has data on ${otherNodes.join(', ')}`,
-      Remedy: `save what you need from it, then meshctl volume rm ${name}@${node}; if it is the right data, meshctl volume adopt ${name} ${node}`,
+      Remedy: `${remove}if it is the right data, meshctl volume adopt ${name} ${node}`,
     },
   ]
 }

@@ -9,7 +9,7 @@ import { tasksOfService } from '../task.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
-import { volumesOf, type VolumeView } from './volume.ts'
+import { deviceAtHome, volumesOf, type VolumeView } from './volume.ts'
 
 /**
  * - `kept`: it has a home, or gets one with its first task.
@@ -175,7 +175,7 @@ function reportHome(
     Home,
     HomeID: home ?? '',
     Epoch: epoch,
-    Device: body.Device,
+    Device: deviceAtHome(view.observed, volume),
     ...(body.Transfer !== undefined && { State: 'moving' }),
     SizeBytes: report.Copies.find(({ NodeID }) => NodeID === home)?.SizeBytes,
     LastBackupAt: backup && formatRfc3339(backup.AtMs),

@@ -1,37 +1,39 @@
 // Finds the data of a lost cluster's volumes on nodes that have joined the new cluster with new ids.
-import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
+import { claimsTo, type VolumeClaim } from './claims.ts'
+import { servicesOfVolume } from './users.ts'
 import { adoptedVolume, updateVolume, volumesOf, type Volume } from './volume.ts'
 
-/** The node that has outlived the cluster with a volume's valid copy, which is newer than any backup. */
+/**
+ * Returns the best claim of a node that has outlived the cluster with a volume's data, which is newer
+ * than any backup. That is the valid one of the highest epoch, or else any other.
+ */
 export function survivorOf(
   { catalog, observed }: ClusterView,
   id: string,
-  { Name, Epoch }: Volume,
-): NodeId | undefined {
-  const copies = nodesOf(catalog).flatMap((node) => {
-    const { marker, hasData } = observed.volumes.get(node.id)?.get(Name) ?? {}
-    const isValid = marker?.id === id && marker.epoch >= Epoch && hasData
-    return isValid && isPresent(presenceOf(observed, node.id)) ? { node, marker } : []
-  })
-  return copies.toSorted((a, b) => b.marker.epoch - a.marker.epoch)[0]?.node.id
+  body: Volume,
+): VolumeClaim | undefined {
+  const nodes = nodesOf(catalog).filter((node) => isPresent(presenceOf(observed, node.id)))
+  const claims = claimsTo(observed, nodes, { id, body, users: servicesOfVolume(catalog, body) })
+    .filter(({ record }) => record.hasData)
+    .sort((left, right) => right.epoch - left.epoch)
+  return claims.find(({ kind }) => kind === 'valid') ?? claims[0]
 }
 
 /** Whether the home is not a node of this cluster. */
 export const isHomeRemoved = (catalog: CatalogReader, { Home }: Volume): boolean =>
   Home !== null && nodeById(catalog, Home) === undefined
 
-/** Makes each node with a surviving copy the home again. */
+/** Makes each node with a valid claim the home again. */
 export function planSurvivors(view: ClusterView): Change[] {
   return volumesOf(view.catalog).flatMap((volume) => {
-    const node =
-      volume.body.Transfer === undefined &&
-      isHomeRemoved(view.catalog, volume.body) &&
-      survivorOf(view, volume.id, volume.body)
-    if (!node) return []
-    const found = view.observed.volumes.get(node)?.get(volume.name)?.marker?.epoch ?? volume.epoch
-    return updateVolume(volume, { ...adoptedVolume(volume, node, 'as-is'), Epoch: found + 1 })
+    const { id, body } = volume
+    if (body.Transfer !== undefined || !isHomeRemoved(view.catalog, body)) return []
+    const claim = survivorOf(view, id, body)
+    if (claim?.kind !== 'valid') return []
+    const adopted = adoptedVolume(volume, claim.node.id, 'as-is')
+    return updateVolume(volume, { ...adopted, Epoch: claim.epoch + 1 })
   })
 }

@@ -3,12 +3,14 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import { nodeById } from '../node.ts'
-import { taskRecordOf, type ClusterView } from '../observed.ts'
+import { taskRecordOf, type ClusterView, type Observed } from '../observed.ts'
 import { serviceByName, type ServiceView } from '../service.ts'
 import { hasEnded, tasksOfNode } from '../task.ts'
 import { classifyMounts } from './mounts.ts'
 import type { Transfer, TransferSource } from './transfer.ts'
+import { deviceOf } from './users.ts'
 import {
+  deviceAtHome,
   volumeById,
   volumesNamed,
   volumesOfTask,
@@ -88,9 +90,11 @@ function findUse(
 }
 
 /** Returns why a volume cannot be the subject of a transfer, or null. */
-export function findImmovable({ name, body }: VolumeView): string | null {
+export function findImmovable(observed: Observed, volume: VolumeView): string | null {
+  const { name, body } = volume
   if (body.IsShared === true) return `volume ${name} is on shared storage`
-  return body.Device === undefined ? null : `volume ${name} is tied to ${body.Device} on its node`
+  const device = deviceAtHome(observed, volume)
+  return device === undefined ? null : `volume ${name} is tied to ${device} on its node`
 }
 
 /**
@@ -109,10 +113,15 @@ export function startTransfer(
     Image: image,
     ...(registryAuth !== null && { RegistryAuth: registryAuth }),
   }))
-  return volumes.map((volume) => [
-    volume,
-    { ...volume.body, Transfer: { ...fields, Source: sourceOf(volume), Phase: 'copying', Images } },
-  ])
+  const services = users.map(({ service }) => service)
+  return volumes.map((volume) => {
+    // A destination of version 0.6 reads the `Device` of the volume, so that is replaced too.
+    const { Device: _unchecked, ...body } = volume.body
+    const Device = deviceOf(services, volume.name)
+    const device = Device === undefined ? {} : { Device }
+    const transfer = { ...fields, ...device, Source: sourceOf(volume), Images }
+    return [volume, { ...body, ...device, Transfer: { ...transfer, Phase: 'copying' } }]
+  })
 }
 
 /**

@@ -29,10 +29,12 @@ export type TransferCause = 'move' | 'drain' | 'restore' | 'failover'
  */
 export type TransferPhase = 'copying' | 'stopping' | 'installing'
 
-/** A transfer in progress. All volumes that move together have an equal one, apart from `Source`. */
+/** A transfer in progress. All volumes that move together have an equal one, apart from `Source` and `Device`. */
 export interface Transfer {
   readonly Id: string
   readonly Source: TransferSource
+  /** The directory that a spec names for this volume. The destination takes a path from nothing else. */
+  readonly Device?: string
   readonly To: NodeId
   readonly Cause: TransferCause
   readonly Phase: TransferPhase

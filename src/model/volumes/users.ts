@@ -1,9 +1,9 @@
 // Which services mount a volume, according to their specs.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
-import { servicesOf, type ServiceView } from '../service.ts'
+import { serviceByName, servicesOf, type ServiceView } from '../service.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
-import type { VolumeView } from './volume.ts'
+import type { Volume, VolumeView } from './volume.ts'
 
 /** One mount of a named volume. */
 export interface VolumeUse {
@@ -30,6 +30,37 @@ export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[]
     return all
   },
 )
+
+/** The services of a volume that exist and still mount it. */
+export function servicesOfVolume(
+  catalog: CatalogReader,
+  { Name, Services }: Volume,
+): ServiceView[] {
+  const mountsIt = ({ id, body: { Spec } }: ServiceView): boolean =>
+    classifyMounts(Spec, 1, id).some(({ source, isPerSlot }) => source === Name || isPerSlot)
+  return Services.flatMap((service) => serviceByName(catalog, service) ?? []).filter(mountsIt)
+}
+
+const devicesOf = memoize(
+  (service: ServiceView) =>
+    new Map(
+      namedMountsOf(service).flatMap(({ source, device }) => (device ? [[source, device]] : [])),
+    ),
+)
+
+/** Returns the `device` option with which one of these services mounts a name. */
+export const deviceOf = (services: readonly ServiceView[], name: string): string | undefined =>
+  services.map((service) => devicesOf(service).get(name)).find(Boolean)
+
+/** Returns the `device` option with which a service of a volume mounts it. */
+export const deviceInSpecs = (
+  catalog: CatalogReader,
+  { Name, Services }: Volume,
+): string | undefined =>
+  deviceOf(
+    Services.flatMap((service) => serviceByName(catalog, service) ?? []),
+    Name,
+  )
 
 /** As in Swarm, a service that is scaled to zero does not hold its volumes. */
 export const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>

@@ -2,7 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
-import type { VolumeRecord } from '../observed.ts'
+import type { Observed, VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
 import type { TransferFields } from './transfer.ts'
 
@@ -21,8 +21,15 @@ export interface Volume extends TransferFields {
   readonly Services: readonly string[]
   /** By service id: the replica that has the volume, if that is not slot 1. */
   readonly Slots?: Readonly<Record<string, number>>
-  /** The directory or block device of a volume with mount options. Such a volume never moves. */
+  /**
+   * The directory or block device that the specs of its services name. Such a volume never moves.
+   * Version 0.6 also stored that of a worker's record, so no node reads or writes data at this path.
+   */
   readonly Device?: string
+  /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
+  readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }
+  /** The workers whose answer the survey no longer waits for. */
+  readonly SilentNodes?: readonly NodeId[]
   /** The host name, in lower case, of the machine that had it in a Swarm. Only until it has a home. */
   readonly FormerHost?: string
   /** It lies on a shared file system, or has another driver. It has no home. */
@@ -96,6 +103,13 @@ export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeVie
 export const isHeld = ({ body }: VolumeView): boolean =>
   body.IsHeldForBackup === true ||
   (body.Transfer !== undefined && body.Transfer.Phase !== 'copying')
+
+/** The directory or block device that a volume has on its home. It says nothing about other nodes. */
+export const deviceAtHome = (
+  observed: Observed,
+  { name, home, body }: VolumeView,
+): string | undefined =>
+  (home === null ? undefined : observed.volumes.get(home)?.get(name)?.device) ?? body.Device
 
 /** Builds the change that stores a new volume. */
 export const createVolume = (id: string, body: Volume): Change => ({

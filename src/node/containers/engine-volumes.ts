@@ -47,5 +47,13 @@ export interface EngineVolumes {
 export const isPlainVolume = ({ driver, options }: EngineVolume): boolean =>
   driver === 'local' && Object.keys(options).length === 0
 
+/** Returns the folder of a local volume with `o=bind`. */
+export function boundFolderOf({
+  driver,
+  options: { o = '', device },
+}: EngineVolume): string | undefined {
+  return driver === 'local' && /(?:^|,)r?bind(?:,|$)/.test(o) ? device : undefined
+}
+
 /** Returns the `UID.GID` of a container's root, in which the data root ends with `userns-remap`; else ''. */
 export const idRangeOf = (dataRoot: string): string => /\/(\d+\.\d+)$/.exec(dataRoot)?.[1] ?? ''

@@ -17,6 +17,7 @@ import type {
   VolumeRecord,
 } from '#model/observed.ts'
 import { tasksByNode, tasksByService } from '#model/task.ts'
+import { isProofValid } from '#wire/marker-proof.ts'
 import {
   decodeContainerRecord,
   decodeNodeRecord,
@@ -89,6 +90,7 @@ export class ClusterStore implements Disposable {
         nodes: this.#nodes,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
+        isProofValid,
         revision: this.#revision,
       },
     }

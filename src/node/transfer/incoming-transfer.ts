@@ -1,5 +1,5 @@
 // The work of the destination for one transfer, from the first check to the installed copy.
-import { mkdir, stat } from 'node:fs/promises'
+import { lstat, mkdir } from 'node:fs/promises'
 import type * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
@@ -9,14 +9,20 @@ import type { TransferRecord } from '#model/observed.ts'
 import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
+import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
 import { copyFault, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
-import { readMarker, volumePaths, writeMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import {
+  isRealFolder,
+  readMarker,
+  volumePaths,
+  writeMarker,
+  type VolumePaths,
+} from '../volumes/volume-files.ts'
 import { fillFolder, requireEmptyFolder } from './bound-folder.ts'
 import {
   descriptionSchema,
@@ -70,6 +76,12 @@ const spaceCheckPeriodMs = 250
 const minCatchUpMs = 5000
 const maxCatchUps = 3
 const installRetryMs = 10_000
+
+/** Refuses a link or a file that another node or a backup has put in the place of `incoming`. */
+async function requireRealFolder({ volume, paths }: Part): Promise<void> {
+  if (!(await isRealFolder(paths.incoming)))
+    throw copyFault(`what has arrived for volume ${volume.name} is not a folder`)
+}
 
 /** It touches only `incoming` until the catalog holds the volumes, and deletes no other data. */
 export class IncomingTransfer {
@@ -223,6 +235,7 @@ export class IncomingTransfer {
           report({ copiedBytes: before + copied, totalBytes: doneBytes })
         },
       })
+      await requireRealFolder({ volume, source, paths })
     }
     await this.#sync(parts)
     for (const part of parts) await this.#save(part, 'copied')
@@ -249,22 +262,30 @@ export class IncomingTransfer {
   async #prepare(part: Part, labels: Readonly<Record<string, string>>): Promise<void> {
     const { engine, self } = this.#deps
     const { volume, paths } = part
-    const { Device } = volume.body
-    const existing = await engine.inspect(volume.name)
-    if (
-      existing &&
-      (Device === undefined ? !isPlainVolume(existing) : existing.options['device'] !== Device)
-    ) {
-      const what = `volume ${volume.name} on ${this.#nameOf(self)}`
-      throw copyFault(`${what} has another driver or other mount options`, 'remove it there')
-    }
-    if (Device !== undefined) await requireEmptyFolder(Device, this.#nameOf(self))
+    const device = await this.#deviceOf(part)
+    if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
     if (volume.home !== self) await this.#requireUnused(volume)
-    const options = Device === undefined ? {} : { type: 'none', o: 'bind', device: Device }
+    const options = device === undefined ? {} : { type: 'none', o: 'bind', device }
     await engine.create(volume.name, { labels, options })
     await this.#save(part, 'copying')
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
+  }
+
+  /**
+   * Returns the folder that receives a backup in place of `_data`. It comes from a spec, or from the
+   * volume that this node's engine has already, and never from the record of another node.
+   */
+  async #deviceOf({ volume, source }: Part): Promise<string | undefined> {
+    const { engine, self } = this.#deps
+    const named = source.Kind === 'backup' ? volume.body.Transfer?.Device : undefined
+    const existing = await engine.inspect(volume.name)
+    if (existing === null) return named
+    const own = source.Kind === 'backup' ? boundFolderOf(existing) : undefined
+    const isSupported = own !== undefined || isPlainVolume(existing)
+    if (isSupported && (named === undefined || named === own || volume.home === self)) return own
+    const what = `volume ${volume.name} on ${this.#nameOf(self)}`
+    throw copyFault(`${what} has another driver or other mount options`, 'remove it there')
   }
 
   async #requireUnused({ id, name, home }: VolumeView): Promise<void> {
@@ -322,6 +343,7 @@ export class IncomingTransfer {
         throw pipe.error ?? error
       },
     )
+    await requireRealFolder(part)
   }
 
   #open(
@@ -344,20 +366,24 @@ export class IncomingTransfer {
     const { clock, log, self } = this.#deps
     const steps = await this.#stepsOf(parts)
     const isPending = []
-    for (const [at, { volume, paths }] of parts.entries()) {
-      isPending[at] = (await stat(paths.incoming).catch(unlessMissing(null))) !== null
+    const devices = []
+    for (const [at, part] of parts.entries()) {
+      const { volume, paths } = part
+      isPending[at] = (await lstat(paths.incoming).catch(unlessMissing(null))) !== null
+      if (isPending[at]) await requireRealFolder(part)
       if (steps[at] === null || (!isPending[at] && steps[at] !== 'installing'))
         throw copyFault(`the copy of volume ${volume.name} has disappeared`)
       await this.#requireUnused(volume)
-      if (volume.body.Device !== undefined && steps[at] !== 'installing')
-        await requireEmptyFolder(volume.body.Device, this.#nameOf(self))
+      const device = (devices[at] = await this.#deviceOf(part))
+      if (device !== undefined && steps[at] !== 'installing')
+        await requireEmptyFolder(device, this.#nameOf(self))
     }
     this.#deps.signal.throwIfAborted()
     for (const [at, part] of parts.entries()) {
       const { volume, paths } = part
       await this.#save(part, 'installing')
-      const { Device } = volume.body
-      if (Device !== undefined) await fillFolder(paths.incoming, Device, this.#deps.signal)
+      const device = devices[at]
+      if (device !== undefined) await fillFolder(paths.incoming, device, this.#deps.signal)
       else if (isPending[at]) {
         const marker = await readMarker(paths)
         const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]

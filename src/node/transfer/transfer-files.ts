@@ -1,9 +1,9 @@
 // The files of transfers in a volume's directory: the destination's state, and copies that were set aside.
-import { mkdir, opendir, readdir, readFile, rename, rmdir } from 'node:fs/promises'
+import { mkdir, opendir, readdir, readFile, rename, rmdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
+import { isRealFolder, replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
 
 const stateSchema = z.object({
   transferId: z.string(),
@@ -54,9 +54,9 @@ export async function setAside(
   return path
 }
 
-/** Renames `incoming` to `_data`, which must be empty. */
+/** Renames `incoming` to `_data`, which must be an empty folder, or an operator's link to one. */
 export async function installIncoming(paths: VolumePaths): Promise<void> {
-  await rmdir(paths.data)
+  await ((await isRealFolder(paths.data)) ? rmdir : unlink)(paths.data)
   await rename(paths.incoming, paths.data)
 }
 

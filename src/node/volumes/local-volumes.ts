@@ -1,13 +1,16 @@
 // Reads and marks this node's volumes, through the engine and in its data root.
 import { access, constants, mkdir, opendir, readFile, realpath, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import QuickLRU from 'quick-lru'
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Mount } from '#model/container-spec.ts'
-import type { VolumeMarker, VolumeRecord } from '#model/observed.ts'
+import type { MarkerProof, VolumeMarker, VolumeRecord } from '#model/observed.ts'
 import { storageOfDriver } from '#model/volumes/mounts.ts'
+import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { EngineVolumes } from '../containers/engine-volumes.ts'
 import { isOnSharedFileSystem } from './mount-table.ts'
-import { readMarker, volumePaths, writeMarker } from './volume-files.ts'
+import { readMarkerFile, volumePaths, writeMarker, type VolumePaths } from './volume-files.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
 export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
@@ -15,6 +18,7 @@ export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
   create(mount: Mount): Promise<void>
   /** @param device - Is looked at if the volume does not exist. */
   look(name: string, device?: string): Promise<VolumeRecord>
+  /** Writes the marker, with a new secret. */
   mark(name: string, marker: VolumeMarker): Promise<void>
   /**
    * Renames `_data` to `suffix` beside it, and leaves an empty directory.
@@ -24,11 +28,17 @@ export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
   setAside(name: string, suffix: string): Promise<void>
 }
 
+const maxCachedProofs = 1000
+
 /** The `LocalVolumes` of an engine on this machine. */
 export class DiskVolumes implements LocalVolumes {
   readonly #engine: EngineVolumes
+  readonly #node: NodeId
+  /** By the content of the marker, so that a scan does not sign each one again. */
+  readonly #proofs = new QuickLRU<string, MarkerProof>({ maxSize: maxCachedProofs })
 
-  constructor(engine: EngineVolumes) {
+  constructor(engine: EngineVolumes, node: NodeId) {
+    this.#node = node
     this.#engine = engine
   }
 
@@ -58,9 +68,20 @@ export class DiskVolumes implements LocalVolumes {
       return { exists, hasData: device !== undefined && (await hasEntries(device)), ...opaque }
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
-    const marker = await readMarker(paths)
+    const marked = await this.#readMarker(paths)
     const hasData = await hasEntries(device ?? paths.data)
-    return { exists, hasData, ...(marker && { marker }), ...options }
+    return { exists, hasData, ...marked, ...options }
+  }
+
+  async #readMarker(paths: VolumePaths): Promise<Pick<VolumeRecord, 'marker' | 'proof'>> {
+    const file = await readMarkerFile(paths)
+    if (file === null) return {}
+    const { marker, secret } = file
+    if (secret === null) return { marker }
+    const content = JSON.stringify(file)
+    const proof = this.#proofs.get(content) ?? proveMarker(this.#node, marker, secret)
+    this.#proofs.set(content, proof)
+    return { marker, proof }
   }
 
   async mark(name: string, marker: VolumeMarker): Promise<void> {

@@ -1,7 +1,9 @@
 // The files of a local volume below the engine's data root: its data, and what meshd keeps beside it.
-import { open, readFile, rename } from 'node:fs/promises'
+import { lstat, open, readFile, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { VolumeMarker } from '#model/observed.ts'
+import { generateMarkerSecret, markerKeyPattern } from '#wire/marker-proof.ts'
 
 /** Absolute paths. The engine removes all of them together with the volume. */
 export interface VolumePaths {
@@ -22,27 +24,43 @@ export function volumePaths(dataRoot: string, name: string): VolumePaths {
   return { directory, data, incoming, marker: join(directory, 'meshd.json') }
 }
 
+/** The content of `meshd.json`. The secret never leaves the node; version 0.6 wrote none. */
+interface MarkerFile {
+  readonly marker: VolumeMarker
+  readonly secret: string | null
+}
+
 /**
- * Returns null if the marker is missing or malformed.
+ * Reads the marker with its secret. Returns null if it is missing or malformed.
  *
  * @throws The error of the file system if the file exists and cannot be read.
  */
-export async function readMarker(paths: VolumePaths): Promise<VolumeMarker | null> {
+export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | null> {
   try {
-    const json = JSON.parse(await readFile(paths.marker, 'utf8')) as Partial<VolumeMarker> | null
-    const { id, epoch } = json ?? {}
+    const { id, epoch, secret } = parseJsonObject(await readFile(paths.marker, 'utf8')) ?? {}
     if (typeof id !== 'string' || typeof epoch !== 'number') return null
-    return { id, epoch }
+    const isValid = typeof secret === 'string' && markerKeyPattern.test(secret)
+    return { marker: { id, epoch }, secret: isValid ? secret : null }
   } catch (error) {
-    const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-    if (isMissing || error instanceof SyntaxError) return null
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
     throw error
   }
 }
 
-/** Replaces the marker atomically. It survives a power cut once this resolves. */
-export const writeMarker = (paths: VolumePaths, marker: VolumeMarker): Promise<void> =>
-  replaceFile(paths.marker, JSON.stringify(marker))
+/** Like `readMarkerFile`, without the secret. */
+export const readMarker = async (paths: VolumePaths): Promise<VolumeMarker | null> =>
+  (await readMarkerFile(paths))?.marker ?? null
+
+/** Replaces the marker atomically, with a new secret. It survives a power cut once this resolves. */
+export const writeMarker = (paths: VolumePaths, { id, epoch }: VolumeMarker): Promise<void> =>
+  replaceFile(paths.marker, JSON.stringify({ id, epoch, secret: generateMarkerSecret() }))
+
+/** Whether a path is a folder itself, and not a link to one. False if it cannot be examined. */
+export const isRealFolder = (path: string): Promise<boolean> =>
+  lstat(path).then(
+    (stats) => stats.isDirectory(),
+    () => false,
+  )
 
 /** Replaces a file of one line atomically, and flushes it and its directory. */
 export async function replaceFile(path: string, line: string): Promise<void> {

@@ -184,8 +184,10 @@ export class VolumeKeeper implements TaskVolumes {
     const own = this.#known === null ? undefined : named.find(({ home }) => home === node)
     try {
       let record = await volumes.look(name, surveyed[0]?.body.Device)
-      if (own?.body.Setup !== undefined && own.body.Transfer === undefined)
-        record = await this.#setUp(own, record, mount)
+      if (own !== undefined && own.body.Transfer === undefined) {
+        if (own.body.Setup !== undefined) record = await this.#setUp(own, record, mount)
+        record = await this.#addSecret(own, record)
+      }
       this.#errors.delete(name)
       const surveys = surveyed.map(({ id }) => id)
       this.#publish(name, surveys.length > 0 ? { ...record, surveys } : record)
@@ -225,6 +227,20 @@ export class VolumeKeeper implements TaskVolumes {
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')
     return volumes.look(name)
+  }
+
+  /** Gives a marker of version 0.6 its secret. Tasks do not need it, so a failure only waits for a scan. */
+  async #addSecret({ id, name, epoch }: VolumeView, record: VolumeRecord): Promise<VolumeRecord> {
+    const { volumes, log } = this.#deps
+    const { marker, proof } = record
+    if (proof !== undefined || marker?.id !== id || marker.epoch < epoch) return record
+    try {
+      await volumes.mark(name, marker)
+      return await volumes.look(name)
+    } catch (cause) {
+      log.warn({ volume: name, reason: describeFault(cause) }, 'cannot add a secret to a marker')
+      return record
+    }
   }
 
   #publish(name: string, found: VolumeRecord): void {

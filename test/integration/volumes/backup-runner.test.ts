@@ -1,6 +1,15 @@
 // Runs with the real rsync on real folders. The engine and restic are fakes.
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  lstatSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,7 +17,7 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
-import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import type { Restic, ResticSnapshot, ResticSource } from '#node/backup/restic.ts'
 import { BackupRunner } from '#node/backup/run/backup-runner.ts'
 import type { StateFile } from '#node/backup/run/run-context.ts'
@@ -35,6 +44,9 @@ class FakeRestic {
   async prepare(): Promise<void> {}
   snapshots = async () => this.stored
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
+    // restic does not follow a link.
+    if (lstatSync(join(cwd, name)).isSymbolicLink())
+      return { id: this.add('a link', tags), bytes: 0 }
     const content = readFileSync(join(cwd, name, name === 'dump' ? '' : 'file'), 'utf8')
     return { id: this.add(content, tags), bytes: content.length }
   }
@@ -67,6 +79,7 @@ async function startHome(labels: Record<string, string> = {}) {
   const engine: VolumeEngine = {
     volumes: {
       dataRoot: async () => root,
+      inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
       // A reader, and a container that is no task of this node, are neither paused nor awaited.
       usersOf: async () => [
         volumeUser({ id: 'reader', isWriter: false }),
@@ -231,4 +244,28 @@ test('a trial restore that would fill the disk does not start', async () => {
   const Backups = body.Backups.map((it) => ({ ...it, Bytes: 2 ** 50 }))
   home.cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Backups })
   assert.match((await home.run('verify')).Error ?? '', /^not enough disk space/)
+})
+
+test("a backup follows the operator's link, and no path that only the catalog names", async () => {
+  await using home = await startHome({ 'mesh.backup.method': 'live' })
+  const { directory, data } = home.paths
+  renameSync(data, join(directory, 'disk'))
+  symlinkSync(join(directory, 'disk'), data)
+  const Device = join(directory, 'outside')
+  mkdirSync(Device)
+  writeFileSync(join(Device, 'file'), 'canary')
+  const [volume = assert.fail()] = volumesOf(home.cluster.catalog)
+  home.cluster.mesh.apply([updateVolume(volume, { ...volume.body, Device })])
+  await home.run()
+  assert.deepEqual(home.contents(), ['first'])
+})
+
+test('a trial restore does not mount a link', async () => {
+  await using home = await startHome({
+    'mesh.backup.method': 'live',
+    'mesh.backup.verify': 'first',
+  })
+  await home.run()
+  home.restic.restore = async (_id, target) => symlinkSync(home.paths.data, join(target, '_data'))
+  assert.match((await home.run('verify')).Error ?? '', /is not that of a volume/)
 })

@@ -43,6 +43,10 @@ class Pair implements AsyncDisposable {
   readonly #network = new StreamNetwork()
   readonly #scope = new AsyncDisposableStack()
   fills = 0
+  /** The mount options of the volume on each engine. */
+  readonly options: Record<string, Readonly<Record<string, string>>> = { a: {} }
+  /** Stands in for a backup. */
+  fill = (folder: string): void => writeFileSync(join(folder, 'file'), 'restored')
   /** Called with the step of each request to the home. */
   onRequest: (step: string) => void = () => {}
   /** Is added to the monotonic clock of b. */
@@ -100,8 +104,14 @@ class Pair implements AsyncDisposable {
       },
       engine: {
         dataRoot: async () => this.roots[node] ?? '',
-        inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
-        create: async () => void mkdirSync(this.paths(node).data, { recursive: true }),
+        inspect: async () => {
+          const options = this.options[node]
+          return options === undefined ? null : { driver: 'local', options, labels: {} }
+        },
+        create: async (_name, { options = {} }) => {
+          this.options[node] ??= options
+          mkdirSync(this.paths(node).data, { recursive: true })
+        },
         remove: async () => rmSync(this.paths(node).directory, { recursive: true }),
         usersOf: async () => this.users[node] ?? [],
       },
@@ -124,7 +134,7 @@ class Pair implements AsyncDisposable {
         publish: (key, value) => this.#records.set(key, value as unknown as TransferRecord),
         fillFromBackup: async ({ folder }) => {
           this.fills++
-          writeFileSync(join(folder, 'file'), 'restored')
+          this.fill(folder)
         },
       }),
     )
@@ -352,4 +362,58 @@ test('a restore continues after a restart, and keeps the data that it replaces',
   await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
   assert.deepEqual([pair.read('a', '_data'), pair.read('a', 'old')], ['restored', 'first'])
   assert.equal(pair.fills, 1)
+})
+
+/** Fails the volume over to b. */
+async function failOver(pair: Pair, more: Partial<Transfer> = {}): Promise<void> {
+  pair.begin('b', { Cause: 'failover', Source: backup, ...more })
+  await pair.reach('copied')
+  pair.enter('installing')
+  await pair.reach('installed')
+}
+
+test("a failover fills the folder of a spec or of the node's own volume, and no other", async () => {
+  for (const namedBy of ['catalog', 'spec', 'engine']) {
+    await using pair = await Pair.start()
+    const Device = join(pair.roots['b'] ?? '', 'folder')
+    mkdirSync(Device)
+    pair.write({ ...pair.volume.body, Device })
+    if (namedBy === 'engine') pair.options['b'] = { type: 'none', o: 'bind', device: Device }
+    await failOver(pair, namedBy === 'spec' ? { Device } : {})
+    const found = [readdirSync(Device), readdirSync(pair.paths('b').data)]
+    assert.deepEqual(found, namedBy === 'catalog' ? [[], ['file']] : [['file'], []], namedBy)
+  }
+})
+
+test('a link in place of the arriving copy does not become the volume', async () => {
+  const replace = (folder: string): void => {
+    renameSync(folder, `${folder}.outside`)
+    symlinkSync(`${folder}.outside`, folder)
+  }
+  await using pair = await Pair.start()
+  pair.fill = replace
+  pair.begin('a', { Cause: 'restore', Source: backup })
+  assert.match(await pair.reach('failed'), /is not a folder/)
+  pair.abort()
+  pair.onRequest = (step) => void (step === 'stop' && replace(pair.paths('b').incoming))
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  assert.match(await pair.reach('failed'), /is not a folder/)
+  assert.deepEqual([pair.read('a', '_data'), readdirSync(pair.paths('b').data)], ['first', []])
+})
+
+test("an operator's links in place of _data do not hinder a move", async () => {
+  await using pair = await Pair.start()
+  mkdirSync(pair.paths('b').data, { recursive: true })
+  for (const node of ['a', 'b']) {
+    const disk = join(pair.roots[node] ?? '', 'disk')
+    renameSync(pair.paths(node).data, disk)
+    symlinkSync(disk, pair.paths(node).data)
+  }
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.equal(pair.read('b', '_data'), 'first')
 })

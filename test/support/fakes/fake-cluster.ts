@@ -25,6 +25,7 @@ import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task
 import { continueUpdate } from '#api/services/continue-update.ts'
 import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { reconcile, type FullPassResult } from '#manager/orchestrator/reconcile.ts'
+import { isProofValid } from '#wire/marker-proof.ts'
 
 /** The properties of a node that tests vary. */
 export interface FakeNodeOptions {
@@ -69,7 +70,8 @@ export class FakeCluster {
     for (const [id, { node, record }] of this.records) {
       tasks.set(node, (tasks.get(node) ?? new Map<string, TaskRecord>()).set(id, record))
     }
-    return { catalog, observed: { members, tasks, containers, volumes, nodes, dataPath, contacts } }
+    const observed = { members, tasks, containers, volumes, nodes, dataPath, contacts }
+    return { catalog, observed: { ...observed, isProofValid } }
   }
 
   get tasks(): TaskView[] {

@@ -24,6 +24,7 @@ import type {
   VolumeRecord,
 } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
+import { isProofValid } from '#wire/marker-proof.ts'
 
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
@@ -83,6 +84,7 @@ export class FakeMesh {
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: new Map(),
       contacts: this.contacts,
+      isProofValid,
     },
   })
 

@@ -1,5 +1,5 @@
 import type { Mount } from '#model/container-spec.ts'
-import type { VolumeMarker, VolumeRecord } from '#model/observed.ts'
+import type { MarkerProof, VolumeMarker, VolumeRecord } from '#model/observed.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
 import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import type { LocalVolumes } from '#node/volumes/local-volumes.ts'
@@ -8,6 +8,8 @@ import type { LocalVolumes } from '#node/volumes/local-volumes.ts'
 export interface FakeVolume {
   data: string
   marker?: VolumeMarker
+  /** Absent for a marker without a secret. Its signature is not valid. */
+  proof?: MarkerProof
 }
 
 /** In-memory `LocalVolumes`. Tests read and change `volumes`. */
@@ -17,6 +19,7 @@ export class FakeVolumes implements LocalVolumes {
   readonly replaced: string[] = []
   readonly isInUse: (name: string) => boolean
   readonly #listeners = new Set<(name: string) => void>()
+  #secrets = 0
 
   constructor(isInUse: (name: string) => boolean) {
     this.isInUse = isInUse
@@ -38,9 +41,9 @@ export class FakeVolumes implements LocalVolumes {
   }
 
   look(name: string): Promise<VolumeRecord> {
-    const { data = '', marker } = this.volumes.get(name) ?? {}
+    const { data = '', ...marked } = this.volumes.get(name) ?? {}
     const exists = this.volumes.has(name)
-    return Promise.resolve({ exists, hasData: data !== '', ...(marker && { marker }) })
+    return Promise.resolve({ exists, hasData: data !== '', ...marked })
   }
 
   create({ Source = '' }: Mount): Promise<void> {
@@ -52,6 +55,7 @@ export class FakeVolumes implements LocalVolumes {
     const volume = this.volumes.get(name)
     if (volume === undefined) return Promise.reject(new Error(`ENOENT: ${name}`))
     volume.marker = marker
+    volume.proof = { key: String(++this.#secrets).padStart(43, '0'), signature: '' }
     return Promise.resolve()
   }
 

@@ -48,7 +48,7 @@ export async function recoverCluster(
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const done = await client.recovery.recoverCluster({ ...request, Confirmed: plan.Snapshot })
   if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
-  const lost = done.Volumes.filter(({ FoundOn }) => FoundOn === undefined)
+  const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
   // The id of a backup of the state says nothing about those of volumes.
   await restoreVolumes(session, lost, At?.includes(':') ? At : undefined)
   io.out('The cluster is recovered. Users of remote access must be added again.\n')
@@ -59,15 +59,18 @@ function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
   return [
     `The backup of the state is ${describeAge(plan.TakenAt, plan.Now)}: ${counts.join(', ')}.`,
     ...(plan.IsResumed ? ['This cluster has that state already, and keeps its own.'] : []),
-    ...plan.Volumes.map(({ Name, FoundOn }) =>
-      FoundOn
-        ? `Volume ${Name} still has its data on ${FoundOn}.`
-        : `Volume ${Name} gets the data of its last backup.`,
-    ),
+    ...plan.Volumes.map(describeVolume),
     drill
       ? `All services will start, but this cluster will not write to ${plan.Target}.`
       : `All services will start, and backups to ${plan.Target} continue. The earlier ones are kept.`,
   ]
+}
+
+function describeVolume({ Name, FoundOn, NeedsAdoption }: LostVolume): string {
+  if (!FoundOn) return `Volume ${Name} gets the data of its last backup.`
+  if (NeedsAdoption)
+    return `Volume ${Name} waits for your choice, because ${FoundOn} reports a copy.`
+  return `Volume ${Name} still has its data on ${FoundOn}.`
 }
 
 /** Starts all transfers before it waits for one, because a service may need another to be healthy. */
@@ -84,8 +87,9 @@ async function restoreVolumes(
     failures.push({ name, error })
   }
   const transfers = new Map<string, string>()
-  for (const { ID, Name, NodeID } of volumes) {
+  for (const { ID, Name, NodeID, FoundOn } of volumes) {
     try {
+      if (FoundOn !== undefined) throw undecided(Name, FoundOn)
       // It may have started with another volume of its task, or in an earlier attempt.
       const [current] = await client.volumes.inspect(ID)
       if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
@@ -115,3 +119,10 @@ async function restoreVolumes(
     hint: 'remove the cause and repeat this command, or use `meshctl volume failover`',
   })
 }
+
+const undecided = (name: string, node: string): CommandError =>
+  new CommandError(exitCodes.conflict, {
+    what: `${node} reports a copy of volume ${name}, which may be newer than the backup`,
+    why: 'it cannot prove that it was the home, or a constraint excludes it',
+    hint: `run \`meshctl volume adopt ${name} ${node}\` if it had the data, or else \`meshctl volume failover ${name}\``,
+  })

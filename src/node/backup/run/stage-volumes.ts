@@ -1,15 +1,15 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
-import { open, stat } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { sleep } from '#mesh/base/clock.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
-import type { VolumeUser } from '../../containers/engine-volumes.ts'
+import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, runCopyProgram } from '../../copy/programs.ts'
-import { readMarker, volumePaths } from '../../volumes/volume-files.ts'
+import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import {
   createScratch,
   emptyFault,
@@ -87,9 +87,10 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
       `meshctl volume inspect ${volume.name}`,
     )
   }
-  const { Device } = volume.body
-  const isBound = Device !== undefined && (await stat(Device)).isDirectory()
-  return { item, volume, directory: paths.directory, data: isBound ? Device : paths.data }
+  // Only this node's engine says where the data is. The catalog may have the path of a former home.
+  const found = await requireEngine(context).volumes.inspect(volume.name)
+  const data = (found && boundFolderOf(found)) ?? paths.data
+  return { item, volume, directory: paths.directory, data }
 }
 
 const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method
@@ -102,8 +103,11 @@ async function stageAlone(
   const { item, directory, data } = source
   if (item.Run.Dump !== undefined) return writeDump(source, item.Run.Dump, context)
   await requireFiles(data, context)
-  // A bound folder appears as `_data` only while a task has it mounted.
-  const isLive = methodOf(source) === 'live' && (await hasFiles(join(directory, '_data'), context))
+  // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
+  // has put there, restic would store only the link.
+  const top = join(directory, '_data')
+  const isLive =
+    methodOf(source) === 'live' && (await isRealFolder(top)) && (await hasFiles(top, context))
   return isLive ? { parent: directory, name: '_data', isLive } : null
 }
 

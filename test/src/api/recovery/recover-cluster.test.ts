@@ -95,6 +95,18 @@ test('a copy that has survived on a node wins over the backup', async () => {
   ])
 })
 
+test('a copy on a worker that cannot prove it is neither taken nor replaced by the backup', async () => {
+  await using cluster = await loseCluster()
+  await cluster.meshctl('node', 'demote', 'spare')
+  const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }
+  cluster.api.mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
+  const { code, out, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')
+  assert.match(out, /Volume data waits for your choice, because spare reports a copy/)
+  assert.match(err, /volume adopt data spare/)
+  const [{ Epoch, Transfer } = assert.fail()] = cluster.volumes()
+  assert.deepEqual([code, Epoch, Transfer], [1, 1, undefined])
+})
+
 test('a volume without a backup keeps waiting, and the command fails', async () => {
   await using cluster = await loseCluster()
   const { code, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')

@@ -7,6 +7,7 @@ import type { VolumeRecord } from '#model/observed.ts'
 import type { TaskView } from '#model/task.ts'
 import { updateVolume, volumesOf, type Volume, type VolumeView } from '#model/volumes/volume.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
+import { proveMarker } from '#wire/marker-proof.ts'
 
 export const volumeMount = (Source: string, more: Partial<Mount> = {}): Mount => ({
   Type: 'volume',
@@ -73,6 +74,15 @@ export class HomeCluster extends FakeCluster {
 
   setRecord(node: string, name: string, record: VolumeRecord): void {
     this.volumes.getOrInsertComputed(idOf(node), () => new Map()).set(name, record)
+  }
+
+  /** Lets a node report a copy of `data` whose marker has this secret, by default in the current epoch. */
+  showMarker(node: string, secret: string, epoch = this.volume.epoch): VolumeRecord {
+    const marker = { id: this.volume.id, epoch }
+    const proof = proveMarker(idOf(node), marker, secret)
+    const record = { exists: true, hasData: true, marker, proof }
+    this.setRecord(node, 'data', record)
+    return record
   }
 
   get volume(): VolumeView {

@@ -8,6 +8,7 @@ import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { generateMarkerSecret } from '#wire/marker-proof.ts'
 import { statefulSpec, HomeCluster, volumeMount, type StatefulOptions } from './home-cluster.ts'
 
 const filled = { exists: true, hasData: true }
@@ -144,12 +145,14 @@ describe('a home', () => {
 
   test('that was removed is found again by its marker', () => {
     const cluster = withDatabase()
-    const record = cluster.volumes.get(idOf('b'))?.get('data') ?? assert.fail()
+    const secret = generateMarkerSecret()
+    cluster.showMarker('b', secret)
+    cluster.converge()
     cluster.remove('node', idOf('b'))
     cluster.wait(60_000)
     assert.match(cluster.placeOf('db'), /volume data is on a node that was removed/)
     cluster.addNode('d')
-    cluster.setRecord('d', 'data', record)
+    cluster.showMarker('d', secret)
     cluster.wait(60_000)
     assert.equal(cluster.placeOf('db'), 'd')
   })

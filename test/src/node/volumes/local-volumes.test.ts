@@ -1,12 +1,21 @@
 import assert from 'node:assert/strict'
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { silentLog } from '#mesh/base/log.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import type { EngineVolume } from '#node/containers/engine-volumes.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
+import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { isProofValid } from '#wire/marker-proof.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
+
+const self = idOf('a')
 
 async function setUp(context: TestContext, volume: Omit<EngineVolume, 'labels'> | null) {
   const root = await mkdtemp(join(tmpdir(), 'meshd-volumes-'))
@@ -23,14 +32,15 @@ async function setUp(context: TestContext, volume: Omit<EngineVolume, 'labels'> 
     usersOf: () => Promise.resolve(engine.isUsed ? [volumeUser({ isWriter: false })] : []),
     watch: () => () => {},
   }
-  return { root, directory, engine, volumes: new DiskVolumes(engine) }
+  return { root, directory, engine, volumes: new DiskVolumes(engine, self) }
 }
 
 test('the marker lies beside the data, and data is set aside only if unused', async (context) => {
   const { directory, engine, volumes } = await setUp(context, { driver: 'local', options: {} })
   const marker = { id: 'v1', epoch: 1 }
   await volumes.mark('data', marker)
-  assert.deepEqual(await volumes.look('data'), { exists: true, hasData: false, marker })
+  const { proof: _proof, ...record } = await volumes.look('data')
+  assert.deepEqual(record, { exists: true, hasData: false, marker })
   await writeFile(join(directory, '_data/.rows'), '')
   engine.isUsed = true
   await assert.rejects(volumes.setAside('data', 'old'))
@@ -40,6 +50,49 @@ test('the marker lies beside the data, and data is set aside only if unused', as
   assert.deepEqual(await readdir(join(directory, 'old')), ['.rows'])
   await writeFile(join(directory, 'meshd.json'), '{"id":')
   assert.deepEqual(await volumes.look('data'), { exists: true, hasData: false })
+})
+
+test("a record proves the marker's secret for its own node, and does not reveal it", async (context) => {
+  const { directory, engine, volumes } = await setUp(context, { driver: 'local', options: {} })
+  const path = join(directory, 'meshd.json')
+  await volumes.mark('data', { id: 'v1', epoch: 1 })
+  const record = await volumes.look('data')
+  const { secret } = JSON.parse(await readFile(path, 'utf8')) as { secret: string }
+  assert.equal((await stat(path)).mode & 0o777, 0o600)
+  assert.ok(secret.length > 40 && !JSON.stringify(record).includes(secret))
+  assert.deepEqual([isProofValid(self, record), isProofValid(idOf('b'), record)], [true, false])
+  assert.equal(isProofValid(self, { ...record, marker: { id: 'v1', epoch: 2 } }), false)
+  const rejoined = await new DiskVolumes(engine, idOf('b')).look('data')
+  assert.deepEqual(
+    [rejoined.proof?.key, isProofValid(idOf('b'), rejoined)],
+    [record.proof?.key, true],
+  )
+  await volumes.mark('data', { id: 'v1', epoch: 2 })
+  assert.notEqual((await volumes.look('data')).proof?.key, record.proof?.key)
+})
+
+test('a marker of version 0.6 gets a secret on the home, and on no other node', async (context) => {
+  for (const Home of [self, idOf('b')]) {
+    const { directory, volumes } = await setUp(context, { driver: 'local', options: {} })
+    await writeFile(join(directory, 'meshd.json'), '{"id":"v1","epoch":3}')
+    const cluster = new FakeCluster()
+    cluster.apply([createVolume('v1', { Name: 'data', Home, Epoch: 3, Services: [] })])
+    const published: unknown[] = []
+    const keeper = new VolumeKeeper({
+      node: self,
+      volumes,
+      catalog: () => cluster.catalog,
+      publish: (_key, value) => (published.push(value), null),
+      clock: systemClock,
+      log: silentLog,
+    })
+    keeper.follow()
+    keeper.refresh('data')
+    await eventually(() => assert.equal(published.length, 1))
+    const record = await volumes.look('data')
+    assert.deepEqual([published[0], record.marker], [record, { id: 'v1', epoch: 3 }])
+    assert.equal(isProofValid(self, record), Home === self)
+  }
 })
 
 test('a volume that was created with other options is reported as shared', async (context) => {

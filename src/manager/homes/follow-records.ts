@@ -1,0 +1,75 @@
+// Brings the volumes of the catalog in line with what nodes report and what specs say.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { deviceInSpecs } from '#model/volumes/users.ts'
+import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { claimsOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import type { HomeStore } from './kept-mounts.ts'
+import { withSilentNodes } from './survey.ts'
+
+/**
+ * Records what the homes report: the key of a marker, that a setup has ended, or that a volume is
+ * shared after all. A machine that has joined again under a new id gets its volumes back.
+ *
+ * @param leadsSinceMs - The time of this leader's first pass.
+ */
+export function followRecords(store: HomeStore, leadsSinceMs: number): void {
+  for (const stored of store.volumes.all()) {
+    let volume = store.volumes.replace(stored, withDeviceOfSpecs(store, stored.body))
+    if (volume.body.Transfer !== undefined) continue
+    volume = store.volumes.replace(volume, withSilentNodes(store, volume, leadsSinceMs))
+    const { home } = volume
+    if (home === null) followImport(store, volume)
+    else if (store.node(home) === undefined) followClaims(store, volume)
+    else followHome(store, volume, home)
+  }
+}
+
+/** This also removes a path that version 0.6 has copied from a worker's record. */
+function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
+  const { Device: before, ...body } = volume
+  const Device = deviceInSpecs(catalog, volume)
+  return Device === before ? volume : { ...body, ...(Device !== undefined && { Device }) }
+}
+
+function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void {
+  const { id, name, epoch } = volume
+  const record = volumeRecordOf(reader, home, name)
+  if (record === undefined) return
+  const { marker, proof } = record
+  const { Setup, ...body } = volume.body
+  const hasKey = marker?.id === id && marker.epoch >= epoch && proof !== undefined
+  const keyed = hasKey ? { ...body, MarkerKey: { Epoch: epoch, Key: proof.key } } : body
+  const isMarked = marker?.id === id && marker.epoch === epoch
+  if (Setup === undefined) {
+    if (hasKey) reader.volumes.replace(volume, keyed)
+  } else if (!record.exists) {
+    if (record.isOpaque === true) reader.volumes.replace(volume, { ...body, Setup: 'as-is' })
+  } else if (record.isShared === true) {
+    reader.volumes.replace(volume, { ...body, Home: null, IsShared: true })
+  } else if (isMarked || (record.isOpaque === true && Setup === 'as-is')) {
+    reader.volumes.replace(volume, keyed)
+  }
+}
+
+/** A claim without proof neither wins, nor hinders the one that has it. */
+function followClaims(reader: HomeReader, volume: VolumeView): void {
+  const [found, ...more] = claimsOf(reader, volume).filter(
+    ({ kind, epoch }) => kind === 'valid' && epoch === volume.epoch,
+  )
+  const { Setup: _ended, ...body } = volume.body
+  if (found !== undefined && more.length === 0)
+    reader.volumes.replace(volume, { ...body, Home: found.node.id })
+}
+
+/** The machine that had a volume in a Swarm becomes its home once it shows the volume. */
+function followImport(reader: HomeReader, volume: VolumeView): void {
+  const { FormerHost, ...body } = volume.body
+  if (FormerHost === undefined) return
+  const [found, ...more] = reader.nodes().filter(({ id, hostname }) => {
+    const record = volumeRecordOf(reader, id, volume.name)
+    const hasLooked = record?.surveys?.includes(volume.id) === true
+    return hostname.toLowerCase() === FormerHost && hasLooked && record.exists
+  })
+  if (found !== undefined && more.length === 0)
+    reader.volumes.replace(volume, { ...body, Home: found.id, Setup: 'as-is' })
+}
