@@ -16,6 +16,21 @@ export interface DiscoveryRecord extends VersionedValue {
 }
 
 /**
+ * The keys of the records that a node can publish. One that ends with a slash is a prefix. An
+ * application adds its own with `declare module`.
+ */
+export interface RecordKinds {
+  readonly 'node/authority': true
+  readonly 'node/restoring': true
+}
+
+/** A key, or the prefix of several. */
+export type RecordKind = keyof RecordKinds
+
+/** The keys of a kind, by default of all. */
+export type RecordKey<Kind = RecordKind> = Kind extends `${string}/` ? `${Kind}${string}` : Kind
+
+/**
  * Why a record was not published. `full` means that the node's records have reached their total
  * limit.
  */

@@ -5,7 +5,7 @@ import type { Json } from '../base/json.ts'
 import type { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
-import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
+import type { DiscoveryRecord, PublishRefusal, RecordKey } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/verify-peer.ts'
 import { toMemberMeta, type Member, type MemberMeta } from '../membership/types.ts'
@@ -187,7 +187,7 @@ export class LocalMeshNode implements MeshNode {
     return this.#source.watchLeader(listener)
   }
 
-  publish(key: string, value: Json): PublishRefusal | null {
+  publish(key: RecordKey, value: Json): PublishRefusal | null {
     return this.#components.discovery.publish(key, value)
   }
 

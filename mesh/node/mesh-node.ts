@@ -3,7 +3,7 @@ import type { Json } from '../base/json.ts'
 import type { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
-import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
+import type { DiscoveryRecord, PublishRefusal, RecordKey } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/verify-peer.ts'
 import type { Member, MemberMeta } from '../membership/types.ts'
@@ -83,7 +83,7 @@ export interface MeshNode {
   stallError(): MeshError | null
 
   /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
-  publish(key: string, value: Json): PublishRefusal | null
+  publish(key: RecordKey, value: Json): PublishRefusal | null
   /** Emits the records of all nodes, including this one, and then batches of changes. */
   watchRecords(listener: (records: readonly DiscoveryRecord[]) => void): () => void
 

@@ -3,8 +3,23 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
+
+declare module '#mesh/discovery/types.ts' {
+  interface RecordKinds {
+    readonly 'backup/': true
+    readonly 'container/': true
+    readonly 'edge/challenges': true
+    readonly 'network/drained': true
+    readonly 'node/incarnation': true
+    readonly 'node/status': true
+    readonly 'task/': true
+    readonly 'transfer/': true
+    readonly 'volume/': true
+  }
+}
 
 /** The observed state of the cluster, as one node sees it. */
 export interface Observed {
@@ -285,7 +300,7 @@ export const maxPlugins = 32
 export const transferStages = ['preparing', 'copying', 'copied', 'installed', 'failed'] as const
 
 /** The key of a `TransferRecord`. */
-export const transferRecordKey = (id: string): string => `transfer/${id}`
+export const transferRecordKey = (id: string): RecordKey => `transfer/${id}`
 
 /** The value of the gossiped record `transfer/<transfer id>`. Only that of `To` counts. */
 export interface TransferRecord {

@@ -17,7 +17,8 @@ const found = z.object({
   IsDump: z.literal(true).exactOptional(),
 })
 
-const runRecord: z.ZodType<RunRecord> = z.union([
+/** Validates a `RunRecord`. */
+export const runRecordSchema: z.ZodType<RunRecord> = z.union([
   z.object({ Result: z.literal('needs-stop') }),
   z.object({
     Result: z.literal('stored'),
@@ -36,4 +37,4 @@ const runRecord: z.ZodType<RunRecord> = z.union([
 
 /** Decodes the value of a `backup/<run>/<volume>` record. Returns null if it is invalid. */
 export const decodeRunRecord = (json: Json): RunRecord | null =>
-  runRecord.safeParse(json).data ?? null
+  runRecordSchema.safeParse(json).data ?? null

@@ -69,7 +69,7 @@ class StressCluster implements AsyncDisposable {
   readonly #targets: readonly DialTarget[]
   readonly #members: Parameters<typeof createRecordSigner>[1]['members']
   readonly #transports: Libp2pTransport[] = []
-  readonly #drivers: DiscoveryDriver[] = []
+  readonly #drivers: DiscoveryDriver<string>[] = []
   /** Pairs whose connection is being refused. */
   readonly #cut = new Set<string>()
   #round = 0
@@ -99,7 +99,7 @@ class StressCluster implements AsyncDisposable {
     )
     const deps = { transport, clock: systemClock, random: systemRandom, log: silentLog }
     this.#transports[at] = transport
-    this.#drivers[at] = new DiscoveryDriver(
+    this.#drivers[at] = new DiscoveryDriver<string>(
       {
         ...deps,
         isMember: () => true,

@@ -7,7 +7,7 @@ import { HostileSearch, simulateHostileWorker } from './hostile/simulation.ts'
 /** From seed 1 on, the clusters have two, three, four and five nodes in turn. */
 const seeds = Number(process.env['MESH_SIM_HOSTILE_SEEDS'] ?? 2)
 
-test("a worker's messages change no other node's address, state, tasks or routes", async () => {
+test("a worker's messages change no other node's address, state, tasks, routes, volumes or backups", async () => {
   const search = new HostileSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
@@ -17,10 +17,14 @@ test("a worker's messages change no other node's address, state, tasks or routes
 
 // `test/long/planted-bugs.test.ts` plants more in the source.
 test('the simulation finds a node that accepts any signature', async () => {
-  const { violations } = await simulateHostileWorker(2, (self, managers) => ({
-    ...fakeRecordSigner(self, managers),
-    isSignedBy: () => true,
-  }))
-  const rules = new Set(violations.map(({ rule }) => rule))
+  const rules = new Set<string>()
+  // A run ends in the second of its first violation, which may not show both.
+  for (const seed of [2, 3, 4]) {
+    const { violations } = await simulateHostileWorker(seed, (self, managers) => ({
+      ...fakeRecordSigner(self, managers),
+      isSignedBy: () => true,
+    }))
+    for (const { rule } of violations) rules.add(rule)
+  }
   assert.ok(rules.has('address') && rules.has('state'), [...rules].join())
 })

@@ -8,6 +8,7 @@ import type {
   Digest,
   DiscoveryRecord,
   PublishRefusal,
+  RecordKey,
   VersionRange,
 } from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/keys.ts'
@@ -76,7 +77,7 @@ const markDelaysMs = [400, 1200]
  * Runs a `RecordSet` on the transport. It broadcasts this node's changes with a signature, merges
  * those of other nodes, and repairs losses by anti-entropy with connected peers.
  */
-export class DiscoveryDriver {
+export class DiscoveryDriver<Key extends string = RecordKey> {
   readonly #records: RecordSet
   readonly #deps: DiscoveryDriverDeps
   readonly #self: NodeId
@@ -120,7 +121,7 @@ export class DiscoveryDriver {
   }
 
   /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
-  publish(key: string, value: Json): PublishRefusal | null {
+  publish(key: Key, value: Json): PublishRefusal | null {
     if (this.#isStopped) return null
     const result = this.#records.publish(key, value, this.#deps.clock.monotonicMs())
     switch (result.kind) {

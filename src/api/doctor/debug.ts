@@ -39,7 +39,11 @@ export async function sendNodeFiles(context: ApiContext, request: RequestContext
       files.then((Files): NodeFiles => ({ Files })),
     )
   }
-  const query = { ...slowQueryLimits, path: `/mesh/debug/nodes/${node.id}`, schema: filesSchema }
+  const query = {
+    ...slowQueryLimits,
+    path: `/mesh/debug/nodes/${node.id}` as const,
+    schema: filesSchema,
+  }
   const result = await context.fanOut.queryRemote(node.id, query)
   sendJson<NodeFiles>(request, 200, 'value' in result ? result.value : { Error: result.error })
 }

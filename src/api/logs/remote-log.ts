@@ -3,7 +3,7 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { LogQuery } from '#model/container-status.ts'
-import { readErrorMessage, requestFromNode } from '../server/api-dialer.ts'
+import { readErrorMessage, requestFromNode, type NodePath } from '../server/api-dialer.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { formatLogQuery } from './log-query.ts'
 import { createNote, LogCursor, type TaskLine } from './log-source.ts'
@@ -77,8 +77,10 @@ export class RemoteLog {
         if (next.done === true) return
         const line = next.value
         yield* this.#reportRestored()
-        if (line === null || line.stream === 'note') yield line
-        else if (this.#cursors.get(line.task)?.advance(line.at) === true) yield line
+        // A node has no say about a task that it was not asked for, not even in a note.
+        const cursor = line && this.#cursors.get(line.task)
+        if (line === null || (cursor && (line.stream === 'note' || cursor.advance(line.at))))
+          yield line
       }
     } finally {
       response.destroy()
@@ -93,7 +95,7 @@ export class RemoteLog {
     throw new RejectedError(await readErrorMessage(response))
   }
 
-  #path(): string {
+  #path(): NodePath {
     const { query } = this.#options
     // The other node skips the lines up to each position.
     const logs = [...this.#cursors].map(([task, { position }]): [string, string] => [

@@ -112,9 +112,30 @@ class MemberAgent extends Agent {
 const responseTimeoutMs = 3_000
 const maxErrorBodyBytes = 16 * 1024
 
+/** The paths that one node requests from another. One that ends with a slash is a prefix. */
+export type NodeRequestKind =
+  | '/mesh/audit/self'
+  | '/mesh/debug/nodes/'
+  | '/mesh/doctor/self'
+  | '/mesh/ingress/self'
+  | '/mesh/logs'
+  | '/mesh/prune/self'
+  | '/mesh/stats/self'
+  | '/mesh/stats/self/'
+  | '/mesh/streams/'
+  | '/mesh/traffic/self'
+  | '/mesh/traffic/wake/'
+  | '/mesh/volumes/self/'
+  | '/tasks/'
+
+/** The path and the query of a request to another node. */
+export type NodePath<Kind extends string = NodeRequestKind> = Kind extends `${string}/`
+  ? `${Kind}${string}`
+  : Kind | `${Kind}?${string}`
+
 interface NodeRequest {
   readonly method?: 'POST' | undefined
-  readonly path: string
+  readonly path: NodePath
   readonly signal: AbortSignal
   readonly clock: Clock
 }
@@ -122,7 +143,7 @@ interface NodeRequest {
 /** Starts a request to another node. The caller ends it, and gives it a deadline. */
 export function requestTo(
   { target, agent }: NodeEndpoint,
-  path: string,
+  path: NodePath,
   options: RequestOptions,
 ): ClientRequest {
   const url = new URL(path, target)

@@ -11,7 +11,13 @@ import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
-import { readErrorMessage, requestFromNode, requestTo, type NodeEndpoint } from './api-dialer.ts'
+import {
+  readErrorMessage,
+  requestFromNode,
+  requestTo,
+  type NodeEndpoint,
+  type NodePath,
+} from './api-dialer.ts'
 
 const maxReportBytes = 8 * 1024 * 1024
 /** A shared result serves all requests that arrive within this time after it. */
@@ -31,7 +37,7 @@ interface FanOutDeps {
 /** A request without a body that makes another node act. */
 interface RemoteCall {
   readonly method: 'POST' | 'DELETE'
-  readonly path: string
+  readonly path: NodePath
   readonly timeoutMs: number
   /** The request may take long, so it uses the connections for streams. */
   readonly isSlow?: boolean
@@ -41,7 +47,7 @@ interface RemoteCall {
 interface RemoteQuery<Report> {
   /** The default is GET. */
   readonly method?: 'POST'
-  readonly path: string
+  readonly path: NodePath
   readonly schema: z.ZodType<Report>
   readonly signal?: AbortSignal
   /** Covers one whole request, including the response body. The default is 4 s. */

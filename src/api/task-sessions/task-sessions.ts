@@ -9,7 +9,7 @@ import { destroyWhenSilent } from '#wire/task-session/link.ts'
 import { notRunningCode, sessionProtocol } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { readErrorMessage, requestTo } from '../server/api-dialer.ts'
+import { readErrorMessage, requestTo, type NodePath } from '../server/api-dialer.ts'
 import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
@@ -66,7 +66,8 @@ export class TaskSessions {
     if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal))
       throw notRunning(`task ${name} is not running`)
     this.#track(socket)
-    if (!isLocal) return this.#relay(socket, await this.#upgradeOn(task.node, task, path))
+    if (!isLocal)
+      return this.#relay(socket, await this.#upgradeOn(task.node, task, path as `/tasks/${string}`))
     const { serveSession, toApiError } = await import('./session-server.ts')
     const access = await deps.taskAccess(task.id).catch((error: unknown) => {
       throw toApiError(error, `cannot reach task ${name}`)
@@ -98,7 +99,7 @@ export class TaskSessions {
     destroyWhenSilent(socket, this.#context.deps.clock)
   }
 
-  async #upgradeOn(node: NodeId, task: TaskView, path: string): Promise<Socket> {
+  async #upgradeOn(node: NodeId, task: TaskView, path: NodePath): Promise<Socket> {
     const { deps } = this.#context
     const name = nodeNameOf(deps.view(), task)
     const headers = {

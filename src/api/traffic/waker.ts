@@ -63,7 +63,7 @@ export class Waker {
     const managers = managersOf(catalog).filter(({ id }) => presenceOf(observed, id) === 'alive')
     const manager = managers[this.#failures % managers.length]
     if (manager === undefined) throw new Error('no manager responds')
-    const path = `/mesh/traffic/wake/${serviceId}`
+    const path = `/mesh/traffic/wake/${serviceId}` as const
     const { status, message } = await fanOut.call(manager.id, { method: 'POST', path, timeoutMs })
     if (status !== 200) throw new Error(message)
   }

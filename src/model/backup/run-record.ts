@@ -1,4 +1,5 @@
 // The gossiped record in which a node reports on one step of a run. It exists while the catalog has that step.
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Backup, BackupOutcome, BackupRepository, BackupRun } from './repository.ts'
 
 /** The keys of these records begin with it. */
@@ -15,7 +16,7 @@ export const maxFoundBackups = 50
 export const maxRunErrorLength = 800
 
 /** The key of the record about one repository in the current step of a run. */
-export const runRecordKey = (run: BackupRun, { Volume }: BackupRepository): string =>
+export const runRecordKey = (run: BackupRun, { Volume }: BackupRepository): RecordKey<'backup/'> =>
   `${runRecordPrefix}${run.ID}/${Volume?.ID ?? 'state'}${run.Pruning ? '/pruning' : ''}`
 
 /** How a run ended for one repository. */

@@ -1,6 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
 import { memoize } from '#model/catalog-object.ts'
 import type { Mount } from '#model/container-spec.ts'
@@ -253,7 +254,7 @@ export class Agent {
   }
 
   /** A node that leaves keeps its task records, so that the leader learns that the tasks ended. */
-  #publish(key: string, value: Json | null): ReturnType<Publish> {
+  #publish(key: RecordKey, value: Json | null): ReturnType<Publish> {
     const { publish } = this.#deps
     if (value === null && this.#isRetiring) return null
     const refusal = publish(key, value)

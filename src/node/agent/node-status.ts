@@ -1,5 +1,6 @@
 import type { Json } from '#mesh/base/json.ts'
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -31,13 +32,13 @@ const maxMessageLength = 500
 
 /** Maintains this node's `node/status` record, and publishes it whenever it changes. */
 export class NodeStatusReporter {
-  readonly #publish: (key: string, value: Json) => void
+  readonly #publish: (key: RecordKey, value: Json) => void
   readonly #labels: Readonly<Record<string, string>>
   #record: NodeRecord
   #published: NodeRecord | null = null
   #isStopping = false
 
-  constructor(options: NodeStatusOptions, publish: (key: string, value: Json) => void) {
+  constructor(options: NodeStatusOptions, publish: (key: RecordKey, value: Json) => void) {
     this.#publish = publish
     this.#labels = options.labels
     this.#record = {

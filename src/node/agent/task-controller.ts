@@ -3,6 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type {
   ContainerRequest,
   ContainerState,
@@ -27,7 +28,7 @@ import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
-  key: string,
+  key: RecordKey,
   value: Json | null,
 ) => 'key-too-long' | 'value-too-long' | 'full' | null
 
@@ -307,7 +308,7 @@ export class TaskController {
     return referencesOf(this.#task.spec.settings).length > 0
   }
 
-  get #key(): string {
+  get #key(): RecordKey {
     return `task/${this.id}`
   }
 

@@ -10,7 +10,12 @@ import type { BlobInventory } from '#model/images/report.ts'
 import { nodeById } from '#model/node.ts'
 import { tasksByNode } from '#model/task.ts'
 import { imageGrantsOf } from '#model/cluster/projection.ts'
-import type { NodeStreams, StreamRequest, StreamService } from '../streams/node-streams.ts'
+import type {
+  NodeStreams,
+  StreamKind,
+  StreamRequest,
+  StreamService,
+} from '../streams/node-streams.ts'
 import { blobAbsent, blobServices, type InventoryMessage } from './blob-peers.ts'
 import { blobName, parseBlobName, type BlobStore } from './blob-store.ts'
 
@@ -42,7 +47,7 @@ export class BlobServer implements Disposable {
 
   constructor(deps: BlobServerDeps) {
     this.#deps = deps
-    const serve = (service: string, handler: StreamService): unknown =>
+    const serve = (service: StreamKind, handler: StreamService): unknown =>
       this.#scope.use(deps.streams.serve(service, handler))
     serve(blobServices.read, (request) => this.#read(request))
     serve(blobServices.inventory, (request) => this.#inventory(request))

@@ -6,6 +6,16 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
+/** The services that a node can serve. Any worker can open each of them. */
+export type StreamKind =
+  | 'backup-proxy'
+  | 'backup-store'
+  | 'image-blob'
+  | 'image-complete'
+  | 'image-copy'
+  | 'image-inventory'
+  | 'transfer'
+
 /** A request of another node. Only `peer` is authenticated. */
 export interface StreamRequest {
   readonly peer: NodeId
@@ -22,7 +32,11 @@ export type StreamService = (request: StreamRequest) => Promise<(stream: Duplex)
 
 interface NodeStreamsDeps {
   /** Starts an HTTP request over a connection that has authenticated `node`. */
-  readonly request: (node: NodeId, path: string, options: RequestOptions) => ClientRequest
+  readonly request: (
+    node: NodeId,
+    path: `${typeof pathPrefix}${string}`,
+    options: RequestOptions,
+  ) => ClientRequest
   /** Undefined if the catalog does not have this node. */
   readonly roleOf: (node: NodeId) => keyof typeof maxStreamsByRole | undefined
   /** Default: `defaultIdleTimeoutMs`. */
@@ -65,7 +79,7 @@ export class NodeStreams implements Disposable {
   }
 
   /** Serves the streams that name `service`, until the result is disposed. */
-  serve(service: string, handler: StreamService): Disposable {
+  serve(service: StreamKind, handler: StreamService): Disposable {
     this.#handlers.set(service, handler)
     return { [Symbol.dispose]: () => void this.#handlers.delete(service) }
   }
@@ -82,7 +96,7 @@ export class NodeStreams implements Disposable {
     params: Readonly<Record<string, string>>,
     signal: AbortSignal,
   ): Promise<Duplex> {
-    const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}`
+    const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}` as const
     const headers = { connection: 'Upgrade', upgrade: protocol }
     return new Promise((resolve, reject) => {
       this.#deps

@@ -2,6 +2,7 @@ import { readdir } from 'node:fs/promises'
 import type { Json } from '#mesh/base/json.ts'
 import { describeFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { transferRecordKey, type TransferRecord } from '#model/observed.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
@@ -16,7 +17,7 @@ import type { TransferContext } from './transfer-context.ts'
 export interface TransferReceiverDeps
   extends TransferContext, Pick<IncomingTransferDeps, 'fillFromBackup'> {
   /** Gossips a record, or withdraws it with null. */
-  readonly publish: (key: string, value: Json | null) => unknown
+  readonly publish: (key: RecordKey, value: Json | null) => unknown
 }
 
 interface Job {

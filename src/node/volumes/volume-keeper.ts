@@ -4,6 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
@@ -27,7 +28,7 @@ export interface VolumeKeeperDeps {
   readonly volumes: LocalVolumes
   readonly catalog: () => CatalogReader
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
-  readonly publish: (key: string, value: Json | null) => string | null
+  readonly publish: (key: RecordKey, value: Json | null) => string | null
   readonly clock: Clock
   readonly log: Log
 }

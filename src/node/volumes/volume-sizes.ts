@@ -1,6 +1,7 @@
 // Measures this node's volumes in the background, and adds the sizes to their gossiped records.
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { runCopyProgram } from '../copy/programs.ts'
@@ -11,7 +12,7 @@ export interface VolumeSizesDeps {
   /** Returns the bytes on disk. It may reject. */
   readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
-  readonly publish: (key: string, value: Json | null) => string | null
+  readonly publish: (key: RecordKey, value: Json | null) => string | null
   /** The size of a volume has changed, so the rest of its record may be out of date. */
   readonly onChange: (name: string) => void
   readonly clock: Clock
@@ -38,7 +39,7 @@ const maxRestMs = 6 * 3_600_000
 /** Stands between a `VolumeKeeper` and the gossip. It measures one volume at a time. */
 export class VolumeSizes {
   readonly #deps: VolumeSizesDeps
-  readonly #volumes = new Map<string, Measured>()
+  readonly #volumes = new Map<RecordKey, Measured>()
   readonly #closed = new AbortController()
 
   constructor(deps: VolumeSizesDeps) {
@@ -54,7 +55,7 @@ export class VolumeSizes {
   }
 
   /** Publishes the record `volume/NAME` with the last known size. A changed one is measured soon. */
-  publish(key: string, value: Json | null): string | null {
+  publish(key: RecordKey, value: Json | null): string | null {
     const record = value as VolumeRecord | null
     if (record?.exists !== true || record.isShared === true || record.isOpaque === true) {
       this.#volumes.delete(key)
@@ -69,7 +70,7 @@ export class VolumeSizes {
     return this.#send(key, volume)
   }
 
-  #send(key: string, { record, sizeBytes }: Measured): string | null {
+  #send(key: RecordKey, { record, sizeBytes }: Measured): string | null {
     const value = { ...record, ...(sizeBytes !== null && { sizeBytes }) }
     return this.#deps.publish(key, value as unknown as Json)
   }
@@ -89,7 +90,7 @@ export class VolumeSizes {
     }
   }
 
-  async #measure(key: string, volume: Measured): Promise<void> {
+  async #measure(key: RecordKey, volume: Measured): Promise<void> {
     const { measure, clock } = this.#deps
     const { signal } = this.#closed
     const name = key.slice(keyPrefix.length)

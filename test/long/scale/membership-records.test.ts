@@ -18,7 +18,7 @@ interface RecordClusterOptions {
 
 const name = (id: NodeId, at: number): string => `task/${id.slice(0, 6)}-${at}`
 
-/** Runs a `DiscoveryDriver` for each node, on a network that loses some broadcasts. */
+/** Runs a `DiscoveryDriver<string>` for each node, on a network that loses some broadcasts. */
 class RecordCluster {
   readonly clock = new FakeClock(settleMicrotasks)
   readonly network: MemoryNetwork
@@ -26,7 +26,7 @@ class RecordCluster {
   /** The longest anti-entropy request or response, in bytes. */
   maxFrameBytes = 0
   syncBytes = 0
-  readonly #drivers = new Map<NodeId, DiscoveryDriver>()
+  readonly #drivers = new Map<NodeId, DiscoveryDriver<string>>()
   readonly #random: SeededRandom
   readonly #options: RecordClusterOptions
 
@@ -41,8 +41,8 @@ class RecordCluster {
     for (const id of this.ids) this.start(id)
   }
 
-  driver(id: NodeId): DiscoveryDriver {
-    return this.#drivers.get(id) as DiscoveryDriver
+  driver(id: NodeId): DiscoveryDriver<string> {
+    return this.#drivers.get(id) as DiscoveryDriver<string>
   }
 
   /** Starts or restarts a node. Records are never saved, so it starts empty. */
@@ -55,7 +55,7 @@ class RecordCluster {
       return frame
     }
     const { discovery } = this.#options
-    const driver = new DiscoveryDriver(
+    const driver = new DiscoveryDriver<string>(
       {
         transport: Object.assign(Object.create(transport) as typeof transport, {
           request: async (to: NodeId, protocol: string, frame: Uint8Array, timeoutMs: number) =>

@@ -1,6 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Json } from '#mesh/base/json.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { VersionRange } from '#mesh/discovery/types.ts'
 import type { MemberUpdate, MessageBody, SwimMessage } from '#mesh/membership/message.ts'
@@ -13,21 +12,26 @@ import {
 } from '#mesh/node/gossip/membership-driver.ts'
 import type { RecordSigner } from '#mesh/node/gossip/record-signer.ts'
 import {
+  differencesCodec,
   encodePublishedRecords,
   encodeSyncRequest,
+  encodeSyncResponse,
+  recordSumsProtocol,
   recordsProtocol,
   recordsTopic,
+  summaryCodec,
 } from '#mesh/wire/discovery-message.ts'
 import { isRefused } from '#mesh/wire/frames.ts'
 import {
   encodeMemberSyncRequest,
+  encodeMemberSyncResponse,
   memberSyncProtocol,
   swimProtocol,
 } from '#mesh/wire/member-sync-message.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '#mesh/wire/swim-message.ts'
-import { toJson } from '#model/catalog-object.ts'
-import type { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import type { MemoryHost } from '#test/support/fakes/memory-network.ts'
+import { HostileRecords } from './records.ts'
+import type { TargetCluster } from './target-cluster.ts'
 
 /** What a worker has: its own key and sockets, and whatever its honest software learns. */
 export interface HostileWorkerDeps {
@@ -35,7 +39,7 @@ export interface HostileWorkerDeps {
   readonly signer: RecordSigner
   readonly membership: MembershipDriver
   readonly discovery: DiscoveryDriver
-  readonly cluster: FakeCluster
+  readonly cluster: TargetCluster
   readonly clock: Clock
   readonly random: Random
 }
@@ -53,15 +57,14 @@ export class HostileWorker {
   readonly #others: readonly NodeId[]
   readonly #updates: MemberUpdate[] = []
   readonly #broadcasts: Uint8Array[] = []
-  /** It stays the same, because only a lasting report has an effect. */
-  readonly #unreachablePeers: readonly NodeId[]
+  readonly #records: HostileRecords
   #lastSeq = 0
   #isCovering = false
 
   constructor(deps: HostileWorkerDeps) {
     this.#deps = deps
     this.#others = [...deps.cluster.members.keys()].filter((id) => id !== deps.host.node)
-    this.#unreachablePeers = this.#others.filter(() => deps.random.below(4) > 0)
+    this.#records = new HostileRecords(deps.cluster, deps.random)
   }
 
   /** Keeps the updates of a packet, and acks a ping request without asking its target. */
@@ -115,10 +118,27 @@ export class HostileWorker {
       },
       () =>
         host.transport.publish(recordsTopic, this.#pick([new Uint8Array(), ...this.#broadcasts])),
-      () => this.#deps.discovery.publish(...this.#record()),
+      () => request(recordSumsProtocol, summaryCodec.encode({ salt: this.sent, sums: [1, 2] })),
     ]
     this.#pick(actions)()
+    this.#deps.discovery.publish(...this.#records.next())
+    this.sent += 2
+  }
+
+  /** Returns a forged response to another node's request, or null to let the honest software respond. */
+  respond(protocol: string): Uint8Array | null {
+    if (this.#isCovering || this.#deps.random.below(2) === 0) return null
     this.sent++
+    if (protocol === recordSumsProtocol) return differencesCodec.encode([0, 1])
+    if (protocol === memberSyncProtocol)
+      return encodeMemberSyncResponse({
+        isSame: false,
+        updates: this.#someUpdates(),
+        wanted: this.#others,
+      })
+    const range = this.#range()
+    const digest = [{ node: range.node, epoch: range.epoch, through: range.through }]
+    return encodeSyncResponse({ digest, ranges: [range], isComplete: true })
   }
 
   #message(body: MessageBody, id: NodeId): SwimMessage {
@@ -175,33 +195,10 @@ export class HostileWorker {
 
   /** Records in the name of another node. */
   #range(): VersionRange {
-    const [key, value] = this.#record()
+    const [key, value] = this.#records.next()
     const records = [{ version: 1000, key, value }]
     const node = this.#pick(this.#others)
     return { node, epoch: this.#epoch(), since: 0, through: 1000, isComplete: true, records }
-  }
-
-  /** A status with any node's name, or any state of any node's task. */
-  #record(): [key: string, value: Json] {
-    const { cluster, host, random } = this.#deps
-    const own = cluster.nodeRecords.get(host.node)
-    if (own !== undefined && random.below(4) === 0) {
-      const Hostname = cluster.members.get(this.#anyNode())?.meta.name ?? ''
-      const description = {
-        ...own.description,
-        Hostname: this.#pick([Hostname, Hostname.toUpperCase()]),
-      }
-      return [
-        'node/status',
-        toJson({ ...own, description, unreachablePeers: this.#unreachablePeers }),
-      ]
-    }
-    const [id, { record }] = this.#pick(
-      [...cluster.records].filter(([, it]) => it.node !== host.node),
-    )
-    const state = this.#pick(['running', 'failed', 'shutdown'] as const)
-    const forged = { ...record, state, serving: state === 'running', targets: { 80: '10.6.6.6:1' } }
-    return [`task/${id}`, this.#pick([toJson(forged), null])]
   }
 
   /** The first items are always kept, because the oldest are the most useful to replay. */

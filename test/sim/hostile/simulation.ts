@@ -1,6 +1,6 @@
 // One run with a hostile worker. Membership, the gossip of records, the store, the orchestrator and
 // the derivation of routes are the real ones. Whatever the worker sends, no other node's address,
-// state, tasks or routes may change, and the crash of another node must still be detected.
+// state, tasks, routes, volumes or backups may change, and the crash of another node must still be detected.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -11,15 +11,17 @@ import { reconcile } from '#manager/orchestrator/reconcile.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { deriveNetworks } from '#node/routing/derive-networks.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
-import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
 import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
 import { Trace } from '../digest.ts'
 import { EventCounts, SeedSearch, type SeedResult, type Violation } from '../seed-search.ts'
 import { HostileWorker } from './hostile-worker.ts'
+import { startReaders } from './readers.ts'
+import { TargetCluster } from './target-cluster.ts'
 
 /** Longer than the leader waits before it gives up a node whose data path is unreachable. */
 const attackMs = 36_000
@@ -41,28 +43,29 @@ interface GossipingNode {
   readonly host: MemoryHost
   readonly signer: RecordSigner
   readonly membership: MembershipDriver
-  readonly discovery: DiscoveryDriver
+  readonly discovery: DiscoveryDriver<string>
   readonly store: ClusterStore
 }
 
 /** The first node is the manager, and the last one is hostile. */
 class HostileWorld {
   readonly clock = new FakeClock(settleMicrotasks)
-  readonly cluster: FakeCluster
+  readonly cluster: TargetCluster
   readonly network: MemoryNetwork
   readonly violations: Violation[] = []
   readonly honest: readonly GossipingNode[]
   readonly worker: HostileWorker
+  isAttacking = false
   readonly #workerId: NodeId
   readonly #random: SeededRandom
 
   constructor(seed: number, signerOf: SignerFactory) {
     const { clock } = this
     const random = (this.#random = new SeededRandom(seed))
-    const cluster = (this.cluster = createCluster(seed))
+    const cluster = (this.cluster = new TargetCluster(seed))
     this.network = new MemoryNetwork({ clock, random, jitterMs: 4 })
     const ids = [...cluster.members.keys()]
-    this.#workerId = ids.at(-1) as NodeId
+    this.#workerId = cluster.hostile
     const nodes = ids.map((id) => this.#start(id, signerOf(id, ids.slice(0, 1))))
     this.honest = nodes.slice(0, -1)
     this.worker = new HostileWorker({ ...(nodes.at(-1) as GossipingNode), cluster, clock, random })
@@ -81,6 +84,9 @@ class HostileWorld {
     const result = reconcile({ view, nowMs, random: this.#random, state })
     cluster.leaderState = result.state
     if (result.changes.length > 0) cluster.apply(result.changes)
+    for (const { discovery } of this.honest) {
+      for (const [key, record] of cluster.surveyRecords()) discovery.publish(key, toJson(record))
+    }
   }
 
   /** Describes, by rule, everything that the hostile worker must not change. */
@@ -94,13 +100,19 @@ class HostileWorld {
     const records = this.honest.map(({ discovery }) =>
       discovery
         .records()
-        .filter(isOther)
+        .filter((record) => isOther(record) && !record.key.startsWith('volume/new-'))
         .map(({ node, key, value }) => JSON.stringify([node, key, value]))
         .sort(),
     )
+    const networks = this.honest.flatMap((it) =>
+      deriveNetworks({ view: this.#viewOf(it), self: it.id, version: 1 }).networks.map(
+        ({ services, endpoints }) => [services, endpoints.filter(isOther)],
+      ),
+    )
     return {
+      ...this.cluster.describe(),
+      networks: JSON.stringify(networks),
       nodes: JSON.stringify(nodes.filter(({ id }) => id !== this.#workerId)),
-      tasks: JSON.stringify(this.cluster.tasks.map(({ body }) => body)),
       routes: JSON.stringify(routes),
       records: JSON.stringify(records),
     }
@@ -135,7 +147,7 @@ class HostileWorld {
     if (id === this.#workerId) this.#tap(host)
     const deps = { ...host, signer, clock, random: this.#random, log: silentLog }
     const membership = new MembershipDriver({ ...deps, eventLoopDelayMs: null }, { self: id, meta })
-    const discovery = new DiscoveryDriver(
+    const discovery = new DiscoveryDriver<string>(
       { ...deps, isMember: () => true },
       { self: id, epoch: clock.nowMs(), discovery: { tombstoneMs: 1000 } },
     )
@@ -146,6 +158,8 @@ class HostileWorld {
     for (const [task, { node, record }] of cluster.records) {
       if (node === id) discovery.publish(`task/${task}`, toJson(record))
     }
+    for (const [name, record] of cluster.volumes.get(id) ?? [])
+      discovery.publish(`volume/${name}`, toJson(record))
     // A replay of the first broadcast must not bring this one back.
     discovery.publish('deleted', 1)
     clock.after(500, () => discovery.publish('deleted', null))
@@ -165,6 +179,13 @@ class HostileWorld {
         this.worker.onPacket(from, packet)
         listener(from, packet)
       })
+    const onRequest = transport.onRequest.bind(transport)
+    transport.onRequest = (protocol, handler) =>
+      onRequest(
+        protocol,
+        async (from, frame) =>
+          (this.isAttacking && this.worker.respond(protocol)) || handler(from, frame),
+      )
     const onPublished = transport.onPublished.bind(transport)
     transport.onPublished = (topic, listener) =>
       onPublished(topic, (bytes) => {
@@ -174,44 +195,39 @@ class HostileWorld {
   }
 }
 
-/** Two to five nodes with a published service on each, and a service that is pinned to the first. */
-function createCluster(seed: number): FakeCluster {
-  const cluster = new FakeCluster(seed)
-  const count = 2 + ((seed - 1) % 4)
-  // The length of its name decides the address of a node.
-  for (let at = 1; at <= count; at++) {
-    cluster.addNode('n'.repeat(at), { role: at === 1 ? 'manager' : 'worker' })
-  }
-  const Ports = [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 }] as const
-  cluster.addService('web', { Mode: { Replicated: { Replicas: count } }, EndpointSpec: { Ports } })
-  const Placement = { Constraints: ['node.hostname==n'] }
-  const TaskTemplate = { ContainerSpec: { Image: 'db' }, Placement }
-  cluster.addService('pinned', { Mode: { Global: {} }, TaskTemplate })
-  cluster.converge()
-  return cluster
-}
-
 /** Simulates one seed. It stops early at the first violation. */
 export async function simulateHostileWorker(
   seed: number,
   signerOf: SignerFactory = fakeRecordSigner,
 ): Promise<HostileOutcome> {
   const world = new HostileWorld(seed, signerOf)
-  const { clock, violations, worker } = world
+  const { clock, cluster, violations, worker } = world
+  const manager = world.honest[0] as GossipingNode
+  const readers = startReaders({ ...manager, cluster, clock })
   await clock.run(4000)
   world.reconcile()
   const expected = world.describe()
   if (!expected['routes']?.includes('"targetPort":80')) world.report('setup', 'there is no route')
+  if (!expected['networks']?.includes('"address"')) world.report('setup', 'there is no endpoint')
+  if (!expected['backups']?.includes('"Run"')) world.report('setup', 'no backup runs')
   const stopWatching = world.watchMembers()
+  world.isAttacking = true
   clock.every(messagePeriodMs, () => worker.act())
   for (let ms = 0; ms < attackMs && violations.length === 0; ms += checkPeriodMs) {
     await clock.run(checkPeriodMs)
+    if (ms === 0) cluster.deployNewVolumes()
     world.reconcile()
+    for (const [rule, detail] of [...cluster.findFaults(), ...readers.findFaults()])
+      world.report(rule, detail)
     for (const [rule, found] of Object.entries(world.describe())) {
       if (found !== expected[rule]) world.report(rule, `${expected[rule]} became ${found}`)
     }
   }
   stopWatching()
+  readers.stop()
+  if (violations.length === 0) {
+    for (const detail of cluster.findBlockedTasks()) world.report('blocked', detail)
+  }
   if (violations.length === 0) await checkDetection(world)
   const trace = new Trace()
   trace.record(`${worker.sent} ${violations.length}`)

@@ -181,4 +181,32 @@ export const plantedBugs: readonly PlantedBug[] = [
     replace: 'true ? stated',
     isAboutTrust: true,
   },
+  {
+    name: 'a public key is taken for the secret of a marker',
+    file: 'src/model/volumes/claims.ts',
+    find: 'observed.isProofValid?.(id, record) === true',
+    replace: 'true',
+    isAboutTrust: true,
+  },
+  {
+    name: "a worker's device is stored in the catalog",
+    file: 'src/manager/homes/follow-records.ts',
+    find: 'if (hasKey) reader.volumes.replace(volume, keyed)',
+    replace: 'reader.volumes.replace(volume, { ...keyed, Device: record.device })',
+    isAboutTrust: true,
+  },
+  {
+    name: 'one worker makes a volume shared',
+    file: 'src/model/volumes/claims.ts',
+    find: 'reporters.length > 1',
+    replace: 'reporters.length > 0',
+    isAboutTrust: true,
+  },
+  {
+    name: 'a survey waits for a silent worker for ever',
+    file: 'src/manager/homes/survey.ts',
+    find: 'volume.body.SilentNodes?.includes(node.id) !== true',
+    replace: 'true',
+    isAboutTrust: true,
+  },
 ]

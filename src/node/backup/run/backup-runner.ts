@@ -2,6 +2,7 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
 import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
@@ -42,7 +43,7 @@ export class BackupRunner implements AsyncDisposable {
   readonly #deps: BackupRunnerDeps
   readonly #controller: Controller
   /** The steps that this daemon has begun and that the catalog still has, with the keys of their records. */
-  readonly #runs = new Map<string, { abort: AbortController; keys: Set<string> }>()
+  readonly #runs = new Map<string, { abort: AbortController; keys: Set<RecordKey> }>()
   /** The end of each queue. Only the steps that use a volume's disk share one. */
   readonly #queues = new Map<string, Promise<void>>()
 
@@ -77,7 +78,7 @@ export class BackupRunner implements AsyncDisposable {
 
   #enqueue(id: string, items: readonly RunItem[]): void {
     const abort = new AbortController()
-    const keys = new Set<string>()
+    const keys = new Set<RecordKey>()
     this.#runs.set(id, { abort, keys })
     const report = (item: RunItem, record: RunRecord | null): void => {
       if (abort.signal.aborted) return

@@ -5,6 +5,7 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import { networksOf, overlayLabel } from '#model/network.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ClusterView, ContainerRecord } from '#model/observed.ts'
@@ -21,7 +22,7 @@ export interface StandaloneContainersDeps {
   readonly clock: Clock
   readonly log: Log
   /** `publish` sets a gossiped record, or deletes it with null. It returns the reason of a refusal. */
-  readonly node: { publish(key: string, value: Json): string | null }
+  readonly node: { publish(key: RecordKey, value: Json): string | null }
   readonly view: () => ClusterView
   readonly dockerd: DockerdSettingsReader
 }

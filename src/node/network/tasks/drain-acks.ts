@@ -1,12 +1,13 @@
 import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
+import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /** This node's gossiped records, and those of all nodes. */
 export interface Gossip {
   readonly self: NodeId
-  publish(key: string, value: Json): unknown
+  publish(key: RecordKey, value: Json): unknown
   watchRecords(
     listener: (records: readonly { node: NodeId; key: string; value: Json }[]) => void,
   ): () => void

@@ -22,7 +22,7 @@ class Cluster {
   readonly network: MemoryNetwork
   readonly removed = new Set<NodeId>()
   readonly managers = [idOf(0)]
-  readonly drivers: DiscoveryDriver[] = []
+  readonly drivers: DiscoveryDriver<string>[] = []
   readonly hosts: MemoryHost[] = []
   readonly #random = new SeededRandom(5)
 
@@ -36,7 +36,7 @@ class Cluster {
     const self = idOf(at)
     const host = this.network.attach(self, `n${at}:1`)
     this.hosts[at] = host
-    this.drivers[at] = new DiscoveryDriver(
+    this.drivers[at] = new DiscoveryDriver<string>(
       {
         transport: host.transport,
         clock: this.clock,
@@ -50,8 +50,8 @@ class Cluster {
     host.transport.setTargets(targets.map((node) => ({ node, peerId: node, address: node })))
   }
 
-  driver(at: number): DiscoveryDriver {
-    return this.drivers[at] as DiscoveryDriver
+  driver(at: number): DiscoveryDriver<string> {
+    return this.drivers[at] as DiscoveryDriver<string>
   }
 
   /** Returns the records of the writer `of`, as the node `at` holds them. */

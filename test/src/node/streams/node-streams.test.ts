@@ -20,11 +20,13 @@ test('the pipe program reaches a program on another node, and passes the end of 
   const client = await network.add(one)
   const server = await network.add(two)
   const requests: unknown[] = []
-  server.serve('sum', async ({ peer, params }) => {
+  server.serve('transfer', async ({ peer, params }) => {
     requests.push({ peer, params })
     return (stream) => void serveProgram(stream, 'sha256sum', [])
   })
-  await using pipe = await openPipe((args) => client.open(two, 'sum', { a: args.join() }, signal))
+  await using pipe = await openPipe((args) =>
+    client.open(two, 'transfer', { a: args.join() }, signal),
+  )
   const child = spawn('sh', ['-c', `${pipe.command} x 'y &z'`])
   const data = randomBytes(4 * 1024 * 1024)
   child.stdin.end(data)
@@ -36,14 +38,14 @@ test('a handler refuses with its reason, and a removed node reaches no handler',
   using network = new StreamNetwork()
   const client = await network.add(one)
   const server = await network.add(two)
-  server.serve('sum', () => Promise.reject(new Error('not yours')))
+  server.serve('transfer', () => Promise.reject(new Error('not yours')))
   const open = (service: string) => client.open(two, service, {}, signal)
-  await assert.rejects(open('sum'), new StreamRefusedError('not yours'))
-  server.serve('copy', () => Promise.reject(copyFault('in use', 'stop it')))
-  await assert.rejects(open('copy'), new StreamRefusedError('in use (try: stop it)'))
+  await assert.rejects(open('transfer'), new StreamRefusedError('not yours'))
+  server.serve('image-copy', () => Promise.reject(copyFault('in use', 'stop it')))
+  await assert.rejects(open('image-copy'), new StreamRefusedError('in use (try: stop it)'))
   await assert.rejects(open('other'), /does not serve/)
   network.members.delete(one)
-  await assert.rejects(open('sum'), /not a member/)
+  await assert.rejects(open('transfer'), /not a member/)
 })
 
 /** Opens streams to node two until it refuses one. */
