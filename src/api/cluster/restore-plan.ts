@@ -93,7 +93,9 @@ function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
     ({ home, body }) =>
       home === volume.Home || body.Services.some((name) => volume.Services.includes(name)),
   )
-  return hasSuccessor ? [] : [{ kind: 'create', object: { ...saved, body: toJson(volume) } }]
+  return hasSuccessor
+    ? []
+    : [{ kind: 'create', object: { ...saved, body: toJson({ ...volume, IsRestored: true }) } }]
 }
 
 /** A copy of a cluster, such as one for staging, must not add its backups to the original's. */

@@ -224,7 +224,7 @@ export function lostVolumesOf(
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
     const successor = formerNodes.find(({ id }) => id === volume.Home)?.successor
-    const survivor = survivorOf(view, saved.id, volume)
+    const survivor = survivorOf(view, saved.id, { ...volume, IsRestored: true })
     return {
       ID: saved.id,
       Name: volume.Name,

@@ -36,7 +36,7 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
   const record = volumeRecordOf(reader, home, name)
   if (record === undefined) return
   const { marker, proof } = record
-  const { Setup, ...body } = volume.body
+  const { Setup, IsRestored: _confirmed, ...body } = volume.body
   const hasKey = marker?.id === id && marker.epoch >= epoch && proof !== undefined
   const keyed = hasKey ? { ...body, MarkerKey: { Epoch: epoch, Key: proof.key } } : body
   const isMarked = marker?.id === id && marker.epoch === epoch

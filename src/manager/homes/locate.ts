@@ -72,8 +72,7 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
 function hintAfterRemoval(reader: HomeReader, volume: VolumeView): string {
   const { name } = volume
   const failover = `meshctl volume failover ${name} restores a backup`
-  const claims = claimsOf(reader, volume)
-  const claim = claims.find(({ kind }) => kind !== 'unproven') ?? claims[0]
+  const [claim] = claimsOf(reader, volume)
   if (claim === undefined)
     return `${failover}; meshctl volume adopt ${name} takes another copy, or --empty`
   const node = claim.node.name

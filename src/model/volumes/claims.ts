@@ -22,6 +22,8 @@ export function hasSecret(
   return observed.isProofValid?.(id, record) === true
 }
 
+const kinds = ['valid', 'excluded', 'unproven'] as const
+
 /**
  * A node whose marker names the current epoch of a volume, or a later one.
  *
@@ -30,7 +32,7 @@ export function hasSecret(
  * - `unproven`: only an operator can tell whether it has the data.
  */
 export interface VolumeClaim {
-  readonly kind: 'valid' | 'excluded' | 'unproven'
+  readonly kind: (typeof kinds)[number]
   readonly node: NodeView
   readonly record: VolumeRecord
   readonly epoch: number
@@ -45,7 +47,7 @@ interface ClaimedVolume {
 }
 
 /**
- * Lists the claims of nodes to a volume. A manager needs no secret where the catalog cannot know one:
+ * Lists the claims to a volume, the best first. A manager needs no secret where the catalog cannot know one:
  * for a marker of version 0.6, and for an epoch that began after a restored snapshot was taken.
  */
 export function claimsTo(
@@ -53,7 +55,7 @@ export function claimsTo(
   nodes: readonly NodeView[],
   { id, body, users }: ClaimedVolume,
 ): VolumeClaim[] {
-  return nodes.flatMap((node) => {
+  const claims = nodes.flatMap((node): VolumeClaim[] => {
     const record = observed.volumes.get(node.id)?.get(body.Name)
     if (record?.marker?.id !== id || record.marker.epoch < body.Epoch) return []
     const { epoch } = record.marker
@@ -62,8 +64,17 @@ export function claimsTo(
       (isKeyCurrent && hasSecret(observed, node, body)) ||
       (node.role === 'manager' && (!isKeyCurrent || epoch > body.Epoch))
     const kind = !isProven ? 'unproven' : suitsAll(node, users) ? 'valid' : 'excluded'
-    return { kind, node, record, epoch }
+    return [{ kind, node, record, epoch }]
   })
+  // The secret that a snapshot knows may be that of an outdated copy.
+  const isOutdated = ({ epoch }: VolumeClaim): boolean =>
+    body.IsRestored === true && claims.some((it) => it.record.hasData && it.epoch > epoch)
+  return claims
+    .filter((claim) => !isOutdated(claim))
+    .sort(
+      (left, right) =>
+        kinds.indexOf(left.kind) - kinds.indexOf(right.kind) || right.epoch - left.epoch,
+    )
 }
 
 /** Whether the nodes that call a volume shared are believed: a manager is, and so are two workers. */

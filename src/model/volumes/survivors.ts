@@ -8,7 +8,7 @@ import { adoptedVolume, updateVolume, volumesOf, type Volume } from './volume.ts
 
 /**
  * Returns the best claim of a node that has outlived the cluster with a volume's data, which is newer
- * than any backup. That is the valid one of the highest epoch, or else any other.
+ * than any backup.
  */
 export function survivorOf(
   { catalog, observed }: ClusterView,
@@ -17,9 +17,7 @@ export function survivorOf(
 ): VolumeClaim | undefined {
   const nodes = nodesOf(catalog).filter((node) => isPresent(presenceOf(observed, node.id)))
   const claims = claimsTo(observed, nodes, { id, body, users: servicesOfVolume(catalog, body) })
-    .filter(({ record }) => record.hasData)
-    .sort((left, right) => right.epoch - left.epoch)
-  return claims.find(({ kind }) => kind === 'valid') ?? claims[0]
+  return claims.find(({ record }) => record.hasData)
 }
 
 /** Whether the home is not a node of this cluster. */

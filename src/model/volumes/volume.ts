@@ -28,6 +28,8 @@ export interface Volume extends TransferFields {
   readonly Device?: string
   /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
   readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }
+  /** It comes from a snapshot, and its home has not reported since. A later epoch may exist. */
+  readonly IsRestored?: true
   /** The workers whose answer the survey no longer waits for. */
   readonly SilentNodes?: readonly NodeId[]
   /** The host name, in lower case, of the machine that had it in a Swarm. Only until it has a home. */

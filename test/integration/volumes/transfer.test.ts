@@ -385,17 +385,18 @@ test("a failover fills the folder of a spec or of the node's own volume, and no 
   }
 })
 
+const replaceByLink = (folder: string): void => {
+  renameSync(folder, `${folder}.outside`)
+  symlinkSync(`${folder}.outside`, folder)
+}
+
 test('a link in place of the arriving copy does not become the volume', async () => {
-  const replace = (folder: string): void => {
-    renameSync(folder, `${folder}.outside`)
-    symlinkSync(`${folder}.outside`, folder)
-  }
   await using pair = await Pair.start()
-  pair.fill = replace
+  pair.fill = replaceByLink
   pair.begin('a', { Cause: 'restore', Source: backup })
   assert.match(await pair.reach('failed'), /is not a folder/)
   pair.abort()
-  pair.onRequest = (step) => void (step === 'stop' && replace(pair.paths('b').incoming))
+  pair.onRequest = (step) => void (step === 'stop' && replaceByLink(pair.paths('b').incoming))
   pair.begin('b')
   await pair.reach('copied')
   pair.enter('stopping')

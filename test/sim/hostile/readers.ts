@@ -76,12 +76,14 @@ export function startReaders(deps: ReaderDeps): RecordReaders {
   )
   scope.use(new TaskConfirmation({ node: gossip, store, clock }))
   const stopped = scope.adopt(new AbortController(), (controller) => controller.abort())
-  clock.after(2000, async () => {
+  const awaitChallenge = async (): Promise<void> => {
     const startedMs = clock.monotonicMs()
     await waitForReceipts({ node: gossip, view, clock, log }, challengeToken, stopped.signal)
     if (clock.monotonicMs() - startedMs < challengeMs)
       faults.push(['challenge', 'it was confirmed'])
-  })
+  }
+  // By then the manager knows all members.
+  clock.after(2000, () => void awaitChallenge())
   const rotation = watchRotation(deps, () => faults.push(['rotation', 'a step was confirmed']))
   scope.defer(() => rotation.stop())
   const acks = scope.use(new DrainAcks(gossip))
@@ -100,6 +102,13 @@ export function startReaders(deps: ReaderDeps): RecordReaders {
   }
 }
 
+// This manager never trusts the new root, so it has no mark itself.
+const trustBundle = () => ({
+  trustedPem: ['new'],
+  signerPem: '',
+  rotation: { id: 'rotation', step: 'trust' },
+})
+
 /** Runs the leader's part of a CA rotation. `onForged` is called if an honest node seems to have a mark. */
 function watchRotation(
   { cluster, discovery, membership, clock }: ReaderDeps,
@@ -110,12 +119,6 @@ function watchRotation(
     if (honest.some((node) => markOf(node) !== null)) onForged()
     return []
   }
-  // This manager never trusts the new root, so it has no mark itself.
-  const trustBundle = () => ({
-    trustedPem: ['new'],
-    signerPem: '',
-    rotation: { id: 'rotation', step: 'trust' },
-  })
   const roles = {
     isConnected: true,
     identity: { caCertificatesPem: [] },

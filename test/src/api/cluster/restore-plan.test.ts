@@ -139,6 +139,8 @@ test('adds missing homes before the services, and sets none back', async () => {
   ]
   const { batches } = planRestore(catalogWith(...current), await snapshotOf(before), target)
   const [first, second, ...more] = batches
-  assert.deepEqual(first, [{ kind: 'create', object: volume('v3', 'missing', 'n1') }])
+  assert.deepEqual(first, [
+    { kind: 'create', object: volume('v3', 'missing', 'n1', { IsRestored: true }) },
+  ])
   assert.deepEqual([second?.map(({ kind }) => kind), more], [['create'], []])
 })

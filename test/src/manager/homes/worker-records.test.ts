@@ -64,6 +64,18 @@ describe('a volume whose home was removed', () => {
     assert.equal(isTaken(cluster), false)
   })
 
+  test('does not go to the home that a snapshot knows while another node reports a later epoch', () => {
+    const cluster = withHome()
+    removeNode(cluster, 'b')
+    cluster.setVolume({ ...cluster.volume.body, IsRestored: true })
+    cluster.showMarker('a', secret)
+    cluster.showMarker('c', generateMarkerSecret(), 2)
+    assert.equal(isTaken(cluster), false)
+    cluster.setRecord('c', 'data', filled)
+    assert.equal(isTaken(cluster), true)
+    assert.deepEqual([cluster.homes, cluster.volume.body.IsRestored], [['data@a'], undefined])
+  })
+
   test('returns to its machine only once the constraints admit it', () => {
     const { TaskTemplate = assert.fail() } = statefulSpec()
     const Placement = { Constraints: ['node.labels.secure==yes'] }
@@ -112,18 +124,18 @@ test('a volume that has had a home is not drawn to the data that a worker report
   assert.match(cluster.placeOf('db'), /^[ab]$/)
 })
 
-describe('the first survey', () => {
-  const shared = { ...filled, isShared: true } as const
+/** Deploys `db` while c reports a shared volume, and returns the node of its task. */
+const placeAfter = (prepare: (cluster: HomeCluster) => void, options = {}): string => {
+  const cluster = new HomeCluster()
+  cluster.burden('c')
+  cluster.setRecord('c', 'data', { ...filled, isShared: true })
+  prepare(cluster)
+  cluster.deploy('db', options)
+  return `${cluster.placeOf('db')}${cluster.volume.body.IsShared ? ' shared' : ''}`
+}
 
+describe('the first survey', () => {
   test('lets one worker with a shared volume have the task, but not keep it from others', () => {
-    const placeAfter = (prepare: (cluster: HomeCluster) => void, options = {}): string => {
-      const cluster = new HomeCluster()
-      cluster.burden('c')
-      cluster.setRecord('c', 'data', shared)
-      prepare(cluster)
-      cluster.deploy('db', options)
-      return `${cluster.placeOf('db')}${cluster.volume.body.IsShared ? ' shared' : ''}`
-    }
     assert.equal(
       placeAfter(() => {}),
       'c shared',
@@ -167,14 +179,14 @@ describe('the first survey', () => {
   })
 })
 
-describe('the device of a volume', () => {
-  /** The paths that a failover to a would give that node. */
-  function pathsOfFailover({ catalog, volume }: HomeCluster): unknown[] {
-    const fields = { Id: 't', To: idOf('a'), Cause: 'failover', StartedAt: '' } as const
-    const [[, body] = assert.fail()] = startTransfer(groupOf(catalog, volume), fields)
-    return [body.Device, body.Transfer?.Device]
-  }
+/** The paths that a failover to a would give that node. */
+function pathsOfFailover({ catalog, volume }: HomeCluster): unknown[] {
+  const fields = { Id: 't', To: idOf('a'), Cause: 'failover', StartedAt: '' } as const
+  const [[, body] = assert.fail()] = startTransfer(groupOf(catalog, volume), fields)
+  return [body.Device, body.Transfer?.Device]
+}
 
+describe('the device of a volume', () => {
   test("is not taken from a worker's record, which only ties the volume to that worker", () => {
     const cluster = new HomeCluster()
     cluster.setRecord('b', 'data', { ...filled, device: '/srv/chosen' })
