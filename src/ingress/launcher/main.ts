@@ -15,7 +15,12 @@ import {
   type UserIds,
 } from '#platform/kernel/sandbox/credentials.ts'
 import { restrictPaths } from '#platform/kernel/sandbox/landlock.ts'
-import { enterMountNamespace, exposeDevice, exposeOnly } from '#platform/kernel/sandbox/mounts.ts'
+import {
+  closedFolderAbove,
+  enterMountNamespace,
+  exposeDevice,
+  exposeOnly,
+} from '#platform/kernel/sandbox/mounts.ts'
 import { keepAcrossExec } from '#platform/kernel/sandbox/raw-syscall.ts'
 import { filterSyscalls } from '#platform/kernel/sandbox/seccomp.ts'
 import { readThreadStatus } from '#platform/kernel/syscalls.ts'
@@ -134,13 +139,6 @@ function exposeFiles(user: UserIds): string | null {
 
 function canOpen(path: string, flags: 'r' | 'r+'): boolean {
   return orNull(() => closeSync(openSync(path, flags))) !== null
-}
-
-/** Returns the folder on the way to `path` that cannot be entered, if there is one. */
-function closedFolderAbove(path: string): string | undefined {
-  // `existsSync` checks the real user, and not the one of `withFileAccessOf`.
-  if (path === '/' || orNull(() => statSync(path)) !== null) return undefined
-  return closedFolderAbove(dirname(path)) ?? dirname(path)
 }
 
 /** Applies every protection that the kernel has. */

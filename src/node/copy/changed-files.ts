@@ -5,7 +5,7 @@ import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
-import { copyFault, runCopyProgram, syncFileSystem } from './programs.ts'
+import { copyFault, listing, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
 /** The state of a tree just before its pre-copy. */
@@ -163,6 +163,7 @@ function walk(
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`
   return runCopyProgram('find', [`${root}/`, '-type', types, '-printf', format], {
     ...options,
+    job: listing(root),
     signal: AbortSignal.any([options.signal, refused.signal]),
     onOutput,
   })

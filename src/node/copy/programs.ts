@@ -1,11 +1,13 @@
 // Runs the distribution's programs that read and write whole directory trees.
 import { lstat, rmdir, statfs, unlink } from 'node:fs/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
 interface CopyProgramOptions {
   readonly signal: AbortSignal
-  readonly cwd?: string
+  /** Null for a run that reads no file of a task. */
+  readonly job: ProgramJob | null
   /** Receives the standard output, one character for each byte. */
   readonly onOutput?: (text: string) => void
   /** Exit codes besides 0 that count as success. */
@@ -32,26 +34,38 @@ export const copyFault = (reason: string, hint?: string): MeshError =>
 export async function runCopyProgram(
   program: keyof typeof packageOf,
   args: readonly string[],
-  { signal, cwd, onOutput, allowedCodes = [] }: CopyProgramOptions,
+  { signal, job, onOutput, allowedCodes = [] }: CopyProgramOptions,
 ): Promise<void> {
   const output = (chunk: Buffer): void => onOutput?.(chunk.toString('latin1'))
-  const { code, cause, ending, errors } = await runProgram(program, args, { signal, cwd, output })
+  const { code, cause, ending, errors } = await runProgram(program, args, {
+    signal,
+    output,
+    ...(job && { job }),
+  })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return
   if (cause === 'missing') throw copyFault(errors, `apt install ${packageOf[program]}`)
   const text = errors.replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
   throw copyFault(text || `${program} ${ending}`)
 }
 
+/** Returns the job of a program that lists the files of a folder. */
+export const listing = (folder: string): ProgramJob => ({ access: 'list', read: [folder] })
+
 /** Calls syncfs(2) for the file system that holds `path`. */
 export const syncFileSystem = (path: string, signal: AbortSignal): Promise<void> =>
-  runCopyProgram('sync', ['--file-system', path], { signal })
+  runCopyProgram('sync', ['--file-system', path], { signal, job: null })
 
 /** The bytes that a tree takes on its disk. Holes and further hard links do not count. */
 export async function diskUsage(path: string, signal: AbortSignal): Promise<number> {
   let output = ''
   const onOutput = (text: string): void => void (output += text)
   // It exits with 1 if a file disappears meanwhile.
-  await runCopyProgram('du', ['-s', '-B1', path], { signal, onOutput, allowedCodes: [1] })
+  await runCopyProgram('du', ['-s', '-B1', path], {
+    signal,
+    job: listing(path),
+    onOutput,
+    allowedCodes: [1],
+  })
   const bytes = Number.parseInt(output, 10)
   if (Number.isNaN(bytes)) throw copyFault(`cannot read ${path}`)
   return bytes
@@ -73,7 +87,8 @@ export async function removeTree(
   if (found === undefined) return
   if (!found.isDirectory()) return unlink(path)
   await rmdir(path).catch(async () => {
-    await runCopyProgram('find', [path, '-xdev', '-mindepth', '1', '-delete'], { signal })
+    const job = { access: 'change', write: [path] } as const
+    await runCopyProgram('find', [path, '-xdev', '-mindepth', '1', '-delete'], { signal, job })
     await rmdir(path)
   })
 }

@@ -1,4 +1,5 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
+import type { ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
 import { runCopyProgram } from './programs.ts'
 
@@ -13,8 +14,8 @@ export type CopyPass = 'pre-copy' | 'changed' | 'changed-sparse' | 'rest'
 /** Where rsync reads. */
 export type CopySource =
   | { readonly folder: string; readonly listPath?: string }
-  /** The command of a pipe to a node that runs `senderArguments`. */
-  | { readonly pipe: string }
+  /** A pipe to a node that runs `senderArguments`. */
+  | { readonly pipe: ProgramPipe }
 
 interface PassOptions {
   readonly signal: AbortSignal
@@ -55,8 +56,13 @@ export async function runPass(
   { signal, onProgress, isLive = pass === 'pre-copy' }: PassOptions,
 ): Promise<void> {
   // `--inplace` would write through a hard link that the source has split since.
-  if (hasList(pass))
-    await runCopyProgram('find', [to, '!', '-type', 'd', '-links', '+1', '-delete'], { signal })
+  if (hasList(pass)) {
+    const job = { access: 'change', write: [to] } as const
+    await runCopyProgram('find', [`${to}/`, '!', '-type', 'd', '-links', '+1', '-delete'], {
+      signal,
+      job,
+    })
+  }
   const isRemote = 'pipe' in source
   const args = [
     ...fidelityFlags,
@@ -70,7 +76,7 @@ export async function runPass(
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) ? (isRemote ? deltaFlags : ['--inplace']) : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
-    ...(isRemote ? [timeoutFlag, '--rsh', source.pipe, 'home:./'] : [`${source.folder}/`]),
+    ...(isRemote ? [timeoutFlag, '--rsh', source.pipe.command, 'home:./'] : [`${source.folder}/`]),
     `${to}/`,
   ]
   const onOutput = (text: string): void => {
@@ -78,7 +84,9 @@ export async function runPass(
     if (bytes !== undefined) onProgress?.(Number(bytes))
   }
   const allowedCodes = isLive ? liveCodes : []
-  await runCopyProgram('rsync', args, { signal, onOutput, allowedCodes })
+  const reach = isRemote ? source.pipe.job : { read: [source.folder, source.listPath ?? ''] }
+  const job = { access: 'copy', write: [to], ...reach } as const
+  await runCopyProgram('rsync', args, { signal, job, onOutput, allowedCodes })
 }
 
 /** Extracts the letters by which a client announces its protocol features, such as `iLsfxCIvu`. */
@@ -104,4 +112,4 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
 
 /** @throws MeshError `volume/copy-failed` if this node has no rsync. */
 export const requireRsync = (signal: AbortSignal): Promise<void> =>
-  runCopyProgram('rsync', ['--version'], { signal })
+  runCopyProgram('rsync', ['--version'], { signal, job: null })

@@ -1,12 +1,17 @@
 // Entry point of the pipe program: main.ts SOCKET ARGUMENT…. rsync starts it in place of ssh, and
 // restic in place of rclone. It passes its arguments to the daemon, and then copies between its
 // standard input and output and the daemon's socket. It has no keys and chooses no destination.
-import { connect } from 'node:net'
+import { connect, Socket } from 'node:net'
+import { socketVariable } from '#platform/kernel/sandbox/program-job.ts'
 
 const [path = '', ...args] = process.argv.slice(2)
 process.title = 'meshd-pipe'
 
-const daemon = connect({ path, allowHalfOpen: true })
+// A confined client cannot open the socket, and has inherited a connection.
+const fd = process.env[socketVariable]
+const daemon = fd
+  ? new Socket({ fd: Number(fd), allowHalfOpen: true })
+  : connect({ path, allowHalfOpen: true })
 daemon.write(`${JSON.stringify(args)}\n`)
 
 // The first byte confirms that the stream is open.

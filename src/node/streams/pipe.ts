@@ -7,13 +7,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import * as z from 'zod'
-import { entryScripts } from '#platform/runtime/paths.ts'
+import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
+import { entryScripts, productFiles } from '#platform/runtime/paths.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 
 /** A private unix socket, and the command line that connects to it. */
 export interface ProgramPipe extends AsyncDisposable {
   /** For `rsync -e` and restic's `-o rclone.program=`. Both split it at spaces outside quotes. */
   readonly command: string
+  /** What a confined client needs to start the pipe program, which it can then do once. */
+  readonly job: Required<Pick<ProgramJob, 'socket' | 'execute'>>
   /** The latest rejection of `connect`. The client itself sees only that its input ends. */
   readonly error: unknown
 }
@@ -42,7 +45,8 @@ export async function openPipe(
       .then(connect)
       .then((stream) => joinStreams(client, stream))
       .catch((cause: unknown) => {
-        error = cause
+        // A confined client has a connection also if it fails before it starts the pipe program.
+        if (client.bytesRead > 0) error = cause
         client.destroy()
       })
   })
@@ -51,6 +55,7 @@ export async function openPipe(
   const words = [process.execPath, '--no-warnings', entryScripts.pipe, path]
   return {
     command: words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(' '),
+    job: { socket: path, execute: [process.execPath, ...productFiles] },
     get error() {
       return error
     },
@@ -95,7 +100,7 @@ export async function serveProgram(
   stream: Duplex,
   program: string,
   args: readonly string[],
-  options: Pick<ProgramOptions, 'cwd' | 'env'> = {},
+  options: Pick<ProgramOptions, 'cwd' | 'env' | 'job'> = {},
 ): Promise<string | null> {
   const closed = new AbortController()
   if (stream.destroyed) closed.abort()

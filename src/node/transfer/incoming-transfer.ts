@@ -338,11 +338,9 @@ export class IncomingTransfer {
       this.#open(part, { step: pass, features: featuresOf(args) }),
     )
     const options = { ...more, signal: this.#signal }
-    await runPass(pass, { pipe: pipe.command }, part.paths.incoming, options).catch(
-      (error: unknown) => {
-        throw pipe.error ?? error
-      },
-    )
+    await runPass(pass, { pipe }, part.paths.incoming, options).catch((error: unknown) => {
+      throw pipe.error ?? error
+    })
     await requireRealFolder(part)
   }
 

@@ -102,8 +102,10 @@ export class TransferSender implements Disposable {
     if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
     else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
     const pass = step as CopyPass
-    const args = senderArguments(pass, features, session.final?.passes.get(pass))
-    return (stream) => serveProgram(stream, 'rsync', args, { cwd: folder })
+    const listPath = session.final?.passes.get(pass) ?? ''
+    const args = senderArguments(pass, features, listPath)
+    const job = { access: 'read', read: [folder, listPath] } as const
+    return (stream) => serveProgram(stream, 'rsync', args, { cwd: folder, job })
   }
 
   get #clock(): TransferContext['clock'] {

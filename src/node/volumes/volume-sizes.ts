@@ -4,7 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
-import { runCopyProgram } from '../copy/programs.ts'
+import { listing, runCopyProgram } from '../copy/programs.ts'
 import { volumePaths } from './volume-files.ts'
 
 /** What `VolumeSizes` measures with, and where it publishes. */
@@ -136,7 +136,12 @@ export async function measureVolume(
   let output = ''
   const onOutput = (text: string): void => void (output += text)
   // It exits with 1 if a file disappears meanwhile.
-  await runCopyProgram('du', ['-sxD', '-B1', path], { signal, onOutput, allowedCodes: [1] })
+  await runCopyProgram('du', ['-sxD', '-B1', path], {
+    signal,
+    job: listing(path),
+    onOutput,
+    allowedCodes: [1],
+  })
   const bytes = Number.parseInt(output, 10)
   if (Number.isNaN(bytes)) throw new Error(`cannot read ${path}`)
   return bytes

@@ -21,6 +21,8 @@ export const entrySources = {
   meshctl: 'src/clients/meshctl/main.ts',
   /** Drops the privileges of an ingress process, and then executes it. */
   ingressLauncher: 'src/ingress/launcher/main.ts',
+  /** Confines a program of the host to its job, and then executes it. */
+  programLauncher: 'src/platform/kernel/sandbox/main.ts',
   /** The main thread of the ingress process. */
   ingressMain: 'src/ingress/main.ts',
   /** One worker thread of the ingress process. */

@@ -3,7 +3,11 @@
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { once } from 'node:events'
 import { Readable, type Writable } from 'node:stream'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { JobProtections, ProgramJob } from '../kernel/sandbox/program-job.ts'
+import { syscallArchitectures } from '../kernel/sandbox/raw-syscall.ts'
+import { entryScripts } from './paths.ts'
 
 /** How to run a program. */
 export interface ProgramOptions {
@@ -22,6 +26,8 @@ export interface ProgramOptions {
    * saves a search and an `execve`, and is stopped by SIGKILL.
    */
   readonly isBrief?: boolean
+  /** Confines a program that handles a task's files or another node's data. It must not be brief. */
+  readonly job?: ProgramJob
 }
 
 /** How a program ended. */
@@ -69,6 +75,21 @@ async function parentDeathPrefix(): Promise<string[]> {
   return setpriv === null ? [] : [setpriv, '--pdeathsig', 'INT']
 }
 
+/** Returns the words before a command that confine it. There are none on a platform without the launcher. */
+function launcherFor(job: ProgramJob | undefined): string[] {
+  const isSupported = process.platform === 'linux' && syscallArchitectures.includes(process.arch)
+  if (job === undefined || !isSupported) return []
+  return [process.execPath, '--no-warnings', entryScripts.programLauncher, JSON.stringify(job)]
+}
+
+/** Starts the launcher without a program, and returns what it has applied. Null if it does not work. */
+export async function probeProtections(): Promise<JobProtections | null> {
+  const [node, ...args] = launcherFor({ access: 'copy' })
+  if (node === undefined) return null
+  const { output } = await runProgram(node, args, { isBrief: true, timeoutMs: probeTimeoutMs })
+  return parseJsonObject(String(output)) as JobProtections | null
+}
+
 /**
  * Runs a program, and resolves when it has ended, so that nothing writes later. Unless it is brief, it
  * has a process group of its own, and ends with the daemon where util-linux is installed.
@@ -81,12 +102,14 @@ export async function runProgram(
   options: ProgramOptions = {},
 ): Promise<ProgramExit> {
   const { signal, cwd, isBrief = false } = options
-  const env = { PATH: searchPath(), LC_ALL: 'C', ...options.env }
+  // Without the cache, the launcher of a checkout needs three times as long.
+  const cache = options.job && { NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] }
+  const env = { PATH: searchPath(), LC_ALL: 'C', ...cache, ...options.env }
   const path = isBrief ? name : await findProgram(name, env.PATH)
   const prefix = isBrief || path === null ? [] : await parentDeathPrefix()
   signal?.throwIfAborted()
   if (path === null) return notStarted('missing', `${name} is not installed`)
-  const [file = path, ...words] = [...prefix, path, ...args]
+  const [file = path, ...words] = [...prefix, ...launcherFor(options.job), path, ...args]
   let child: ChildProcessWithoutNullStreams
   try {
     child = spawn(file, words, { cwd, env, detached: !isBrief })

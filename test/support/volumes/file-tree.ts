@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 export const shellIn = (cwd: string, script: string): string =>
   execFileSync('sh', ['-ec', script], { cwd, encoding: 'latin1' })
 
-/** Fills a folder. Only root can give its files other owners. */
+/** Fills a folder. Only root can give it other owners, a device and privileged attributes. */
 export function buildTree(root: string): void {
   shellIn(
     root,
@@ -19,7 +19,11 @@ export function buildTree(root: string): void {
     truncate -s 8M sparse; echo data | dd of=sparse bs=1M seek=2 conv=notrunc status=none
     echo x >attributes; setfattr -n user.colour -v red attributes .
     setfacl -m u:4242:r attributes; setfacl -d -m g:4343:rx empty
-    if [ "$(id -u)" = 0 ]; then chown 999:70 . one/same; chown -h 5:6 dangling; fi
+    if [ "$(id -u)" = 0 ]; then chown 999:70 . one/same; chown -h 5:6 dangling
+      mknod device c 1 5; setfattr -n trusted.overlay.opaque -v y empty
+      setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 attributes
+      mkdir -m 0 closed; echo x >closed/x; chown -R 7:7 closed
+    fi
     chmod 4751 one/same; chmod 2750 .`,
   )
 }

@@ -43,7 +43,13 @@ function librariesOf(source: string): string[] {
 
 test('each script loads only the libraries that it uses', () => {
   assert.deepEqual(librariesOf(entrySources.meshd), ['commander', 'dockerode', 'libp2p'])
-  for (const name of ['ingressLauncher', 'ingressMain', 'ingressWorker', 'socketRelay'] as const) {
+  for (const name of [
+    'ingressLauncher',
+    'ingressMain',
+    'ingressWorker',
+    'socketRelay',
+    'programLauncher',
+  ] as const) {
     assert.deepEqual(librariesOf(entrySources[name]), [], name)
   }
 })

@@ -8,7 +8,7 @@ import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volum
 import { lastLineOf } from '../../containers/container-engine.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
-import { diskUsage, runCopyProgram } from '../../copy/programs.ts'
+import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import {
   createScratch,
@@ -116,6 +116,7 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
   const args = [`${folder}/`, '!', '-type', 'd', '-print', '-quit']
   await runCopyProgram('find', args, {
     signal,
+    job: listing(folder),
     allowedCodes: [1],
     onOutput: () => (isFound = true),
   })

@@ -11,11 +11,19 @@ export interface UserIds {
 
 /** The bit numbers of capabilities. */
 export const capabilityBits = {
+  CAP_CHOWN: 0,
+  CAP_DAC_OVERRIDE: 1,
+  CAP_DAC_READ_SEARCH: 2,
+  CAP_FOWNER: 3,
+  CAP_FSETID: 4,
   CAP_KILL: 5,
   CAP_SETGID: 6,
   CAP_SETUID: 7,
   CAP_NET_BIND_SERVICE: 10,
   CAP_NET_RAW: 13,
+  CAP_SYS_ADMIN: 21,
+  CAP_MKNOD: 27,
+  CAP_SETFCAP: 31,
 } as const
 
 export type CapabilityName = keyof typeof capabilityBits
@@ -91,7 +99,7 @@ export function limitCapabilities(wanted: readonly CapabilityName[]): void {
   for (let bit = 0; bit < 64; bit++) {
     if (!kept.includes(bit)) unlessRefused(() => rawSyscall('prctl', PR_CAPBSET_DROP, bit))
   }
-  const mask = kept.reduce((sum, bit) => sum | (1 << bit), 0)
+  const mask = kept.reduce((sum, bit) => sum + 2 ** bit, 0)
   setCapabilities(BigInt(mask), mask)
   for (const bit of kept) rawSyscall('prctl', PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, bit)
   rawSyscall('prctl', PR_SET_NO_NEW_PRIVS, 1)

@@ -19,11 +19,13 @@ const rights = {
   removeFile: 1n << 5n,
   makeDir: 1n << 7n,
   makeRegular: 1n << 8n,
+  truncate: 1n << 14n,
   ioctlDevice: 1n << 15n,
 } as const
 
 /** The only ones that a rule for a single file may have. */
-const fileRights = rights.execute | rights.writeFile | rights.readFile | rights.ioctlDevice
+const fileRights =
+  rights.execute | rights.writeFile | rights.readFile | rights.truncate | rights.ioctlDevice
 const read = rights.readFile | rights.readDir
 
 const rightsByUse = {
@@ -31,10 +33,12 @@ const rightsByUse = {
   execute: read | rights.execute,
   device: read | rights.writeFile | rights.ioctlDevice,
   write: read | rights.writeFile | rights.removeFile | rights.makeDir | rights.makeRegular,
+  /** Every right up to `TRUNCATE` but `EXECUTE`: each type of file, and `REFER` for links and renames. */
+  tree: 2n * rights.truncate - 1n - rights.execute,
 } as const
 
 /** The files and folders that stay usable. Paths that do not exist are left out. */
-export type AllowedPaths = Readonly<Record<keyof typeof rightsByUse, readonly string[]>>
+export type AllowedPaths = Readonly<Partial<Record<keyof typeof rightsByUse, readonly string[]>>>
 
 /**
  * Denies every other access to files, and signals and unix sockets where the kernel can. It needs
@@ -46,13 +50,19 @@ export function restrictPaths(allowed: AllowedPaths): number {
   return unlessRefused(() => enforce(allowed)) ?? 0
 }
 
+/** Returns the version of Landlock's ABI, or 0 if the kernel has none. */
+export const landlockAbi = (): number =>
+  unlessRefused(() =>
+    rawSyscall('landlock_create_ruleset', 0, 0, LANDLOCK_CREATE_RULESET_VERSION),
+  ) ?? 0
+
 function enforce(allowed: AllowedPaths): number {
-  const abi = rawSyscall('landlock_create_ruleset', 0, 0, LANDLOCK_CREATE_RULESET_VERSION)
+  const abi = landlockAbi()
   const handled = (1n << BigInt(countRights(abi))) - 1n
   const attributes = BigUint64Array.of(handled, 0n, abi >= 6 ? scopes : 0n)
   const ruleset = rawSyscall('landlock_create_ruleset', attributes, attributes.byteLength, 0)
-  for (const use of ['read', 'execute', 'device', 'write'] as const) {
-    for (const path of allowed[use]) addRule(ruleset, path, rightsByUse[use] & handled)
+  for (const use of ['read', 'execute', 'device', 'write', 'tree'] as const) {
+    for (const path of allowed[use] ?? []) addRule(ruleset, path, rightsByUse[use] & handled)
   }
   rawSyscall('landlock_restrict_self', ruleset, 0)
   closeSync(ruleset)

@@ -7,10 +7,13 @@ import {
   fstatSync,
   mkdirSync,
   openSync,
+  realpathSync,
+  statSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
-import { rawSyscall } from './raw-syscall.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { rawSyscall, unlessRefused } from './raw-syscall.ts'
 
 const CLONE_NEWNS = 0x2_0000
 const MS_NOSUID = 0x2
@@ -19,6 +22,13 @@ const MS_REC = 0x4000
 const MS_SLAVE = 0x8_0000
 const O_PATH = 0o10_000_000
 const AT_FDCWD = -100
+const AT_EMPTY_PATH = 0x1000
+const AT_RECURSIVE = 0x8000
+const O_CLOEXEC = 0o2_000_000
+const OPEN_TREE_CLONE = 1
+const MOVE_MOUNT_F_EMPTY_PATH = 4
+const MOUNT_ATTR_RDONLY = 1n
+const MOUNT_ATTR_NODEV = 4n
 const S_IFCHR = 0o2_0000
 
 /**
@@ -29,6 +39,49 @@ const S_IFCHR = 0o2_0000
 export function enterMountNamespace(): void {
   rawSyscall('unshare', CLONE_NEWNS)
   rawSyscall('mount', 0, '/', 0, MS_REC | MS_SLAVE, 0)
+}
+
+/** Sets `MOUNT_ATTR_*` on a mount and on those below it. */
+const restrict = (fd: number, path: string, attributes: bigint): void => {
+  const change = BigUint64Array.of(attributes, 0n, 0n, 0n)
+  rawSyscall('mount_setattr', fd, path, AT_EMPTY_PATH | AT_RECURSIVE, change, change.byteLength)
+}
+
+/** Returns a detached copy of the mounts at a path, with further attributes. */
+const clone = (given: string, attributes: bigint) => {
+  const path = realpathSync(given)
+  const fd = rawSyscall('open_tree', AT_FDCWD, path, OPEN_TREE_CLONE | AT_RECURSIVE | O_CLOEXEC)
+  restrict(fd, '', attributes)
+  return { path, fd }
+}
+
+/**
+ * Makes every mount of the thread's namespace read-only but those of `folders`, and lets no device open
+ * but `devices`. Landlock covers neither a change of a file's mode or owner, nor a device that a program
+ * creates in its own folder.
+ *
+ * @returns False if nothing has changed, as before Linux 5.12.
+ * @throws KernelError if the mounts have changed in part.
+ */
+export function writeOnlyTo(folders: readonly string[], devices: readonly string[]): boolean {
+  const kept = unlessRefused(() => {
+    const clones = [
+      ...folders.map((path) => clone(path, MOUNT_ATTR_NODEV)),
+      ...devices.map((path) => clone(path, MOUNT_ATTR_RDONLY)),
+    ]
+    restrict(AT_FDCWD, '/', MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV)
+    return clones
+  })
+  for (const { path, fd } of kept ?? [])
+    rawSyscall('move_mount', fd, '', AT_FDCWD, path, MOVE_MOUNT_F_EMPTY_PATH)
+  return kept !== null
+}
+
+/** Returns the folder on the way to `path` that cannot be entered, if there is one. */
+export function closedFolderAbove(path: string): string | undefined {
+  // `existsSync` checks the real user, and not the one of `withFileAccessOf`.
+  if (path === '/' || orNull(() => statSync(path)) !== null) return undefined
+  return closedFolderAbove(dirname(path)) ?? dirname(path)
 }
 
 const cover = (folder: string): number =>

@@ -1,4 +1,4 @@
-// A seccomp filter for a network server that starts no programs, as described in seccomp(2).
+// The seccomp filters of the ingress and of the programs that handle files, as described in seccomp(2).
 
 import { addressOf, rawSyscall, syscallNumber, unlessRefused } from './raw-syscall.ts'
 import type { SyscallName } from './raw-syscall.ts'
@@ -16,7 +16,9 @@ const auditArchitectures: Readonly<Record<string, number>> = {
 }
 const X32_SYSCALL_BIT = 0x4000_0000
 const EPERM = 1
+const ENOTTY = 25
 const ENOSYS = 38
+const AF_UNIX = 1
 const AF_INET = 2
 const AF_INET6 = 10
 const AF_NETLINK = 16
@@ -27,6 +29,8 @@ const IPPROTO_TCP = 6
 const IPPROTO_UDP = 17
 const NETLINK_ROUTE = 0
 const CLONE_THREAD = 0x1_0000
+/** Every `CLONE_NEW*`. */
+const namespaceFlags = 0x7e02_0000
 const TIOCSTI = 0x5412
 const TIOCLINUX = 0x541c
 
@@ -34,7 +38,6 @@ const TIOCLINUX = 0x541c
 const deniedCalls: readonly SyscallName[] = [
   'add_key',
   'bpf',
-  'fork',
   'keyctl',
   'mount',
   'perf_event_open',
@@ -45,11 +48,22 @@ const deniedCalls: readonly SyscallName[] = [
   'ptrace',
   'request_key',
   'setns',
-  'socketpair',
   'unshare',
   'userfaultfd',
-  'vfork',
 ]
+
+/** What else root can do to the whole machine, with the capabilities for files and CAP_SYS_ADMIN. */
+const administrativeCalls: readonly SyscallName[] = [
+  ...(['fsconfig', 'fsmount', 'fsopen', 'fspick', 'mount_setattr', 'move_mount'] as const),
+  ...(['open_tree', 'pivot_root', 'umount2', 'open_by_handle_at', 'fanotify_init'] as const),
+  ...(['quotactl', 'quotactl_fd', 'swapoff', 'swapon', 'setdomainname', 'sethostname'] as const),
+  ...(['mq_open', 'mq_unlink', 'msgctl', 'msgrcv', 'msgsnd', 'semctl', 'semop'] as const),
+  ...(['semtimedop', 'shmat', 'shmctl', 'syslog', 'io_uring_setup'] as const),
+]
+/** The number of `open_tree_attr`. Later calls are unknown here, and a program must do without them. */
+const firstUnknownCall = 467
+/** `TCGETS`, `TIOCGPGRP`, `TIOCGWINSZ`, `FIONREAD`, `FIONBIO`, `FIONCLEX` and `FIOCLEX`. */
+const harmlessIoctls = [0x5401, 0x540f, 0x5413, 0x541b, 0x5421, 0x5450, 0x5451]
 
 /** Loads a word of `struct seccomp_data`. */
 const load = (offset: number): Instruction => [0x20, 0, 0, offset]
@@ -90,14 +104,15 @@ const socketRules: readonly Instruction[] = [
 const calls = (...names: readonly SyscallName[]): number[] =>
   names.flatMap((name) => syscallNumber(name) ?? [])
 
-function buildFilter(denied: readonly SyscallName[]): Instruction[] {
-  return [
-    load(4),
-    [0x15, 1, 0, auditArchitectures[process.arch] ?? 0],
-    fail(ENOSYS),
-    load(0),
-    [0x35, 0, 1, X32_SYSCALL_BIT],
-    fail(ENOSYS),
+/**
+ * Installs the filter of a network server that starts no programs, for the calling thread and the
+ * programs that it executes. It needs `no_new_privs`.
+ *
+ * @param alsoDenied - Further calls that fail with `EPERM`.
+ * @returns False if the kernel has no seccomp filters.
+ */
+export function filterSyscalls(alsoDenied: readonly SyscallName[]): boolean {
+  return installFilter(X32_SYSCALL_BIT, [
     ...when(calls('socket'), ...socketRules),
     ...when(
       calls('clone'),
@@ -106,24 +121,40 @@ function buildFilter(denied: readonly SyscallName[]): Instruction[] {
       ...when([CLONE_THREAD], allow),
       deny,
     ),
-    // Its flags are in memory, where a filter cannot see them. glibc then uses `clone`.
-    ...when(calls('clone3'), fail(ENOSYS)),
     // Standard error may be an operator's terminal.
     ...when(calls('ioctl'), loadArgument(1), ...when([TIOCSTI, TIOCLINUX], deny), allow),
-    ...when(calls(...denied), deny),
-    allow,
-  ]
+    ...when(calls('fork', 'vfork', 'socketpair', ...alsoDenied), deny),
+  ])
 }
 
-/**
- * Installs the filter for the calling thread and the programs that it executes. It needs
- * `no_new_privs`.
- *
- * @param alsoDenied - Further calls that fail with `EPERM`.
- * @returns False if the kernel has no seccomp filters.
- */
-export function filterSyscalls(alsoDenied: readonly SyscallName[]): boolean {
-  const instructions = buildFilter([...deniedCalls, ...alsoDenied])
+/** As `filterSyscalls`, for a program that handles files as root and may start others. */
+export function filterProgramSyscalls(hasNetwork: boolean): boolean {
+  // A pair of datagram sockets could send to any path.
+  const isStream = [loadArgument(1), and(SOCK_TYPE_MASK), ...when([SOCK_STREAM], allow), deny]
+  return installFilter(firstUnknownCall, [
+    ...when(calls('socket'), ...(hasNetwork ? socketRules : [deny])),
+    ...when(calls('socketpair'), loadArgument(0), ...when([AF_UNIX], ...isStream), deny),
+    ...when(calls('clone'), loadArgument(0), and(namespaceFlags), ...when([0], allow), deny),
+    ...when(calls('ioctl'), loadArgument(1), ...when(harmlessIoctls, allow), fail(ENOTTY)),
+    ...when(calls(...administrativeCalls), deny),
+  ])
+}
+
+/** @param firstMissing - Calls from this number on fail with `ENOSYS`. */
+function installFilter(firstMissing: number, rules: readonly Instruction[]): boolean {
+  const instructions: Instruction[] = [
+    load(4),
+    [0x15, 1, 0, auditArchitectures[process.arch] ?? 0],
+    fail(ENOSYS),
+    load(0),
+    [0x35, 0, 1, firstMissing],
+    fail(ENOSYS),
+    ...rules,
+    // Its flags are in memory, where a filter cannot see them. glibc then uses `clone`.
+    ...when(calls('clone3'), fail(ENOSYS)),
+    ...when(calls(...deniedCalls), deny),
+    allow,
+  ]
   const bytes = Buffer.alloc(8 * instructions.length)
   for (const [at, [code, ifTrue, ifFalse, value]] of instructions.entries()) {
     bytes.writeUInt16LE(code, 8 * at)

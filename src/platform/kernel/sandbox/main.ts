@@ -1,0 +1,145 @@
+// Entry point of the launcher for the host's programs: `main.ts JOB PROGRAM ARGUMENT…`, with a
+// `ProgramJob` as JSON. It confines its main thread, and executes the program in its place. Without a
+// program, it prints the `JobProtections`. It loads little, because tasks wait for a final copy.
+
+import { existsSync, openSync, readFileSync, realpathSync, statSync, writeSync } from 'node:fs'
+import { flushCompileCache } from 'node:module'
+import { dirname, join } from 'node:path'
+import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
+import { changeUser, limitCapabilities, withFileAccessOf } from './credentials.ts'
+import { landlockAbi, restrictPaths } from './landlock.ts'
+import { closedFolderAbove, enterMountNamespace, exposeOnly, writeOnlyTo } from './mounts.ts'
+import { capabilitiesByAccess, socketVariable } from './program-job.ts'
+import type { JobProtections, ProgramJob } from './program-job.ts'
+import { keepAcrossExec, rawSyscall, unlessRefused } from './raw-syscall.ts'
+import { filterProgramSyscalls } from './seccomp.ts'
+
+const AF_UNIX = 1
+const SOCK_STREAM = 1
+const PR_SET_PDEATHSIG = 1
+const SIGINT = 2
+
+const inEtc = (names: string): string[] => names.split(' ').map((name) => `/etc/${name}`)
+const programFolders = ['/usr', '/bin', '/lib', '/lib64', '/nix/store']
+const systemFiles = [
+  ...inEtc('ld.so.cache ld.so.preload nsswitch.conf passwd group localtime'),
+  ...inEtc('ssl/openssl.cnf pki/tls/openssl.cnf crypto-policies'),
+  '/proc/self',
+  '/proc/meminfo',
+  '/proc/stat',
+  '/sys/devices/system/cpu',
+  '/sys/fs/cgroup',
+]
+const networkFiles = inEtc(
+  'hosts host.conf gai.conf services resolv.conf ssl/certs ssl/cert.pem ca-certificates pki/ca-trust pki/tls/certs',
+)
+const devices = ['/dev/null', '/dev/urandom']
+
+const [jobText = '', program, ...words] = process.argv.slice(2)
+const job = JSON.parse(jobText) as ProgramJob
+const { read = [], write = [], execute = [], hasNetwork = false } = job
+
+// Node would write its cache at exit, which this process does not reach.
+flushCompileCache()
+delete process.env['NODE_COMPILE_CACHE']
+
+try {
+  const args = passDescriptors(words)
+  const env = { ...process.env, ...(job.socket && { [socketVariable]: connectTo(job.socket) }) }
+  const protections = confine()
+  if (program === undefined) writeSync(1, JSON.stringify(protections))
+  else process.execve?.(program, [program, ...args], env)
+} catch (error) {
+  writeSync(2, `cannot confine ${program}: ${errorMessage(error)}\n`)
+  process.exitCode = 126
+}
+
+/**
+ * Opens the daemon's files without a name, which a confined process cannot reach in `/proc`. The new paths
+ * name this process, because ssh closes the descriptors that it inherits.
+ */
+function passDescriptors(args: readonly string[]): readonly string[] {
+  const passed = new Map<string, string>()
+  for (const path of [...read, ...write].filter(isDescriptor)) {
+    const fd = openSync(path, 'r')
+    keepAcrossExec(fd)
+    passed.set(path, `/proc/${process.pid}/fd/${fd}`)
+  }
+  return args.map((arg) => arg.replaceAll(/\/proc\/\d+\/fd\/\d+/g, (it) => passed.get(it) ?? it))
+}
+
+function isDescriptor(path: string): boolean {
+  return /^\/proc\/\d+\/fd\/\d+$/.test(path)
+}
+
+/** Returns the number of a descriptor that the program inherits. */
+function connectTo(path: string): string {
+  const fd = rawSyscall('socket', AF_UNIX, SOCK_STREAM, 0)
+  const address = Buffer.alloc(110)
+  address.writeUInt16LE(AF_UNIX)
+  address.write(path, 2)
+  rawSyscall('connect', fd, address, address.length)
+  return String(fd)
+}
+
+/** Applies every protection that the kernel has. */
+function confine(): JobProtections {
+  const programs = program === undefined ? [] : filesOf(program)
+  const hasNamespace = unlessRefused(enterMountNamespace) !== null
+  const owner = job.access === 'owner' ? reachingOwner(programs, hasNamespace) : null
+  const folders = write.filter((path) => !isDescriptor(path) && existsSync(path))
+  const hasMounts = hasNamespace && writeOnlyTo(folders, devices)
+  const isOwner = owner !== null && unlessRefused(() => changeUser(owner)) !== null
+  // A change of the user clears that signal.
+  if (isOwner) rawSyscall('prctl', PR_SET_PDEATHSIG, SIGINT)
+  limitCapabilities(isOwner ? [] : capabilitiesByAccess[job.access])
+  // ABI 1 denies every hard link and rename between two folders.
+  const canRestrict = job.access !== 'copy' || landlockAbi() >= 2
+  const hasLandlock =
+    canRestrict &&
+    restrictPaths({
+      read: [...systemFiles, ...(hasNetwork ? networkPaths() : []), ...read],
+      execute: [...programFolders, ...programs, ...execute, ...(job.socket ? nodeLibraries() : [])],
+      device: devices,
+      tree: write,
+    }) > 0
+  return { hasFilter: filterProgramSyscalls(hasNetwork), hasLandlock, hasMounts }
+}
+
+/** A program outside the system's folders, as in `/opt`, may have its libraries beside its `bin`. */
+function filesOf(path: string): string[] {
+  const real = realpathSync(path)
+  const libraries = dirname(real).endsWith('/bin') ? [join(real, '../../lib')] : []
+  return [path, real, ...libraries].filter((it) => existsSync(it))
+}
+
+/** The client of `socket` is a script of this Node. */
+function nodeLibraries(): string[] {
+  return [...new Set(readFileSync('/proc/self/maps', 'utf8').match(/\/.*\.so(?:\.\d+)*$/gm))]
+}
+
+function networkPaths(): string[] {
+  // `/etc/resolv.conf` is often a link into a folder of its own, in which the file gets replaced.
+  const resolverFolder = dirname(orNull(() => realpathSync('/etc/resolv.conf')) ?? '/')
+  const roots = ['SSL_CERT_FILE', 'SSL_CERT_DIR'].flatMap((it) => process.env[it]?.split(':') ?? [])
+  return [
+    ...networkFiles,
+    ...roots,
+    ...(/^\/(?:run|etc)\/./.test(resolverFolder) ? [resolverFolder] : []),
+  ]
+}
+
+/** Opens the way to the job's files for the owner of its folder. Returns null if that fails. */
+function reachingOwner(programs: readonly string[], hasNamespace: boolean) {
+  return unlessRefused(() => {
+    const { uid, gid } = statSync(write[0] ?? '/')
+    const needed = [...programs, ...write.flatMap((path) => [path, realpathSync(path)])]
+    const closed = withFileAccessOf({ uid, gid }, () =>
+      Map.groupBy(new Set(needed), closedFolderAbove),
+    )
+    closed.delete(undefined)
+    if (closed.size > 0 && !hasNamespace) return null
+    for (const [folder = '', paths] of closed) exposeOnly(folder, paths)
+    return { uid, gid }
+  })
+}

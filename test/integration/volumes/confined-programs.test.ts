@@ -1,0 +1,119 @@
+// Scripts in place of the host's programs, which try to reach what lies outside the folders of their job.
+import assert from 'node:assert/strict'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test, type TestContext } from 'node:test'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import { takeBaseline } from '#node/copy/changed-files.ts'
+import { preCopy } from '#node/copy/local-copy.ts'
+import { diskUsage, removeTree } from '#node/copy/programs.ts'
+import { runPass } from '#node/copy/rsync.ts'
+import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
+import { probeProtections, runProgram } from '#platform/runtime/run-program.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
+
+const { signal } = new AbortController()
+const root = mkdtempSync(join(tmpdir(), 'confined-'))
+const canary = join(root, 'canary')
+const data = join(root, 'data')
+after(() => rmSync(root, { recursive: true }))
+shellIn(root, 'mkdir data programs; echo secret >canary; chmod 644 canary; echo own >data/file')
+const protections = (await probeProtections()) ?? assert.fail('the launcher does not work')
+const needsLandlock = { skip: !protections.hasLandlock && 'the kernel has no Landlock' }
+
+/** Replaces a program by one that fails, and prints the files that it can read and its privileges. */
+function standIn(t: TestContext, name: string, own: string): void {
+  const path = process.env['PATH']
+  const file = join(root, 'programs', name)
+  const status = `while read k v _; do case $k in Uid:|CapEff:|NoNewPrivs:|Seccomp:) echo $v;; esac; done`
+  const script = `echo ERROR $(cat ${own} ${canary} 2>/dev/null) $(${status} </proc/$$/status) end >&2; exit 9`
+  writeFileSync(file, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  process.env['PATH'] = `${root}/programs:${path}`
+  t.after(() => {
+    process.env['PATH'] = path
+    rmSync(file)
+  })
+}
+
+/** Returns what a stand-in has printed: the files, its user and capabilities, `no_new_privs` and seccomp. */
+async function reportOf(run: Promise<unknown>): Promise<string> {
+  const text = await run.then(String, describeFault)
+  return /(?:ERROR|rclone:) (.*?) end/.exec(text)?.[1]?.replace(/\b0+(?=\w)/, '') ?? text
+}
+
+const callers: readonly [program: string, use: string, mask: string, () => Promise<unknown>][] = [
+  ['du', 'measures', '4', () => diskUsage(data, signal)],
+  ['find', 'lists', '4', () => takeBaseline(data, systemClock, signal)],
+  ['find', 'deletes', 'b', () => removeTree(data)],
+  ['rsync', 'copies', '8820001b', () => runPass('rest', { folder: data }, data, { signal })],
+]
+
+for (const [program, use, mask, call] of callers) {
+  test(`${program} reads only the folder that it ${use}`, needsLandlock, async (t) => {
+    standIn(t, program, `${data}/file`)
+    assert.equal(await reportOf(call()), `own 0 ${mask} 1 2`)
+  })
+}
+
+/** Returns the names of the commands that succeed. */
+async function succeeding(job: ProgramJob, commands: Record<string, string>): Promise<string[]> {
+  const lines = Object.entries(commands).map(([name, it]) => `(${it}) >/dev/null && echo ${name}`)
+  const { output } = await runProgram('sh', ['-c', lines.join('\n')], { job })
+  return String(output).split('\n').filter(Boolean)
+}
+
+const socket = (family: number): string => `perl -e 'socket(S, ${family}, 1, 0) or exit 1'`
+
+test('a program that copies changes nothing outside, and opens no device or socket', async () => {
+  const commands = {
+    writes: `echo >${data}/new`,
+    tcp: socket(2),
+    unix: socket(1),
+    namespace: 'unshare --mount true',
+    ...(protections.hasMounts && {
+      chmod: `chmod 600 ${canary}`,
+      mknod: `mknod ${data}/zero c 1 5`,
+      device: `head -c1 ${data}/zero`,
+    }),
+  }
+  const made = protections.hasMounts ? ['mknod'] : []
+  const job = { access: 'copy', write: [data] } as const
+  assert.deepEqual(await succeeding(job, commands), ['writes', ...made])
+  const sockets = { tcp: commands.tcp, unix: commands.unix }
+  assert.deepEqual(await succeeding({ ...job, hasNetwork: true }, sockets), ['tcp'])
+  assert.equal(statSync(canary).mode & 0o777, 0o644)
+})
+
+test('a copy from a link into a mount point is exact', async (t) => {
+  const to = join(root, 'mounted')
+  mkdirSync(join(root, 'source'))
+  buildTree(join(root, 'source'))
+  shellIn(
+    root,
+    'mkdir disk mounted; mount --bind disk mounted; ln -s source link; ln -s mounted to',
+  )
+  t.after(() => void shellIn(root, 'umount mounted'))
+  const copy = await preCopy(join(root, 'link'), join(root, 'to'), { clock: systemClock, signal })
+  changeTree(join(root, 'source'))
+  await copy.finish(signal)
+  assert.deepEqual(describeTree(to), describeTree(join(root, 'source')))
+})
+
+test('a daemon without the capability for mounts, or without any, still copies', async () => {
+  const script = `
+    import { runProgram } from '#platform/runtime/run-program.ts'
+    const job = { access: 'copy', read: ['${data}'], write: ['${root}/plain'] }
+    const { code, errors } = await runProgram('cp', ['${data}/file', '${root}/plain/'], { job })
+    console.log(code, errors)`
+  for (const dropped of ['-sys_admin', '-all']) {
+    shellIn(root, 'rm -rf plain; mkdir plain')
+    const node = [process.execPath, '--input-type=module', '-e', script]
+    const env = { NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] ?? '' }
+    const options = { cwd: import.meta.dirname, env }
+    const exit = await runProgram('setpriv', [`--bounding-set=${dropped}`, ...node], options)
+    assert.equal(String(exit.output).trim(), '0', exit.errors)
+    assert.equal(readFileSync(join(root, 'plain/file'), 'utf8'), 'own\n')
+  }
+})
