@@ -4,6 +4,7 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
+import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -152,6 +153,8 @@ export interface ResticSettings extends AsyncDisposable {
   readonly env: Readonly<Record<string, string>>
   /** For SFTP: the file with the errors of ssh. restic may exit before it has copied them. */
   readonly sshLog: string | null
+  /** What restic needs to reach the repository. */
+  readonly job: Omit<ProgramJob, 'access'>
 }
 
 const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
@@ -171,6 +174,7 @@ export async function prepareRestic(
   await using files = new AsyncDisposableStack()
   const args: string[] = []
   let sshLog: string | null = null
+  let job: ResticSettings['job'] = { hasNetwork: true }
   const env = {
     RESTIC_PASSWORD: repository.password,
     RESTIC_REPOSITORY: address === null ? `rclone:${name}` : repositoryUrl(address, name),
@@ -179,16 +183,19 @@ export async function prepareRestic(
     Object.assign(env, s3VariablesOf(secret))
   } else if (address?.kind === 'sftp') {
     sshLog = await memoryFile('', files)
-    const words = await sshCommand(address, repository, sshLog, files)
+    const keys = await sshFilesOf(repository, 'target', files)
+    const words = await sshCommand(address, keys, sshLog)
+    job = { ...job, read: Object.values(keys), write: [sshLog], execute: words.slice(0, 1) }
     args.push(...commandOption('sftp.command', words.map((word) => `'${word}'`).join(' ')))
   } else {
     // It connects before restic starts, because restic would not report the reason of a refusal.
     const stream = await connectTo(repository, use, files, signal)
     const pipe = files.use(await openPipe(() => Promise.resolve(stream)))
     args.push(...commandOption('rclone.program', pipe.command))
+    job = pipe.job
   }
   const kept = files.move()
-  return { args, env, sshLog, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  return { args, env, sshLog, job, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
 /**
@@ -252,7 +259,7 @@ export async function sshFilesOf(
 /** The daemon's proxy and trusted certificates also apply to a target. */
 export function inheritedVariables(): Record<string, string> {
   const entries = Object.entries(process.env).filter(([name]) =>
-    /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR)|TMPDIR)$/i.test(name),
+    /^(?:(?:https?|no)_proxy|SSL_CERT_(?:FILE|DIR))$/i.test(name),
   )
   return Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
 }
@@ -265,11 +272,9 @@ const commandOption = (option: string, command: string): string[] => [
 
 async function sshCommand(
   { user, host, port }: SftpAddress,
-  repository: Repository,
+  { key, knownHosts }: Awaited<ReturnType<typeof sshFilesOf>>,
   log: string,
-  files: AsyncDisposableStack,
 ): Promise<string[]> {
-  const { key, knownHosts } = await sshFilesOf(repository, 'target', files)
   const options = {
     IdentityFile: key,
     IdentitiesOnly: 'yes',

@@ -1,11 +1,14 @@
 // The driver of restic, from 0.14 on. That version exits with 1 for every failure but an incomplete
 // backup, so the error output is read too. Later ones add 10 (no repository), 11 (locked) and 12 (password).
 
-import { readFile } from 'node:fs/promises'
+import { mkdir, mkdtempDisposable, readFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
 import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
 import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram, type ProgramExit, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
@@ -54,11 +57,15 @@ export interface ResticOptions {
   readonly signal?: AbortSignal | undefined
   /** For the commands that move no data. Default: two minutes. */
   readonly queryTimeoutMs?: number
+  /** Default: `runProgram`. */
+  readonly run?: typeof runProgram
 }
 
 interface ResticCall {
   readonly movesData?: boolean
   readonly cwd?: string
+  /** The files of a task that it reads or writes. Default: none. */
+  readonly files?: Pick<ProgramJob, 'access' | 'read' | 'write'>
   readonly input?: readonly Uint8Array[]
   readonly maxOutputBytes?: number
   /** Gets the output, which is then not returned. */
@@ -149,10 +156,11 @@ export class Restic {
 
   /** Takes a snapshot. */
   backup(source: ResticSource): Promise<ResticSummary> {
-    const { timeMs, isForced, paths } = source
+    const { timeMs, isForced, paths, cwd } = source
     const time = timeMs === undefined ? [] : [`--time=${formatTime(timeMs)}`]
     const args = [...time, ...(isForced ? ['--force'] : []), '--', ...paths]
-    return this.#withIndex(() => this.#backup(args, source, { cwd: source.cwd }))
+    const files = { access: 'read', read: paths.map((path) => resolve(cwd, path)) } as const
+    return this.#withIndex(() => this.#backup(args, source, { cwd, files }))
   }
 
   /** Takes a snapshot with one file, which never touches this node's disk. */
@@ -189,7 +197,9 @@ export class Restic {
    */
   async restore(id: string, target: string): Promise<void> {
     const args = ['restore', id, '--no-lock', '--verify', '--target', target]
-    await this.#run(args, { movesData: true, output: () => {} })
+    await mkdir(target, { recursive: true, mode: 0o700 })
+    const files = { access: 'copy', write: [target] } as const
+    await this.#run(args, { movesData: true, files, output: () => {} })
   }
 
   /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. */
@@ -278,16 +288,35 @@ export class Restic {
   }
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
-    const { cacheDir, signal, queryTimeoutMs = 120_000 } = this.#options
-    const { output, cwd, input, maxOutputBytes = defaultOutputBytes } = call
+    const { cacheDir, signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
+    const {
+      output,
+      cwd,
+      input,
+      files = { access: 'list' },
+      maxOutputBytes = defaultOutputBytes,
+    } = call
     const isBackup = args[0] === 'backup'
     await using access = await prepareRestic(this.#repository, isBackup ? 'add' : 'read', signal)
     // A cache would hide damage from a trial restore, and let a worker's data fill a manager's disk.
-    const cache = isBackup && cacheDir !== undefined ? ['--cache-dir', cacheDir] : ['--no-cache']
+    const caches = isBackup && cacheDir !== undefined ? [cacheDir] : []
+    const cache = caches.length > 0 ? ['--cache-dir', ...caches] : ['--no-cache']
+    // Without the folder, restic goes on without a cache.
+    for (const path of caches) await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {})
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
     const restic = await requireProgram('restic')
-    const exit = await runProgram(restic, [...cache, ...access.args, ...args], {
-      env: { ...inheritedVariables(), ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC' },
+    // restic builds each pack in a temporary file.
+    await using temporary = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-'))
+    const job = {
+      ...access.job,
+      access: files.access,
+      read: [access.job.read ?? [], files.read ?? []].flat(),
+      write: [access.job.write ?? [], files.write ?? [], caches, temporary.path].flat(),
+    }
+    const env = { ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC', TMPDIR: temporary.path }
+    const exit = await run(restic, [...cache, ...access.args, ...args], {
+      env: { ...inheritedVariables(), ...env },
+      job,
       output,
       maxOutputBytes,
       timeoutMs,

@@ -9,6 +9,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodeById } from '#model/node.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 import { usableBytes } from '../copy/programs.ts'
 import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
@@ -38,6 +39,8 @@ export const serveArguments = (remote: string, isAppendOnly: boolean): string[] 
 
 const spaceCheckIntervalMs = 250
 const roleTimeoutMs = 3000
+/** The user and group of a repository's files. Neither useradd nor systemd assigns this id. */
+const storeId = 61_100
 
 /** Serves repositories to managers. */
 export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
@@ -62,15 +65,30 @@ async function admit(
   // A full disk still allows restores, and the removal of old backups.
   const isFull = async (): Promise<boolean> => adds !== undefined && (await usableBytes(root)) < 0
   if (await isFull()) throw new Error(`the disk of ${root} is nearly full`)
+  const folder = join(root, repository)
+  await mkdir(folder, { recursive: true, mode: 0o700 })
+  await takeFromRoot(folder, signal)
   return (stream) => {
     const stopIfFull = async (): Promise<void> => {
       if (await isFull().catch(() => false)) stream.destroy()
     }
     const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
-    const args = serveArguments(join(root, repository), adds !== undefined)
-    void serveProgram(stream, rclone, args, { env: { HOME: root } }).then((reason) => {
+    const args = serveArguments(folder, adds !== undefined)
+    const job = { access: 'owner', write: [folder] } as const
+    void serveProgram(stream, rclone, args, { env: { HOME: root }, job }).then((reason) => {
       stopChecks()
       if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
     })
   }
+}
+
+/**
+ * Gives the store's user the files that root owns, because rclone runs as the owner of the folder. Version
+ * 0.6 has written such files, and so does a run of restic by hand. On a file system that
+ * refuses the change, the folder keeps its owner.
+ */
+async function takeFromRoot(folder: string, signal: AbortSignal): Promise<void> {
+  if (process.getuid?.() !== 0) return
+  const args = ['-R', '--from=0', `+${storeId}:+${storeId}`, `${folder}/`]
+  await runProgram('chown', args, { signal, job: { access: 'change', write: [folder] } })
 }

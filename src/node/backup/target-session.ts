@@ -161,10 +161,14 @@ export async function openTargetSession(
     return new TargetSession(stream, scope.move(), () => Promise.resolve(''))
   }
   const rclone = await requireProgram('rclone')
-  const { remote, flags, env } =
-    address.kind === 's3'
-      ? s3Remote(address, repository)
-      : await sftpRemote(address, repository, scope)
+  const {
+    remote,
+    flags,
+    env,
+    read = [],
+  } = address.kind === 's3'
+    ? s3Remote(address, repository)
+    : await sftpRemote(address, repository, scope)
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
   const input = theirs.pipe(new PassThrough())
@@ -173,6 +177,7 @@ export async function openTargetSession(
   const retries = ['--contimeout=20s', '--low-level-retries=2']
   const exit = runProgram(rclone, [...serveArguments(remote, true), ...retries, ...flags], {
     env: { ...inheritedVariables(), ...env, HOME: '/nonexistent' },
+    job: { access: 'none', hasNetwork: true, read },
     input,
     output: theirs,
     signal: stop.signal,
@@ -215,6 +220,8 @@ interface RcloneRemote {
   /** An rclone that lacks one of them refuses to start. It would ignore an unknown variable. */
   readonly flags: readonly string[]
   readonly env: Readonly<Record<string, string>>
+  /** The files that `flags` name. */
+  readonly read?: readonly string[]
 }
 
 /** restic asks the server for the region, and rclone does not. Most providers have it in the host name. */
@@ -255,6 +262,7 @@ async function sftpRemote(
     flags: Object.entries(options).map(([option, value]) => `--sftp-${option}=${value}`),
     // Otherwise rclone tries to run commands on the server.
     env: { RCLONE_SFTP_SHELL_TYPE: 'none' },
+    read: [key, knownHosts],
   }
 }
 

@@ -1,10 +1,15 @@
 // Scripts in place of the host's programs, which try to reach what lies outside the folders of their job.
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test, type TestContext } from 'node:test'
+import { silentLog } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { Restic } from '#node/backup/restic.ts'
+import { serveBackupStore, storeService } from '#node/backup/store.ts'
+import { openTargetSession } from '#node/backup/target-session.ts'
 import { takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
 import { diskUsage, removeTree } from '#node/copy/programs.ts'
@@ -12,6 +17,9 @@ import { runPass } from '#node/copy/rsync.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { probeProtections, runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
+import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
 
 const { signal } = new AbortController()
@@ -43,11 +51,16 @@ async function reportOf(run: Promise<unknown>): Promise<string> {
   return /(?:ERROR|rclone:) (.*?) end/.exec(text)?.[1]?.replace(/\b0+(?=\w)/, '') ?? text
 }
 
+const repository = { address: 's3:host/b', name: 'r', password: 'p', secret: 'id:key' }
+const restic = new Restic(repository)
+
 const callers: readonly [program: string, use: string, mask: string, () => Promise<unknown>][] = [
   ['du', 'measures', '4', () => diskUsage(data, signal)],
   ['find', 'lists', '4', () => takeBaseline(data, systemClock, signal)],
   ['find', 'deletes', 'b', () => removeTree(data)],
   ['rsync', 'copies', '8820001b', () => runPass('rest', { folder: data }, data, { signal })],
+  ['restic', 'backs up', '200004', () => restic.backup({ cwd: root, paths: ['data'] })],
+  ['restic', 'restores', '8820001b', () => restic.restore('id', data)],
 ]
 
 for (const [program, use, mask, call] of callers) {
@@ -56,6 +69,37 @@ for (const [program, use, mask, call] of callers) {
     assert.equal(await reportOf(call()), `own 0 ${mask} 1 2`)
   })
 }
+
+test('the rclone of a proxy reads no folder, and has no capability', needsLandlock, async (t) => {
+  standIn(t, 'rclone', `${data}/file`)
+  await using session = await openTargetSession(repository, 'read', signal)
+  assert.equal(await reportOf(session.list('keys', signal)), '0 0 1 2')
+})
+
+test(
+  "the rclone of a store is not root, and reads only its repository, also root's files",
+  needsLandlock,
+  async (t) => {
+    shellIn(root, 'umask 077; mkdir -p node-backups/r; echo own >node-backups/r/config')
+    standIn(t, 'rclone', `${root}/node-backups/r/config`)
+    using network = new StreamNetwork()
+    const mesh = new FakeMesh(new FakeClock())
+    const streams = await network.add(mesh.self)
+    const ended = Promise.withResolvers<string>()
+    const debug = ({ reason }: { reason: string }): void => ended.resolve(reason)
+    using _ = serveBackupStore({
+      streams,
+      view: () => mesh.view(),
+      watchView: () => () => {},
+      clock: systemClock,
+      dataDir: join(root, 'node'),
+      log: { ...silentLog, debug },
+    })
+    const stream = await streams.open(mesh.self, storeService, { repository: 'r' }, signal)
+    t.after(() => stream.destroy())
+    assert.equal(await reportOf(ended.promise), 'own 61100 0 1 2')
+  },
+)
 
 /** Returns the names of the commands that succeed. */
 async function succeeding(job: ProgramJob, commands: Record<string, string>): Promise<string[]> {
@@ -84,6 +128,15 @@ test('a program that copies changes nothing outside, and opens no device or sock
   const sockets = { tcp: commands.tcp, unix: commands.unix }
   assert.deepEqual(await succeeding({ ...job, hasNetwork: true }, sockets), ['tcp'])
   assert.equal(statSync(canary).mode & 0o777, 0o644)
+})
+
+test("a program's child reads a file that only a descriptor of the daemon names", async () => {
+  shellIn(root, 'echo key >unnamed')
+  await using file = await open(join(root, 'unnamed'))
+  rmSync(join(root, 'unnamed'))
+  const path = `/proc/${process.pid}/fd/${file.fd}`
+  const job = { access: 'none', read: [path] } as const
+  assert.deepEqual(await succeeding(job, { reads: `grep key ${path}` }), ['reads'])
 })
 
 test('a copy from a link into a mount point is exact', async (t) => {

@@ -37,14 +37,20 @@ const devices = ['/dev/null', '/dev/urandom']
 
 const [jobText = '', program, ...words] = process.argv.slice(2)
 const job = JSON.parse(jobText) as ProgramJob
-const { read = [], write = [], execute = [], hasNetwork = false } = job
+const { execute = [], hasNetwork = false } = job
+/** The paths of this process for those of the daemon's descriptors. */
+const passed = new Map<string, string>()
+const read = job.read?.map(passDescriptor) ?? []
+const write = job.write?.map(passDescriptor) ?? []
 
 // Node would write its cache at exit, which this process does not reach.
 flushCompileCache()
 delete process.env['NODE_COMPILE_CACHE']
 
 try {
-  const args = passDescriptors(words)
+  const args = words.map((word) =>
+    word.replaceAll(/\/proc\/\d+\/fd\/\d+/g, (it) => passed.get(it) ?? it),
+  )
   const env = { ...process.env, ...(job.socket && { [socketVariable]: connectTo(job.socket) }) }
   const protections = confine()
   if (program === undefined) writeSync(1, JSON.stringify(protections))
@@ -55,17 +61,16 @@ try {
 }
 
 /**
- * Opens the daemon's files without a name, which a confined process cannot reach in `/proc`. The new paths
- * name this process, because ssh closes the descriptors that it inherits.
+ * Opens a daemon's file without a name, which a confined process cannot reach in `/proc`. The new path
+ * names this process, because ssh closes the descriptors that it inherits.
  */
-function passDescriptors(args: readonly string[]): readonly string[] {
-  const passed = new Map<string, string>()
-  for (const path of [...read, ...write].filter(isDescriptor)) {
-    const fd = openSync(path, 'r')
-    keepAcrossExec(fd)
-    passed.set(path, `/proc/${process.pid}/fd/${fd}`)
-  }
-  return args.map((arg) => arg.replaceAll(/\/proc\/\d+\/fd\/\d+/g, (it) => passed.get(it) ?? it))
+function passDescriptor(path: string): string {
+  if (!isDescriptor(path)) return path
+  const fd = openSync(path, 'r')
+  keepAcrossExec(fd)
+  const own = `/proc/${process.pid}/fd/${fd}`
+  passed.set(path, own)
+  return own
 }
 
 function isDescriptor(path: string): boolean {

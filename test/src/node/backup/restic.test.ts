@@ -5,10 +5,21 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { repositoryPassword } from '#node/backup/repository.ts'
-import { Restic } from '#node/backup/restic.ts'
+import { repositoryPassword, type Repository } from '#node/backup/repository.ts'
+import { Restic, type ResticOptions } from '#node/backup/restic.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 
 const repository = { address: 's3:host/b', name: 'r', password: 'hunter2', secret: 'id:hunter3' }
+
+/** The script runs without confinement, so that it can record its calls. */
+const resticOf = (target: Repository, options: ResticOptions = {}): Restic =>
+  new Restic(target, {
+    ...options,
+    run(name, args, given) {
+      const { job: _, ...rest } = given ?? {}
+      return runProgram(name, args, rest)
+    },
+  })
 
 /** @returns A function that reads the arguments of all calls. */
 function fakeRestic(t: TestContext, script: string | null): () => string {
@@ -33,19 +44,19 @@ test("a repository's password is the HMAC-SHA-256 of its name (RFC 4231, case 2)
 
 test('a node without restic names the package', async (t) => {
   fakeRestic(t, null)
-  await assert.rejects(new Restic(repository).exists(), /apt-get install restic/)
+  await assert.rejects(resticOf(repository).exists(), /apt-get install restic/)
 })
 
 test('passwords reach restic only as variables', async (t) => {
   const calls = fakeRestic(t, '[ "$RESTIC_PASSWORD $AWS_SECRET_ACCESS_KEY" = "hunter2 hunter3" ]')
-  assert.equal(await new Restic(repository).exists(), true)
+  assert.equal(await resticOf(repository).exists(), true)
   assert.doesNotMatch(calls(), /hunter/)
 })
 
 test('a repository that cannot be read is not created again', async (t) => {
   const message = 'Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository'
   const calls = fakeRestic(t, `echo "${message}" >&2; exit 1`)
-  await assert.rejects(new Restic(repository).ensure(), /Access Denied/)
+  await assert.rejects(resticOf(repository).ensure(), /Access Denied/)
   assert.doesNotMatch(calls(), /init/)
 })
 
@@ -53,7 +64,7 @@ test('an incomplete snapshot is reported with its error', async (t) => {
   const counts = { total_files_processed: 1, total_bytes_processed: 1, data_added: 1 }
   const summary = JSON.stringify({ message_type: 'summary', snapshot_id: '0123abcd', ...counts })
   fakeRestic(t, `echo '${summary}'; exit 3`)
-  const { id, error = '' } = await new Restic(repository).backup({ cwd: '/', paths: ['a'] })
+  const { id, error = '' } = await resticOf(repository).backup({ cwd: '/', paths: ['a'] })
   assert.equal(id, '0123abcd')
   assert.match(error, /exit code 3/)
 })
@@ -65,18 +76,20 @@ for (const [counts, isChecked] of [
 ] as const) {
   test(`a prune ${isChecked ? 'needs' : 'skips'} a check of all data after ${JSON.stringify(counts)}`, async (t) => {
     const calls = fakeRestic(t, `echo "${counts}"; [ "$2" != check ]`)
-    const isPruned = await new Restic(repository).forget(['0123abcd']).then(
-      () => true,
-      () => false,
-    )
+    const isPruned = await resticOf(repository)
+      .forget(['0123abcd'])
+      .then(
+        () => true,
+        () => false,
+      )
     assert.deepEqual([isPruned, calls().endsWith('--prune 0123abcd\n')], [!isChecked, !isChecked])
   })
 }
 
 test('an unreadable index is repaired once, but not on a read-only target', async (t) => {
   const calls = fakeRestic(t, '[ "$2" != stats ] || ! echo ciphertext verification failed >&2')
-  await assert.rejects(new Restic({ ...repository, isReadOnly: true }).sizeOf('a'), /ciphertext/)
-  await assert.rejects(new Restic(repository).sizeOf('a'), /ciphertext/)
+  await assert.rejects(resticOf({ ...repository, isReadOnly: true }).sizeOf('a'), /ciphertext/)
+  await assert.rejects(resticOf(repository).sizeOf('a'), /ciphertext/)
   const commands = calls().match(/stats|rebuild-index/g)
   assert.deepEqual(commands, ['stats', 'stats', 'rebuild-index', 'stats'])
 })
@@ -84,11 +97,11 @@ test('an unreadable index is repaired once, but not on a read-only target', asyn
 test('the time of a snapshot is given in UTC', async (t) => {
   const calls = fakeRestic(t, 'echo "zone $TZ" >&2; exit 1')
   const source = { cwd: '/', paths: ['a'], timeMs: Date.parse('2026-01-02T03:04:05.678Z') }
-  await assert.rejects(new Restic(repository).backup(source), /zone UTC/)
+  await assert.rejects(resticOf(repository).backup(source), /zone UTC/)
   assert.match(calls(), /--time=2026-01-02 03:04:05 /)
 })
 
 test('a run that does not end is interrupted', async (t) => {
   fakeRestic(t, 'exec /bin/sleep 600')
-  await assert.rejects(new Restic(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
+  await assert.rejects(resticOf(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
 })
