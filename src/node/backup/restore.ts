@@ -1,6 +1,6 @@
 // Fills the folder of a transfer from a backup.
 
-import { chmod, readdir, rename, rmdir } from 'node:fs/promises'
+import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
@@ -62,9 +62,11 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
  * @throws MeshError `backup/failed` unless it is the folder `_data` or the regular file `dump`.
  */
 export async function restoredEntryOf(folder: string, snapshot: string): Promise<'_data' | 'dump'> {
-  const [entry, ...more] = await readdir(folder, { withFileTypes: true })
-  if (more.length === 0 && entry?.name === '_data' && entry.isDirectory()) return '_data'
-  if (more.length === 0 && entry?.name === 'dump' && entry.isFile()) return 'dump'
+  await using entries = await opendir(folder)
+  const entry = await entries.read()
+  const isAlone = (await entries.read()) === null
+  if (isAlone && entry?.name === '_data' && entry.isDirectory()) return '_data'
+  if (isAlone && entry?.name === 'dump' && entry.isFile()) return 'dump'
   throw failure(`backup ${snapshot} is not that of a volume: it must hold one folder or one dump`)
 }
 
