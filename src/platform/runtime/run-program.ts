@@ -50,8 +50,11 @@ const probeTimeoutMs = 5000
 
 const searchPath = (): string => process.env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'
 
-/** `PATH` with the sbin folders, which a service manager may leave out. */
-export const pathWithSbin = (): string => `${searchPath()}:/usr/sbin:/sbin`
+/** Returns `PATH`, with the system's sbin folders if it has its bin folder. A service manager may omit them. */
+export const pathWithSbin = (): string =>
+  /(?:^|:)(?:\/usr)?\/bin(?::|$)/.test(searchPath())
+    ? `${searchPath()}:/usr/sbin:/sbin`
+    : searchPath()
 
 /** Returns the absolute path of a program, or null. It ignores the relative folders of `path`. */
 export async function findProgram(name: string, path = searchPath()): Promise<string | null> {
