@@ -22,7 +22,7 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
   if (older.length === 0) return
   throw conflict(
     `${found?.join('=')} needs meshd 0.7 on every node`,
-    older[0],
+    `node ${older[0]}`,
     'write the duration in hours, or upgrade that node',
   )
 }

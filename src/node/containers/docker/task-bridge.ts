@@ -6,7 +6,7 @@ import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
 import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
@@ -150,7 +150,11 @@ export class TaskBridge {
     const network = await calls.find(() => docker.getNetwork(this.name).inspect())
     if (network === null || network.Labels?.['mesh.node'] === this.#owner.node) return network
     const reason = `network ${this.name} exists, but meshd did not create it`
-    throw engineFault('engine/refused', `${reason}: remove it with docker network rm`)
+    throw new MeshError({
+      code: 'engine/refused',
+      reason,
+      hint: 'remove it with docker network rm',
+    })
   }
 
   /** Chooses a free subnet, and the options to inherit from the default bridge. */
@@ -169,8 +173,9 @@ export class TaskBridge {
       previous: this.#subnet,
     })
     if (subnet === null) {
-      const remedy = "remove unused networks, or extend the engine's default-address-pools"
-      throw engineFault('engine/refused', `no free subnet for network ${this.name}: ${remedy}`)
+      const hint = "remove unused networks, or extend the engine's default-address-pools"
+      const reason = `no free subnet for network ${this.name}`
+      throw new MeshError({ code: 'engine/refused', reason, hint })
     }
     const defaults = Object.entries(networks.find(({ Name }) => Name === 'bridge')?.Options ?? {})
     const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
