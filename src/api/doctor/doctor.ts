@@ -22,6 +22,7 @@ import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
 import { loadCountsSchema } from '#wire/ingress-counts.ts'
+import { failingControllers } from '#platform/runtime/controller.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
@@ -69,6 +70,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   ),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
+  failing: z.array(text).max(32).optional(),
   backupProblems: z.array(text).max(16).optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
@@ -155,7 +157,13 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   const [cleanupError, snapshotError] = [cleanup, snapshots].map((part) =>
     part.error?.slice(0, 1024),
   )
-  const observation = { ...probed, raft, cleanupError, snapshotError }
+  const observation = {
+    ...probed,
+    raft,
+    cleanupError,
+    snapshotError,
+    failing: failingControllers(),
+  }
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
 

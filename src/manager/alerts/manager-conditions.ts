@@ -1,6 +1,7 @@
 // What each manager reports by itself, because no leader may be there to do it, or to know it.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { findLateRenewal, noQuorum } from '#model/diagnosis/cluster-rules.ts'
+import { failingController } from '#model/diagnosis/node-rules.ts'
 import type { NodeObservation } from '#model/diagnosis/observations.ts'
 import { namesOf } from '#model/diagnosis/report.ts'
 import { managersOf, nodeById } from '#model/node.ts'
@@ -15,6 +16,8 @@ export interface ManagerFacts {
   readonly hasLeader: boolean
   /** It cannot write its Raft log. A sole manager still leads then, but stores no alert. */
   readonly isStalled: boolean
+  /** The names of its controllers whose passes keep ending with a bug. */
+  readonly failing: readonly string[]
   readonly certificate: NodeObservation['certificate']
   readonly caNotAfterMs: number
 }
@@ -22,8 +25,20 @@ export interface ManagerFacts {
 /** Lists the conditions of one manager. */
 export function managerConditions(facts: ManagerFacts): AlertCondition[] {
   const name = nodeById(facts.view.catalog, facts.self)?.name ?? facts.self
-  return [...quorum(facts, name), ...ownCertificate(facts, name)]
+  return [...quorum(facts, name), ...ownCertificate(facts, name), ...controllers(facts, name)]
 }
+
+const controllers = ({ failing, self }: ManagerFacts, Subject: string): AlertCondition[] =>
+  failing.map((name) => {
+    const { Severity, Problem: Detail, Remedy } = failingController(name)
+    const about = { Kind: 'controller', Subject, Severity, holdMs: defaultHoldMs } as const
+    return present(`${self}/${name}`, {
+      ...about,
+      Title: `Manager ${Subject} cannot reconcile ${name}`,
+      Detail,
+      Remedy,
+    })
+  })
 
 function quorum(facts: ManagerFacts, Subject: string): AlertCondition[] {
   const { view, self, hasLeader, isStalled } = facts

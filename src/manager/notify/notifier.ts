@@ -15,6 +15,7 @@ import { receiverKind, receiversOf } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { failingControllers } from '#platform/runtime/controller.ts'
 import { clusterConditions } from '../alerts/cluster-conditions.ts'
 import { managerConditions, type ManagerFacts } from '../alerts/manager-conditions.ts'
 import { whileLeader, type WhileLeaderDeps } from '../leader/while-leader.ts'
@@ -144,6 +145,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
         nowMs: clock.nowMs(),
         self: node.self,
         hasLeader: node.leader().leader !== null,
+        failing: failingControllers(),
         isStalled: node.stallError() !== null,
         certificate: validityOf(certificatePem()),
         caNotAfterMs: caNotAfterMsOf(view()),

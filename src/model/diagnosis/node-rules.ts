@@ -37,11 +37,26 @@ const maxSkewMs = 5000
 
 type Problem = Omit<NodeProblem, 'node'>
 
-/** Reports the nodes that do not respond, and those that report the name of another node. */
+/** Describes a controller that keeps failing, for the doctor and for notifications. */
+export const failingController = (name: string): Problem => ({
+  Severity: 'error',
+  Problem: `its daemon cannot reconcile ${name}, because an unexpected error recurs`,
+  Remedy:
+    'find `cannot reconcile` in `journalctl -u meshd` there, restart meshd, and report the error',
+})
+
+/** Reports the nodes that do not respond, that have the name of another, or whose daemon keeps failing. */
 export const nodesCheck: DoctorCheck = {
   name: 'nodes',
-  findings: ({ nodes }, { nodeProblems }) =>
-    mergeProblems([...nodeProblems, ...nodes.flatMap(nameProblems)]),
+  findings: (examination, { nodeProblems }) =>
+    mergeProblems([
+      ...nodeProblems,
+      ...examination.nodes.flatMap(nameProblems),
+      ...ofEachNode(
+        examination,
+        ({ observation }) => observation.failing?.map(failingController) ?? [],
+      ),
+    ]),
   summary(examination) {
     const { nodes, hasQuorum } = examination
     const observed = observedNodes(examination)

@@ -159,6 +159,8 @@ export interface NodeObservation {
   readonly cleanupError?: string | undefined
   /** Why a manager could not keep its latest snapshot of the cluster. */
   readonly snapshotError?: string | undefined
+  /** The names of its controllers whose passes keep ending with a bug. */
+  readonly failing?: readonly string[] | undefined
   /** What keeps a manager from serving backups, as texts of `withRemedy`. */
   readonly backupProblems?: readonly string[] | undefined
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }

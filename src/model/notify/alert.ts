@@ -7,6 +7,7 @@ export type AlertKind =
   | 'node-down'
   | 'disk'
   | 'no-quorum'
+  | 'controller'
   | 'update-failed'
   | 'service-failing'
   | 'service-unplaced'

@@ -35,6 +35,11 @@ const maxBugRetryMs = 30_000
 /** Single faults are normal, for example when the leader changes or two writes conflict. */
 const maxQuietFailures = 3
 
+const failing = new Set<Controller>()
+
+/** Names the controllers of this process whose passes keep ending with a bug. */
+export const failingControllers = (): string[] => [...failing].map(({ name }) => name)
+
 /**
  * Runs the passes of a reconciler, one at a time: at its start, after a change of one of its kinds,
  * on request, and at each resync. While it is idle, the resync is its only timer.
@@ -43,7 +48,7 @@ const maxQuietFailures = 3
  * for a bug too: if it ended the process, the same catalog would end each successor as well.
  */
 export class Controller implements Disposable {
-  readonly #name: string
+  readonly name: string
   readonly #pass: ControllerPass
   readonly #deps: ControllerDeps
   readonly #passes: SerialLoop
@@ -56,7 +61,7 @@ export class Controller implements Disposable {
   /** The first pass begins after the constructor has returned. */
   constructor(spec: ControllerSpec & { readonly pass: ControllerPass }, deps: ControllerDeps) {
     const { name, kinds, resyncMs, minIntervalMs = 0, pass } = spec
-    this.#name = name
+    this.name = name
     this.#pass = pass
     this.#deps = deps
     this.#throttle = new LogThrottle(deps.clock)
@@ -93,7 +98,7 @@ export class Controller implements Disposable {
     // What fails after the stop was usually aborted by it.
     if (this.signal.aborted) return
     const { log } = this.#deps
-    const message = `cannot reconcile ${this.#name}`
+    const message = `cannot reconcile ${this.name}`
     if (!(err instanceof MeshError)) {
       if (this.#throttle.shouldLog('bug')) log.error({ err }, message)
     } else if (this.#failures >= maxQuietFailures && this.#throttle.shouldLog('fault')) {
@@ -105,6 +110,7 @@ export class Controller implements Disposable {
   [Symbol.dispose](): void {
     if (this.signal.aborted) return
     for (const stop of this.#stops) stop()
+    failing.delete(this)
     this.#stopped.abort()
   }
 
@@ -113,9 +119,12 @@ export class Controller implements Disposable {
     try {
       if (!signal.aborted) await this.#pass(signal)
       this.#failures = 0
+      failing.delete(this)
     } catch (error) {
       this.report(error)
-      const maxMs = error instanceof MeshError ? maxFaultRetryMs : maxBugRetryMs
+      const isBug = !(error instanceof MeshError) && !signal.aborted
+      if (isBug && this.#failures >= maxQuietFailures) failing.add(this)
+      const maxMs = isBug ? maxBugRetryMs : maxFaultRetryMs
       await sleep(this.#deps.clock, backoffMs(this.#failures++, firstRetryMs, maxMs), signal)
       void this.run()
     }

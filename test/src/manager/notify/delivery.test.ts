@@ -4,6 +4,9 @@ import { test } from 'node:test'
 import { checkReceiver } from '#model/diagnosis/notify-rules.ts'
 import { alertStateOf, noAlerts } from '#model/notify/alert.ts'
 import { maxAttempts } from '#model/notify/delivery.ts'
+import { silentLog } from '#mesh/base/log.ts'
+import { Controller } from '#platform/runtime/controller.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { NotifiedCluster } from './notified-cluster.ts'
 
 const down = 'Node w1 is down'
@@ -201,4 +204,21 @@ test('a leader that cannot write its log reports that without Raft', async () =>
   cluster.isLeaderStalled = true
   await cluster.run(100)
   assert.deepEqual(cluster.take(), [['Manager n1 cannot write to its disk']])
+})
+
+test('a manager reports a controller whose bug recurs, and the end of that', async () => {
+  const cluster = new NotifiedCluster()
+  const clock = new FakeClock()
+  const spec = { name: 'tasks', kinds: [], resyncMs: 1000, pass: () => assert.fail() }
+  using broken = new Controller(spec, {
+    node: { watchCatalog: () => () => {} },
+    clock,
+    log: silentLog,
+  })
+  await clock.run(10_000)
+  await cluster.run(100)
+  assert.ok(cluster.take().flat().includes('Manager n1 cannot reconcile tasks'))
+  broken[Symbol.dispose]()
+  await cluster.run(600)
+  assert.ok(cluster.take().flat().includes('Resolved: Manager n1 cannot reconcile tasks'))
 })

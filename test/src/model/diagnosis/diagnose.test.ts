@@ -149,6 +149,10 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     { filling: ['n2'], observations: { n2: disk(1, 20) } },
     /^disk warning: n2: the disk of \/d is filling up/,
   ],
+  'a controller that keeps failing': [
+    { observations: { n1: { failing: ['tasks'] } } },
+    /^nodes error: n1: its daemon cannot reconcile tasks/,
+  ],
   'a cleanup and snapshots that fail': [
     { observations: { n1: { cleanupError: 'EBUSY' }, n2: { snapshotError: 'EACCES' } } },
     /^disk warning: n1: the cleanup of unused images fails.*: EBUSY$/,

@@ -4,7 +4,11 @@ import { sleep } from '#mesh/base/clock.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogDelta } from '#mesh/catalog/types.ts'
-import { Controller, type ControllerPass } from '#platform/runtime/controller.ts'
+import {
+  Controller,
+  failingControllers,
+  type ControllerPass,
+} from '#platform/runtime/controller.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const resyncMs = 600_000
@@ -69,6 +73,21 @@ test('logs a bug as an error, and repeats the pass with a back-off that events d
   const failed = seen.passes
   await clock.run(resyncMs / 2)
   assert.equal(seen.passes, failed + 1)
+})
+
+test('is named as failing while a bug recurs, until a pass succeeds or it stops', async () => {
+  let isBroken = true
+  const { controller, clock, remove } = start(() => assert.ok(!isBroken))
+  const failingAfter = async (ms: number) => clock.run(ms).then(failingControllers)
+  assert.deepEqual(await failingAfter(0), [])
+  assert.deepEqual(await failingAfter(10_000), ['volumes'])
+  isBroken = false
+  assert.deepEqual(await failingAfter(60_000), [])
+  isBroken = true
+  remove('volume')
+  assert.deepEqual(await failingAfter(10_000), ['volumes'])
+  controller[Symbol.dispose]()
+  assert.deepEqual(await failingAfter(60_000), [])
 })
 
 test('repeats a pass after a fault without an event, and warns once the fault persists', async () => {
