@@ -8,8 +8,12 @@ export interface LaunchPlan {
   readonly dataDir: string
   /** A folder of that user for Node's compile cache. Null: the ingress can write no file at all. */
   readonly cacheDir: string | null
+  /** A folder with the daemon's copies of the files for name lookups. */
+  readonly nameCopiesDir?: string | null
   /** False denies io_uring. */
   readonly usesRings: boolean
+  /** The most worker threads that the ingress starts. Default: one for each core. */
+  readonly workers?: number
 }
 
 /** The unix socket of an ingress process on which the descriptors of its activation arrive. */

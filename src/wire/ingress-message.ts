@@ -343,6 +343,13 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
       .object({
         landlock: count,
         hasFilter: z.boolean(),
+        rings: z
+          .object({
+            fds: z.array(count).readonly(),
+            params: z.array(z.int()).readonly(),
+            errno: count.nullable(),
+          })
+          .exactOptional(),
         error: reportedText.exactOptional(),
       })
       .exactOptional(),

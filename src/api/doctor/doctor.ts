@@ -109,9 +109,11 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       hasNoNewPrivs: z.boolean(),
       hasFilter: z.boolean(),
       hasLandlock: z.boolean(),
+      hasRestrictedRings: z.boolean().exactOptional(),
       error,
     })
     .exactOptional(),
+  exposedTokenFile: text.exactOptional(),
   mtu: z
     .object({
       lossyPaths: z

@@ -3,6 +3,7 @@
 // other threads, so every thread of the ingress is confined. It loads little, to start quickly.
 
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { errorMessage, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import {
@@ -11,6 +12,7 @@ import {
   limitCapabilities,
   permittedCapabilities,
   raiseLockedMemoryLimit,
+  useOnlyCapability,
   withFileAccessOf,
   type UserIds,
 } from '#platform/kernel/sandbox/credentials.ts'
@@ -23,14 +25,28 @@ import {
 } from '#platform/kernel/sandbox/mounts.ts'
 import { keepAcrossExec } from '#platform/kernel/sandbox/raw-syscall.ts'
 import { filterSyscalls } from '#platform/kernel/sandbox/seccomp.ts'
-import { readThreadStatus } from '#platform/kernel/syscalls.ts'
-import { confinementVariable, type Confinement } from '#platform/kernel/confinement.ts'
+import { getSyscalls, readThreadStatus } from '#platform/kernel/syscalls.ts'
+import { prepareRings } from '#platform/kernel/uring/restricted-rings.ts'
+import {
+  confinementVariable,
+  nameCopiesVariable,
+  nameFiles,
+  type Confinement,
+  type PreparedRings,
+} from '#platform/kernel/confinement.ts'
 import { productFiles, productRoot } from '#platform/runtime/paths.ts'
 import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
 
 const tunDevice = '/dev/net/tun'
-/** Libraries, settings and trusted roots. `/etc/resolv.conf` is often a link into `/run`. */
-const systemPaths = ['/usr', '/lib', '/lib64', '/nix/store', '/etc', '/run', '/sys']
+/** One ring for the probe, and four for the successors of failed workers. Later ones use Node's sockets. */
+const spareRings = 5
+const systemPaths = ['/usr', '/lib', '/lib64', '/nix/store', '/sys']
+/** Libraries, name lookups, the time zone and trusted roots. Other settings may hold a join token. */
+const etcPaths = [
+  'ld.so.cache ld.so.preload nsswitch.conf host.conf gai.conf localtime timezone',
+  'ssl/certs ssl/cert.pem ssl/openssl.cnf ca-certificates crypto-policies',
+  'pki/ca-trust pki/tls/certs pki/tls/openssl.cnf',
+].flatMap((names) => names.split(' ').map((name) => `/etc/${name}`))
 /** Not all of `/proc`, which has the command lines of other processes. */
 const procPaths = ['self', 'sys', 'cpuinfo', 'meminfo', 'stat'].map((name) => `/proc/${name}`)
 /** These name files that the ingress reads. */
@@ -58,18 +74,25 @@ const neededPaths = [
   .flatMap((path) => [path, realpathSync(path)])
 
 keepAcrossExec(descriptorChannelFd)
-// A descriptor, because the user cannot enter the data directory.
-const cacheFd = plan.cacheDir === null ? null : openSync(plan.cacheDir, 'r')
+const cache = passFolder(plan.cacheDir)
+const nameCopies = passFolder(plan.nameCopiesDir ?? null)
 const error = becomeUser(plan.user)
 if (error === null) {
   const kept = Object.entries(process.env).filter(([name]) => keptVariables.has(name))
-  const cache = cacheFd === null ? null : `/proc/self/fd/${cacheFd}`
-  if (cacheFd !== null) keepAcrossExec(cacheFd)
-  execute(confine(cache), {
+  execute(confine(), {
     ...Object.fromEntries(kept),
     ...(cache !== null && { NODE_COMPILE_CACHE: cache }),
+    ...(nameCopies !== null && { [nameCopiesVariable]: nameCopies }),
   })
 } else execute({ landlock: 0, hasFilter: false, error }, process.env)
+
+/** Returns a path to a folder by way of a descriptor, because the user cannot enter the data directory. */
+function passFolder(path: string | null): string | null {
+  if (path === null) return null
+  const fd = openSync(path, 'r')
+  keepAcrossExec(fd)
+  return `/proc/self/fd/${fd}`
+}
 
 function execute(confinement: Confinement, environment: NodeJS.ProcessEnv): void {
   const env = { ...environment, [confinementVariable]: JSON.stringify(confinement) }
@@ -141,19 +164,33 @@ function canOpen(path: string, flags: 'r' | 'r+'): boolean {
   return orNull(() => closeSync(openSync(path, flags))) !== null
 }
 
+/** Creates the only rings that the ingress will have. */
+function passRings(): PreparedRings {
+  const calls = getSyscalls()
+  if (calls === null || !plan.usesRings) return { fds: [], params: [], errno: null }
+  // This exempts them from RLIMIT_MEMLOCK, but not from `kernel.io_uring_disabled`.
+  useOnlyCapability('CAP_IPC_LOCK')
+  const rings = prepareRings(calls, (plan.workers ?? availableParallelism()) + spareRings)
+  for (const fd of rings.fds) keepAcrossExec(fd)
+  return rings
+}
+
 /** Applies every protection that the kernel has. */
-function confine(cache: string | null): Confinement {
+function confine(): Confinement {
   process.chdir('/')
+  const rings = passRings()
   // For ports below 1024, and to connect to a task from a client's address.
   limitCapabilities(['CAP_NET_BIND_SERVICE', 'CAP_NET_RAW'])
-  const resolverFolder = orNull(() => dirname(realpathSync('/etc/resolv.conf'))) ?? '/etc'
+  // `/etc/resolv.conf` is often a link into a folder of its own, in which the file gets replaced.
+  const resolverFolder = dirname(orNull(() => realpathSync('/etc/resolv.conf')) ?? '/')
+  const isOwnFolder = /^\/(?:run|etc)\/./.test(resolverFolder)
+  const lookupPaths = [nameFiles, nameCopies ?? [], isOwnFolder ? resolverFolder : []].flat()
   const landlock = restrictPaths({
-    read: [...systemPaths, ...procPaths, resolverFolder, productRoot, ...neededPaths],
+    read: [...systemPaths, ...etcPaths, ...procPaths, ...lookupPaths, productRoot, ...neededPaths],
     execute: programFiles,
     // The device may appear later, with its module.
     device: ['/dev/null', '/dev/urandom', existsSync('/dev/net') ? '/dev/net' : '/dev'],
     write: cache === null ? [] : [cache],
   })
-  const hasFilter = filterSyscalls(plan.usesRings ? [] : ['io_uring_setup'])
-  return { landlock, hasFilter }
+  return { landlock, hasFilter: filterSyscalls(['io_uring_setup']), rings }
 }

@@ -2,6 +2,7 @@ import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
 import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { socketLookup } from '#platform/runtime/name-lookup.ts'
 import { listsConnectionAuth, type ClientAffinity } from '../http/message/client-affinity.ts'
 import type { TextFields } from '../http/message/message.ts'
 
@@ -62,7 +63,13 @@ export function startSubrequest(
   return { response, cancel: () => abort.abort() }
 }
 
-const agentOptions = { keepAlive: true, maxSockets: 256, maxFreeSockets: 16, timeout: 30_000 }
+const agentOptions = {
+  keepAlive: true,
+  maxSockets: 256,
+  maxFreeSockets: 16,
+  timeout: 30_000,
+  lookup: socketLookup,
+}
 
 /** Connection pools for both schemes. */
 class Agents {

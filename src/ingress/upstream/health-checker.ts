@@ -6,6 +6,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { socketLookup as lookup } from '#platform/runtime/name-lookup.ts'
 import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
 
 export interface HealthCheckerDeps {
@@ -105,13 +106,13 @@ export class HealthChecker {
 async function probe(target: CheckTarget, signal: AbortSignal): Promise<string | null> {
   const { host, port, check, verification } = target
   if (check.request === undefined) {
-    const socket = connect({ host, port, signal })
+    const socket = connect({ host, port, signal, lookup })
     await once(socket, 'connect')
     socket.destroy()
     return null
   }
   const { isTls, status: expected, ...request } = check.request
-  const options = { ...request, host, port, signal, agent: false } as const
+  const options = { ...request, host, port, signal, lookup, agent: false } as const
   const name = verification?.serverName ?? target.serverName ?? host
   const tls = {
     rejectUnauthorized: verification !== undefined,

@@ -1,4 +1,3 @@
-import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import QuickLRU from 'quick-lru'
 import type { Clock } from '#mesh/base/clock.ts'
@@ -6,6 +5,7 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { UpstreamSocket } from '#platform/io/socket-stream.ts'
+import { lookUpHost } from '#platform/runtime/name-lookup.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { TaskFlow } from '../datagram/task-flow.ts'
@@ -125,7 +125,7 @@ export class ServerDialer implements Dialer {
       name.pending = null
       name.renewAtMs = clock.monotonicMs() + delayMs
     }
-    name.pending = lookup(host, { all: true, order: 'ipv4first' }).then(
+    name.pending = lookUpHost(host).then(
       (found) => {
         name.addresses = found.map(({ address }) => address)
         return finish(renewAfterMs)

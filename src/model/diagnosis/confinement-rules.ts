@@ -1,5 +1,5 @@
 // The rules for the privileges of each node's ingress process.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
 import { observedNodes, type Examination, type IngressPrivileges } from './observations.ts'
 import { listOf, mergeProblems, namesOf, type Finding } from './report.ts'
@@ -9,10 +9,10 @@ const privilegesOf = (examination: Examination) =>
     ingress === undefined ? [] : { ...ingress, name },
   )
 
-/** Warns of an ingress that is root although its daemon meant to confine it. */
+/** Warns of an ingress that is root although its daemon meant to confine it, and of a readable join token. */
 export const confinementCheck: DoctorCheck = {
   name: 'confinement',
-  findings: checkConfinement,
+  findings: (examination) => [...checkConfinement(examination), ...checkTokens(examination)],
   summary: summarize,
 }
 
@@ -27,6 +27,16 @@ function checkConfinement(examination: Examination): Finding[] {
         Problem: `the ingress runs as root, so a fault in it exposes the whole node: ${reason}`,
         Remedy: `${remedy}, and restart meshd; --ingress-user root accepts the risk`,
       }
+    }),
+  )
+}
+
+function checkTokens(examination: Examination): Finding[] {
+  return mergeProblems(
+    observedNodes(examination).flatMap(({ name, observation: { exposedTokenFile } }) => {
+      if (exposedTokenFile === undefined) return []
+      const [Problem, Remedy] = splitRemedy(exposedTokenProblem(exposedTokenFile), '')
+      return { node: name, Severity: 'warning', Problem, Remedy }
     }),
   )
 }
@@ -58,5 +68,13 @@ function describe(ingress: IngressPrivileges): string {
   const capabilities = `${ingress.capabilityCount} ${ingress.capabilityCount === 1 ? 'capability' : 'capabilities'}`
   const missing =
     named(false).length > 0 ? ` (the kernel has no ${named(false).join(', no ')})` : ''
-  return `the ingress has its own user, ${[capabilities, ...named(true)].join(', ')}${missing}`
+  const rings = ingress.hasRestrictedRings === true ? ['restricted io_uring'] : []
+  return `the ingress has its own user, ${[capabilities, ...named(true), ...rings].join(', ')}${missing}`
 }
+
+/** Returns the problem of a configuration file whose join token is not private, with its remedy. */
+export const exposedTokenProblem = (path: string): string =>
+  withRemedy(
+    `other users can read the join token in ${path}`,
+    `chmod 600 ${path} and restart meshd; if they may have read it, run meshctl swarm join-token --rotate`,
+  )

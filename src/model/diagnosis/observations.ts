@@ -131,6 +131,8 @@ export interface IngressPrivileges {
   /** meshd's seccomp filter. */
   readonly hasFilter: boolean
   readonly hasLandlock: boolean
+  /** No ring can open a socket. A node of version 0.6 omits it. */
+  readonly hasRestrictedRings?: boolean
   /** Why it is still root, with a remedy. */
   readonly error: string | null
 }
@@ -177,6 +179,8 @@ export interface NodeObservation {
   readonly overlays: readonly OverlayObservation[]
   /** Absent while the ingress is not running. */
   readonly ingress?: IngressPrivileges
+  /** A configuration file whose join token other users can read. */
+  readonly exposedTokenFile?: string
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]

@@ -15,13 +15,15 @@ export async function observeIngress(parts: DiagnosticSources): Promise<IngressP
   const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
   const uid = /^Uid:\s+\d+\s+(\d+)/m.exec(status)?.[1]
   if (uid === undefined) return null
+  const hasFilter = hasSeccompFilter(status) && confinement?.hasFilter === true
   return {
     isMeantConfined,
     uid: Number(uid),
     capabilityCount: permittedCapabilities(status).toString(2).replaceAll('0', '').length,
     hasNoNewPrivs: /^NoNewPrivs:\s+1$/m.test(status),
-    hasFilter: hasSeccompFilter(status) && confinement?.hasFilter === true,
+    hasFilter,
     hasLandlock: (confinement?.landlock ?? 0) > 0,
+    hasRestrictedRings: hasFilter && confinement?.rings !== undefined,
     error: confinement?.error ?? null,
   }
 }

@@ -14,6 +14,7 @@ import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
 import { controlSocketName } from '#wire/ingress-message.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { passSockets, type InheritedAddress } from './activation.ts'
+import { copyNameFiles } from './ingress-files.ts'
 
 /** Everything that is passed to an ingress process on its command line. */
 export interface IngressSettings extends StartupSettings {
@@ -133,7 +134,9 @@ function launcherArguments(settings: IngressSettings, user: UserIds, script: str
     user,
     dataDir: resolve(settings.dataDir),
     cacheDir,
+    nameCopiesDir: copyNameFiles(settings.dataDir),
     usesRings: settings.engine !== 'node',
+    ...(settings.workers !== null && { workers: settings.workers }),
   }
   return [...nodeFlags, script, JSON.stringify(plan)]
 }

@@ -24,7 +24,7 @@ import {
 import { diffSettings } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
-import { removeIngressFiles, writeIngressPid } from './ingress-files.ts'
+import { followNameFiles, removeIngressFiles, writeIngressPid } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
 import { Predecessors, stopMarginMs } from './predecessors.ts'
@@ -104,6 +104,7 @@ export class IngressSupervisor {
   #isStopExpected = false
   #shutdownTimeoutMs = defaultShutdownTimeoutMs
   #exited = Promise.withResolvers<void>()
+  #stopFollowingNames: (() => void) | null = null
 
   private constructor(options: IngressSupervisorOptions) {
     this.#options = options
@@ -330,6 +331,7 @@ export class IngressSupervisor {
    */
   async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
     this.#drains.endAll()
+    this.#stopFollowingNames?.()
     this.#standby.stop()
     this.#credentialsApplied.resolve()
     if (options.leaveRunning) this.#predecessors.detach()
@@ -421,6 +423,8 @@ export class IngressSupervisor {
     this.#link = link
     this.#attachedAtMs = this.#options.clock.monotonicMs()
     writeIngressPid(this.#options.dataDir, link.pid)
+    const { user, dataDir, clock } = this.#options
+    if (user && !this.#isStopping) this.#stopFollowingNames ??= followNameFiles(dataDir, clock)
     const reason = link.confinement?.error
     if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
     this.#standby.schedule()

@@ -6,12 +6,29 @@ export interface Confinement {
   readonly landlock: number
   /** The process has meshd's own seccomp filter. */
   readonly hasFilter: boolean
+  /** The only rings that the process can use. Absent in version 0.6, and for root. */
+  readonly rings?: PreparedRings
   /** Why the process is still root, with a remedy. */
   readonly error?: string
 }
 
+/** The restricted io_uring instances that a process inherits. */
+export interface PreparedRings {
+  readonly fds: readonly number[]
+  /** The words of their `struct io_uring_params`. */
+  readonly params: readonly number[]
+  /** Why there are fewer than were wanted. */
+  readonly errno: number | null
+}
+
 /** The environment variable that holds a `Confinement` as JSON. */
 export const confinementVariable = 'MESH_CONFINEMENT'
+
+/** The files for name lookups. Other programs replace them while a process runs. */
+export const nameFiles: readonly string[] = ['/etc/hosts', '/etc/resolv.conf']
+
+/** The environment variable that names a folder with current copies of `nameFiles`. */
+export const nameCopiesVariable = 'MESH_NAME_COPIES'
 
 /** Returns the confinement of this process, or null if no launcher has started it. */
 export function ownConfinement(): Confinement | null {

@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { readablePathOf } from './name-lookup.ts'
 
 const rereadMs = 1000
 
@@ -18,7 +19,7 @@ export function watchNameServers(path: string, clock: Clock): () => readonly str
     if (clock.monotonicMs() - readAtMs >= rereadMs) {
       readAtMs = clock.monotonicMs()
       try {
-        servers = parseNameServers(readFileSync(path, 'utf8'))
+        servers = parseNameServers(readFileSync(readablePathOf(path), 'utf8'))
       } catch {
         // The file is absent for a moment while some programs replace it.
       }

@@ -13,9 +13,11 @@ import { text } from 'node:stream/consumers'
 import { after, describe, test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { ContainerResolvers } from '#node/ingress-control/container-resolvers.ts'
+import { copyNameFiles } from '#node/ingress-control/ingress-files.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
+import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import type { LaunchPlan } from '#wire/ingress-launch.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
@@ -40,7 +42,14 @@ const user = chosen ?? { uid: 0, gid: 0 }
 
 /** Runs a script through the launcher, in place of the ingress. Returns the JSON that it prints. */
 async function runConfined(script: string, env: NodeJS.ProcessEnv = {}): Promise<unknown> {
-  const plan: LaunchPlan = { user, dataDir, cacheDir: null, usesRings: false }
+  const plan: LaunchPlan = {
+    user,
+    dataDir,
+    cacheDir: null,
+    nameCopiesDir: copyNameFiles(dataDir),
+    usesRings: true,
+    workers: 1,
+  }
   const quiet = '--disable-warning=ExperimentalWarning'
   const launcher = [quiet, entryScripts.ingressLauncher, JSON.stringify(plan)]
   const child = spawn(process.execPath, [...launcher, quiet, '--input-type=module', '-e', script], {
@@ -75,6 +84,8 @@ const attempts = `
     listenOnLowPort: () => once(net.createServer().listen(1023, '127.0.79.80').unref(), 'listening'),
     listAddresses: () => os.networkInterfaces(),
     readHosts: () => fs.readFileSync('/etc/hosts'),
+    readHostsCopy: () => fs.readFileSync(process.env.MESH_NAME_COPIES + '/hosts'),
+    leaveCopies: () => fs.readFileSync(process.env.MESH_NAME_COPIES + '/../../key'),
     resolveName: () => lookup('localhost'),
     readOwnStatus: () => fs.readFileSync('/proc/thread-self/status'),
     readDataDir: () => fs.readFileSync('${dataDir}/key'),
@@ -86,6 +97,9 @@ const attempts = `
     createUserNamespace: () => checked(libc.unshare(0x10000000)),
     createRing: () => checked(libc.syscall(425, 1, 0, 0)),
     startProgram: () => execFileSync('/bin/true', { stdio: 'ignore' }),
+    readSettings: () => fs.readFileSync('/etc/passwd'),
+    listRun: () => fs.readdirSync('/run'),
+    readTcpMemory: () => fs.readFileSync('/proc/self/net/sockstat'),
     readPublicFile: () => fs.readFileSync('${root}/public'),
     writePublicFolder: () => fs.writeFileSync('${root}/open/file', ''),
     readCommandLine: () => fs.readFileSync('/proc/' + process.ppid + '/cmdline'),
@@ -95,6 +109,37 @@ const attempts = `
     results[name] = await Promise.try(action).then(() => 'done', (error) => error.code)
   }
   console.log(JSON.stringify({ results, confinement: JSON.parse(process.env.MESH_CONFINEMENT) }))`
+
+/** Asks each inherited ring for sockets, after an attempt to replace its restrictions. */
+const ringAttempts = `
+  import { dlopen, getRawPointer, toArrayBuffer } from 'node:ffi'
+  import { getSystemErrorName } from 'node:util'
+  const { functions: libc } = dlopen(null, {
+    syscall: { return: 'int32', arguments: Array(7).fill('int64') },
+    mmap: { return: 'pointer', arguments: ['pointer', 'uint64', 'int32', 'int32', 'int32', 'int64'] },
+  })
+  const call = (...args) => libc.syscall(...[...args, 0, 0, 0].slice(0, 7).map(BigInt))
+  const { fds, params } = JSON.parse(process.env.MESH_CONFINEMENT).rings
+  const allowSocket = Buffer.alloc(16)
+  allowSocket.set([1, 0, 45])
+  const results = fds.map((fd) => {
+    const map = (at, bytes) =>
+      new Int32Array(toArrayBuffer(libc.mmap(0n, BigInt(bytes), 3, 1, fd, at), bytes, false))
+    const queues = map(0n, params[25] + 16 * params[1])
+    const sqes = map(0x10000000n, 64 * params[0])
+    const isReplaced = call(427, fd, 11, getRawPointer(allowSocket), 1) === 0
+    const isEnabled = call(427, fd, 12, 0, 0) === 0
+    const codes = [[17, 3, 0], [2, 3, 1], [1, 1, 0], [16, 3, 12]].map(([family, type, protocol], at) => {
+      sqes.set([45, family, type, 0, 0, 0, protocol], 0)
+      sqes.copyWithin(16 * at, 0, 16)
+      queues[params[11] / 4] = at + 1
+      call(426, fd, 1, 1, 1)
+      const result = queues[params[25] / 4 + 4 * at + 2]
+      return result < 0 ? getSystemErrorName(result) : 'done'
+    })
+    return [isReplaced, isEnabled, ...codes].join()
+  })
+  console.log(JSON.stringify([...new Set(results)]))`
 
 describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => {
   test('cannot use the data directory, a unix socket, or more than TCP and UDP', async (t) => {
@@ -117,6 +162,8 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
       listenOnLowPort: 'done',
       listAddresses: 'done',
       readHosts: 'done',
+      readHostsCopy: 'done',
+      leaveCopies: 'EACCES',
       resolveName: 'done',
       readOwnStatus: 'done',
       readDataDir: 'ENOENT',
@@ -128,10 +175,17 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
       createUserNamespace: 'EPERM',
       createRing: 'EPERM',
       startProgram: 'EPERM',
+      readSettings: byLandlock,
+      listRun: byLandlock,
+      readTcpMemory: 'done',
       readPublicFile: byLandlock,
       writePublicFolder: byLandlock,
       readCommandLine: byLandlock,
     })
+  })
+
+  test('gets no socket from its own rings', { skip: probeRing() ?? false }, async () => {
+    assert.deepEqual(await runConfined(ringAttempts), ['false,true,EACCES,EACCES,EACCES,EACCES'])
   })
 
   test('reads a file below a closed folder, and stays root if the file itself is closed', async () => {
@@ -196,6 +250,8 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
       )
     await assertEchoes()
 
+    assert.equal(supervisor.engine.startsWith('io_uring'), probeRing() === null)
+    assert.doesNotMatch(supervisor.engine, /fell back/)
     const pid = supervisor.pid ?? assert.fail()
     const fields = /^(?:Uid|Gid|Groups|Cap\w+|NoNewPrivs|Seccomp):.*/gm
     const twoCapabilities = ['Inh', 'Prm', 'Eff', 'Bnd', 'Amb'].map(

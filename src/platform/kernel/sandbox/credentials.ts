@@ -21,6 +21,7 @@ export const capabilityBits = {
   CAP_SETUID: 7,
   CAP_NET_BIND_SERVICE: 10,
   CAP_NET_RAW: 13,
+  CAP_IPC_LOCK: 14,
   CAP_SYS_ADMIN: 21,
   CAP_MKNOD: 27,
   CAP_SETFCAP: 31,
@@ -83,6 +84,12 @@ export function changeUser({ uid, gid }: UserIds): void {
   rawSyscall('setresuid', uid, uid, uid)
 }
 
+/** Makes one capability the only effective one, if it is permitted. The others stay permitted. */
+export function useOnlyCapability(name: CapabilityName): void {
+  const permitted = permittedCapabilities(readThreadStatus())
+  setCapabilities(permitted, 0, permitted & (1n << BigInt(capabilityBits[name])))
+}
+
 /**
  * Drops all capabilities but those of `wanted` that the thread has, keeps these across execve(2),
  * and sets `no_new_privs`.
@@ -105,10 +112,18 @@ export function limitCapabilities(wanted: readonly CapabilityName[]): void {
   rawSyscall('prctl', PR_SET_NO_NEW_PRIVS, 1)
 }
 
-function setCapabilities(permitted: bigint, inheritable: number): void {
-  const low = Number(permitted & 0xffff_ffffn)
-  const high = Number(permitted >> 32n)
+const low = (mask: bigint): number => Number(mask & 0xffff_ffffn)
+const high = (mask: bigint): number => Number(mask >> 32n)
+
+function setCapabilities(permitted: bigint, inheritable: number, effective = permitted): void {
   // Effective, permitted and inheritable, for each half of the mask.
-  const sets = Uint32Array.of(low, low, inheritable, high, high, 0)
+  const sets = Uint32Array.of(
+    low(effective),
+    low(permitted),
+    inheritable,
+    high(effective),
+    high(permitted),
+    0,
+  )
   rawSyscall('capset', Uint32Array.of(LINUX_CAPABILITY_VERSION_3, 0), sets)
 }

@@ -15,6 +15,22 @@ export const IORING_OP_SEND = 26
 export const IORING_OP_RECV = 27
 export const IORING_OP_MSG_RING = 40
 
+/** The rings of a confined process allow no other operation. */
+export const usedOpcodes = [
+  IORING_OP_POLL_ADD,
+  IORING_OP_SENDMSG,
+  IORING_OP_TIMEOUT,
+  IORING_OP_ACCEPT,
+  IORING_OP_ASYNC_CANCEL,
+  IORING_OP_CLOSE,
+  IORING_OP_SEND,
+  IORING_OP_RECV,
+  IORING_OP_MSG_RING,
+] as const
+
+export const IORING_REGISTER_EVENTFD = 4
+export const IORING_REGISTER_PBUF_RING = 22
+
 // The first word of an SQE holds `opcode`, `flags` (from bit 8) and `ioprio` (from bit 16). These
 // flags are already shifted to their position in that word.
 export const IOSQE_BUFFER_SELECT = 1 << 13

@@ -59,6 +59,9 @@ function runSelfTest(): boolean {
 
 /** Returns the cause and remedy for an errno name. EPERM, EINVAL and ENOSYS each have several. */
 export function explainRingError(code: string, { release, disabled, status }: KernelInfo): string {
+  if (code === 'ENOSPC') {
+    return 'failed workers have used up the spare rings of this confined ingress; send it SIGTERM to replace it'
+  }
   if (code === 'EPERM' && disabled === '2') {
     return `the sysctl ${sysctlName} is 2, which disables io_uring; set it to 0`
   }

@@ -1,3 +1,4 @@
+import { ownConfinement } from '../confinement.ts'
 import { KernelError, type Syscalls } from '../syscalls.ts'
 import { CompletionQueue } from './completion-queue.ts'
 import {
@@ -7,7 +8,7 @@ import {
   MAP_SHARED_POPULATE,
   type Mapping,
 } from '../mapping.ts'
-import { SYS_io_uring_setup } from './opcodes.ts'
+import { SYS_io_uring_register, SYS_io_uring_setup } from './opcodes.ts'
 
 /** The size of the submission queue. */
 export const sqEntries = 4096
@@ -20,7 +21,10 @@ export const cqEntries = 16_384
  */
 const setupFlags = (1 << 3) | (1 << 7) | (1 << 8) | (1 << 12)
 const IORING_SETUP_NO_SQARRAY = 1 << 16
+const IORING_REGISTER_ENABLE_RINGS = 12
 const EINVAL = 22
+/** Stands for prepared rings that are used up. `io_uring_setup` never returns it. */
+const ENOSPC = 28
 const IORING_OFF_SQ_RING = 0n
 const IORING_OFF_SQES = 0x1000_0000n
 
@@ -36,13 +40,19 @@ export interface RingMemory {
   readonly mappings: readonly Mapping[]
 }
 
+/** A ring's descriptor, and the words of its `struct io_uring_params`. */
+interface CreatedRing {
+  readonly fd: number
+  readonly params: ArrayLike<number> & Iterable<number>
+}
+
 /**
- * Creates an io_uring instance and maps its queues. See io_uring_setup(2).
+ * Obtains an io_uring instance and maps its queues. See io_uring_setup(2).
  *
  * @throws KernelError if `io_uring_setup` or `mmap` fails.
  */
 export function setUpRing(calls: Syscalls): RingMemory {
-  const { fd, params } = createRing(calls)
+  const { fd, params } = obtainRing(calls)
   calls.tracker?.trackFd(fd)
   const param = (index: number): number => params[index] ?? 0
   const entryCount = param(0)
@@ -89,17 +99,38 @@ export function releaseRingMemory(calls: Syscalls, { mappings }: RingMemory): vo
   for (const mapping of mappings) replaceWithAnonymous(calls, mapping)
 }
 
-/** Retries without NO_SQARRAY, which needs Linux 6.6. The other flags are available in 6.1. */
-function createRing(calls: Syscalls): { readonly fd: number; readonly params: Int32Array } {
+/** Creates a ring or, in a confined process, takes one that the launcher has prepared. */
+function obtainRing(calls: Syscalls): CreatedRing {
+  const prepared = ownConfinement()?.rings
+  if (prepared === undefined) {
+    const ring = createRing(calls)
+    if (ring === null) throw new KernelError('io_uring_setup', calls.errno())
+    return ring
+  }
+  // Enabling succeeds once for each ring, and never for a socket that has reused its number. So the
+  // threads need no record of the rings that are taken.
+  const fd = prepared.fds.find(
+    (each) =>
+      calls.register(SYS_io_uring_register, each, IORING_REGISTER_ENABLE_RINGS, 0n, 0) === 0,
+  )
+  if (fd === undefined) throw new KernelError('io_uring_setup', prepared.errno ?? ENOSPC)
+  return { fd, params: prepared.params }
+}
+
+/**
+ * Calls io_uring_setup(2), and returns null if that fails. It retries without NO_SQARRAY, which needs
+ * Linux 6.6. The other flags are available in 6.1.
+ */
+export function createRing(calls: Syscalls, furtherFlags = 0): CreatedRing | null {
   const scratch = mapAnonymous(calls, 4096)
   const params = new Int32Array(scratch.buffer, 0, 30)
   for (const flags of [setupFlags | IORING_SETUP_NO_SQARRAY, setupFlags]) {
     params.fill(0)
     params[1] = cqEntries
-    params[2] = flags
+    params[2] = flags | furtherFlags
     const fd = calls.setup(SYS_io_uring_setup, sqEntries, scratch.address)
     if (fd >= 0) return { fd, params }
     if (calls.errno() !== EINVAL) break
   }
-  throw new KernelError('io_uring_setup', calls.errno())
+  return null
 }

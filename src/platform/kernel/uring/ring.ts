@@ -20,6 +20,8 @@ import {
   IORING_POLL_ADD_MULTI,
   IORING_RECV_MULTISHOT,
   IORING_RECVSEND_POLL_FIRST,
+  IORING_REGISTER_EVENTFD,
+  IORING_REGISTER_PBUF_RING,
   IOSQE_BUFFER_SELECT,
   IOSQE_CQE_SKIP_SUCCESS,
   POLLIN,
@@ -33,8 +35,6 @@ import { largeGroup, ProvidedBufferRing, smallGroup } from './provided-buffer-ri
 import { releaseRingMemory, setUpRing, sqEntries, type RingMemory } from './ring-setup.ts'
 import { WaitPolicy } from './wait-policy.ts'
 
-const IORING_REGISTER_EVENTFD = 4
-const IORING_REGISTER_PBUF_RING = 22
 /** The kernel holds CQEs that did not fit the queue, until the next `io_uring_enter`. */
 const IORING_SQ_CQ_OVERFLOW = 2
 const IORING_CQ_EVENTFD_DISABLED = 1

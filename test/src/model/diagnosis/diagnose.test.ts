@@ -90,14 +90,14 @@ test('the protections of each ingress are listed, and only an unwanted root is a
   const active = { hasNoNewPrivs: true, hasFilter: true, hasLandlock: true }
   const confined = { isMeantConfined: true, uid: 999, capabilityCount: 2, ...active, error: null }
   const observations = {
-    n1: { ingress: confined },
+    n1: { ingress: { ...confined, hasRestrictedRings: true } },
     n2: { ingress: { ...confined, hasLandlock: false } },
     n3: { ingress: { ...confined, uid: 0, error: 'it lacks a right (try: grant it)' } },
     n4: { ingress: { ...confined, uid: 0, isMeantConfined: false } },
   }
   const { Checks, Findings } = reportOf({ size: 4, observations })
   assert.deepEqual(Checks.find(({ Name }) => Name === 'confinement')?.Summary.split('; '), [
-    'n1: the ingress has its own user, 2 capabilities, no_new_privs, seccomp, Landlock',
+    'n1: the ingress has its own user, 2 capabilities, no_new_privs, seccomp, Landlock, restricted io_uring',
     'n2: the ingress has its own user, 2 capabilities, no_new_privs, seccomp (the kernel has no Landlock)',
     'n3: the ingress is root',
     'n4: the ingress is root, as --ingress-user allows',
@@ -105,6 +105,14 @@ test('the protections of each ingress are listed, and only an unwanted root is a
   assert.deepEqual(
     Findings.map(({ Severity, Nodes }) => [Severity, Nodes]),
     [['warning', ['n3']]],
+  )
+})
+
+test('a join token that other users can read is a warning', () => {
+  const { Findings } = reportOf({ observations: { n2: { exposedTokenFile: '/etc/m.yaml' } } })
+  assert.deepEqual(
+    Findings.map(({ Check, Nodes, Problem }) => [Check, Nodes, Problem]),
+    [['confinement', ['n2'], 'n2: other users can read the join token in /etc/m.yaml']],
   )
 })
 

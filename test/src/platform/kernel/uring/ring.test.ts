@@ -5,6 +5,8 @@ import { connect, createServer, type AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
+import { confinementVariable } from '#platform/kernel/confinement.ts'
+import { prepareRings } from '#platform/kernel/uring/restricted-rings.ts'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { cqEntries } from '#platform/kernel/uring/ring-setup.ts'
 import { noopRingEvents, Ring } from '#platform/kernel/uring/ring.ts'
@@ -127,3 +129,18 @@ test('close also closes a client whose CQE overflowed the queue', { skip }, () =
   ring.close()
   for (const client of clients) assert.throws(() => fstatSync(client), { code: 'EBADF' })
 })
+
+test(
+  'each prepared ring is taken once and works, and then the probe says why none is left',
+  { skip },
+  (t) => {
+    const rings = prepareRings(getSyscalls() ?? assert.fail(), 2)
+    process.env[confinementVariable] = JSON.stringify({ landlock: 0, hasFilter: true, rings })
+    t.after(() => delete process.env[confinementVariable])
+    const first = new Ring(slabs, noopRingEvents)
+    assert.equal(first.fd, rings.fds[0])
+    assert.equal(probeRing(), null)
+    first.close()
+    assert.match(probeRing() ?? '', /used up the spare rings/)
+  },
+)
