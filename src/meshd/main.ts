@@ -5,7 +5,7 @@ import { isFault } from '#mesh/base/mesh-error.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { diagnoseSwarmConflict } from './config/choose-runtime.ts'
 import { createDaemonProgram } from './config/command-line.ts'
-import { readConfigFile } from './config/config-file.ts'
+import { addConfigFile, readConfigFile } from './config/config-file.ts'
 import { parseConfig, parseDataDir } from './config/config.ts'
 import { loadSettings } from './config/saved-settings.ts'
 import type { DevFlags } from './dev/dev-node.ts'
@@ -36,8 +36,7 @@ try {
 
 async function runUp(flags: Record<string, unknown>): Promise<void> {
   const prefersTextLog = process.stderr.isTTY || isJournalStream()
-  const given = { flags, env: process.env, prefersTextLog }
-  const sources = { ...given, file: await readConfigFile(given) }
+  const sources = await addConfigFile({ flags, env: process.env, prefersTextLog })
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   const stopReleasing = releaseMemoryWhenIdle(systemClock)

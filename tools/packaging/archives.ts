@@ -230,6 +230,8 @@ Description: container orchestrator for Docker Swarm users
     write(`DEBIAN/${name}`, expand(name))
   // A copy has the mode of its source, which depends on the umask of the checkout.
   await run('chmod', ['-R', 'u=rwX,go=rX', root])
+  // It may get a join token.
+  await run('chmod', ['600', join(root, 'etc/meshd/config.yaml')])
   const compression = isCompressed ? '-Zxz' : '-Znone'
   await run('dpkg-deb', ['--root-owner-group', compression, '--build', root, archive])
   rmSync(root, { recursive: true })

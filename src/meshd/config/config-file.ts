@@ -1,7 +1,7 @@
 // Reads the configuration file of `meshd up`: a YAML mapping from flag names to values.
 
-import { readFile } from 'node:fs/promises'
-import { errorMessage, MeshError } from '#mesh/base/mesh-error.ts'
+import { readFile, stat } from 'node:fs/promises'
+import { errorMessage, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import { closestMatch } from '#model/formats/did-you-mean.ts'
 import {
   explicitSettings,
@@ -30,16 +30,38 @@ export async function readConfigFile(
   sources: ConfigSources,
   defaultPath: string = defaultConfigFile,
 ): Promise<Record<string, unknown>> {
-  const { config, dataDir } = explicitSettings(sources)
-  const isNamed = typeof config === 'string'
-  if (!isNamed && dataDir !== undefined) return {}
-  const path = isNamed ? config : defaultPath
+  const path = configPathOf(sources, defaultPath)
+  if (path === null) return {}
   try {
     return await parseConfigFile(await readFile(path, 'utf8'))
   } catch (error) {
-    if (!isNamed && (error as NodeJS.ErrnoException).code === 'ENOENT') return {}
-    throw new MeshError({ code: 'config/invalid', reason: `${path}: ${errorMessage(error)}` })
+    const { code } = error as NodeJS.ErrnoException
+    const isDefault = explicitSettings(sources)['config'] === undefined
+    if (isDefault && code === 'ENOENT') return {}
+    const problem = `${path}: ${errorMessage(error)}`
+    const remedy = 'run meshd as root, or give a node of your own --data-dir'
+    const reason = isDefault && code === 'EACCES' ? withRemedy(problem, remedy) : problem
+    throw new MeshError({ code: 'config/invalid', reason })
   }
+}
+
+function configPathOf(sources: ConfigSources, defaultPath: string): string | null {
+  const { config, dataDir } = explicitSettings(sources)
+  if (typeof config === 'string') return config
+  return dataDir === undefined ? defaultPath : null
+}
+
+/**
+ * Adds the file's settings to the sources, and its path if other users can read a join token in it.
+ *
+ * @throws MeshError `config/invalid`
+ */
+export async function addConfigFile(sources: ConfigSources): Promise<ConfigSources> {
+  const file = await readConfigFile(sources)
+  const path = configPathOf(sources, defaultConfigFile)
+  const stats = path !== null && 'join' in file ? await stat(path).catch(() => null) : null
+  const isExposed = stats?.isFile() === true && (stats.mode & 0o044) !== 0
+  return { ...sources, file, exposedTokenFile: isExposed ? path : null }
 }
 
 /** @throws Error with a message that quotes no value, because one may be a join token. */

@@ -28,6 +28,8 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   readonly inherited: RawSettings
   /** The settings of the configuration file, unparsed. They are never saved. */
   readonly file: RawSettings
+  /** The path of that file, if it has a join token and other users can read it. */
+  readonly exposedTokenFile: string | null
   readonly socketPath: string
   readonly controlPort: number
   /** The cluster to join on the first start. */
@@ -158,6 +160,8 @@ export interface ConfigSources {
   readonly prefersTextLog: boolean
   /** The result of `readConfigFile`. */
   readonly file?: RawSettings
+  /** See `addConfigFile`. */
+  readonly exposedTokenFile?: string | null
   /** Flags of earlier starts; see `saved-settings.ts`. */
   readonly saved?: RawSettings
 }
@@ -214,6 +218,7 @@ export function parseConfig(sources: ConfigSources): Config {
     explicit,
     inherited,
     file,
+    exposedTokenFile: sources.exposedTokenFile ?? null,
     socketPath: socket,
     controlPort,
     join: join === null ? null : parseJoin(join),

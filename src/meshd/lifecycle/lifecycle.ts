@@ -29,6 +29,7 @@ import { checkEngine } from '../config/choose-runtime.ts'
 import { parseConfig, type Config, type ConfigSources } from '../config/config.ts'
 import { loadSettings, saveStandbySettings, type SavedSettings } from '../config/saved-settings.ts'
 import type { NewCluster } from '#model/cluster/mesh-policy.ts'
+import { exposedTokenProblem } from '#model/diagnosis/confinement-rules.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { joinFlags, requireSingleAddress } from './join-flags.ts'
@@ -137,6 +138,7 @@ export class Lifecycle implements AsyncDisposable {
   async run(): Promise<void> {
     const { disk, config } = this.#deps
     this.#wasLocked = disk.isLocked
+    await this.#checkTokenFile()
     let mayCreate = !config.standby || config.join !== null || config.forceNewCluster
     if (disk.isLocked) {
       await this.#wait('locked')
@@ -159,6 +161,19 @@ export class Lifecycle implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#engine?.close()
     await this.#socket[Symbol.asyncDispose]()
+  }
+
+  /**
+   * Refuses to join with a token that other users can read. A member only warns: it no longer needs
+   * the token, and must start after an unattended upgrade.
+   */
+  async #checkTokenFile(): Promise<void> {
+    const { disk, config, log } = this.#deps
+    if (config.exposedTokenFile === null) return
+    const reason = exposedTokenProblem(config.exposedTokenFile)
+    const isMember = disk.isLocked || (await loadNodeState(disk)) !== null
+    if (!isMember) throw new MeshError({ code: 'config/invalid', reason })
+    log.warn({}, reason)
   }
 
   async #wait(state: Exclude<InactiveState, 'pending'>): Promise<void> {

@@ -11,7 +11,7 @@ import type { ActiveIngress } from '../ingress-control/ingress-supervisor.ts'
 export interface DiagnosticSources {
   readonly dataDir: string
   /** The daemon's settings. They may hold secrets. */
-  readonly settings: object
+  readonly settings: object & { readonly exposedTokenFile?: string | null }
   readonly routes: () => RouteTable | null
   readonly networks: () => NetworkTable | null
   readonly ingressProcess: () => ActiveIngress | null

@@ -55,6 +55,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     notAfterMs: leaf?.validToDate.getTime() ?? 0,
   }
   const { version } = parts
+  const { exposedTokenFile } = parts.settings
   const routingFaults = await probeRouting(parts)
   const ingress = await observeIngress(parts)
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
@@ -72,6 +73,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     routingFaults,
     load: parts.load?.(),
     ...(ingress && { ingress }),
+    ...(exposedTokenFile && { exposedTokenFile }),
   }
 }
 

@@ -150,6 +150,7 @@ describe('the Debian package', { skip }, () => {
   test('a restart applies the configuration file, and keeps tasks and connections', async () => {
     const pid = await daemonPid()
     const containers = await containerIds()
+    assert.equal(await run('stat -c %a /etc/meshd/config.yaml'), '600')
     await run('echo "label: [zone=a]" >>/etc/meshd/config.yaml')
     await withOpenConnection('systemctl restart meshd')
     assert.notEqual(await daemonPid(), pid)
@@ -160,7 +161,9 @@ describe('the Debian package', { skip }, () => {
   test('an upgrade keeps tasks, connections, the settings and the files in use', async () => {
     const containers = await containerIds()
     await buildPackages(machine.share, '--no-compress', '--version', nextVersion)
+    await run('chmod 644 /etc/meshd/config.yaml')
     const output = await withOpenConnection(`dpkg -i ${debOf(nextVersion)}`)
+    assert.equal(await run('stat -c %a /etc/meshd/config.yaml'), '600')
     assert.doesNotMatch(output, /docker context/)
     assert.equal(await run('meshctl version --format {{.Server.Version}}'), nextVersion)
     await run('curl --fail 10.0.0.1:8081; grep ^label /etc/meshd/config.yaml')
