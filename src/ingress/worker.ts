@@ -9,6 +9,7 @@ import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import { createWorkerLoop } from '#platform/io/engine.ts'
 import { ConnectionHandoff } from '#platform/io/node/node-listeners.ts'
 import { readDescriptorLimit } from '#platform/io/resource-exhaustion.ts'
+import { readTcpMemory } from '#platform/io/tcp-memory.ts'
 import { trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
@@ -59,6 +60,7 @@ const worker = new IngressWorker(options, {
   counts: new SharedCounts(shared.limiterMemories, index, shared.limiterSeed),
   capacity: capacityOf(machine),
   buckets: new BucketTable(shared.rateMemory),
+  readTcpMemory,
   send,
 })
 // Save the counters before a crash. A monitor does not handle the exception, so the thread still

@@ -96,6 +96,7 @@ export const refusalReasons = [
   'upstream-share',
   'path-share',
   'header-memory',
+  'tcp-memory',
   'idle-closed',
   'peer',
   'max-connections',

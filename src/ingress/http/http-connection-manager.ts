@@ -1,5 +1,6 @@
 import { IndexedSet } from '#platform/io/indexed-set.ts'
 import { routeKey, type IngressCounts, type KeyedHttpCount } from '#wire/ingress-counts.ts'
+import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
 import { sendToUpstream } from './exchange/upstream-subrequest.ts'
@@ -107,6 +108,11 @@ export class HttpConnectionManager {
       const client = connection.idleClient
       if (client !== null && deps.load.shouldShed(client)) connection.closeIdle()
     }
+  }
+
+  /** Returns the responses and WebSockets whose data waits for the client. */
+  listWaiting(): WaitingDownload[] {
+    return [...this.#connections].flatMap((connection) => connection.listWaiting())
   }
 
   /** Resets all downstream and upstream connections. */

@@ -43,6 +43,8 @@ export type UnitKind = 'connections' | 'requests'
 const localPorts = 28_000
 /** A full tunnel or task is not the fault of a source with fewer units than this. */
 const minPathUnits = 256
+/** What a source may hold after it has filled the TCP memory. Otherwise it would do so again at once. */
+const throttling = { maxUnits: 32, durationMs: 60_000 } as const
 
 /**
  * One worker's view of how full the node is. It decides whether a source may have another unit or
@@ -61,6 +63,11 @@ export class NodeLoad {
   /** What this thread has added to the node's count of streams to each peer. */
   readonly #streams = new Map<NodeId, number>()
   readonly #refusals = new Map<RefusalReason, RefusalCount>()
+  /** The sources that this thread has throttled, each with the monotonic time at which that ends. */
+  readonly #throttledUntilMs = new Map<number, number>()
+  /** Whether any thread had throttled a source at the last `report`. */
+  #hasThrottled = false
+  #serial = 0
 
   constructor(counts: SharedCounts, capacity: IngressCapacity, deps: NodeLoadDeps) {
     this.counts = counts
@@ -114,6 +121,26 @@ export class NodeLoad {
     const held = this.counts.count(countTables.units, holder.sourceKey)
     if (held < minPathUnits) return null
     return exceedsShare(held, perNode, this.#pathHeadroom(target)) ? 'path-share' : null
+  }
+
+  /** Returns a number that rises with each call. It wraps within V8's small integers. */
+  nextSerial(): number {
+    this.#serial = (this.#serial + 1) & 0x3fff_ffff
+    return this.#serial
+  }
+
+  /** Limits a source to few units for a while, on all threads. */
+  throttle({ sourceKey }: Holder): void {
+    if (!this.#throttledUntilMs.has(sourceKey)) this.counts.add(countTables.throttled, sourceKey, 1)
+    this.#throttledUntilMs.set(sourceKey, this.#deps.clock.monotonicMs() + throttling.durationMs)
+    this.#publishThrottled()
+  }
+
+  /** Whether a holder is throttled, and may not keep the unit that was just added. */
+  exceedsThrottle({ sourceKey, isProxy }: Holder): boolean {
+    if (!this.#hasThrottled || isProxy) return false
+    if (this.counts.count(countTables.throttled, sourceKey) === 0) return false
+    return this.counts.count(countTables.units, sourceKey) > throttling.maxUnits
   }
 
   /** Counts memory for heads. `deltaKib` is negative to free it. */
@@ -176,6 +203,7 @@ export class NodeLoad {
   /** Returns the counters, and updates what other threads know of this one. Call it periodically. */
   report(): LoadCounts {
     this.#publishUnits()
+    this.#publishThrottled()
     for (const node of this.#streams.keys()) {
       if (this.#publishStreams(node) === 0) this.#streams.delete(node)
     }
@@ -191,6 +219,17 @@ export class NodeLoad {
   /** A request to another node or over HTTP/2 has no socket, and an idle socket has no permit. */
   get #ownUnits(): number {
     return Math.max(this.#heldUnits, this.#deps.countSockets())
+  }
+
+  /** Also ends the throttling that has expired. */
+  #publishThrottled(): void {
+    for (const [sourceKey, untilMs] of this.#throttledUntilMs) {
+      if (this.#deps.clock.monotonicMs() < untilMs) continue
+      this.#throttledUntilMs.delete(sourceKey)
+      this.counts.add(countTables.throttled, sourceKey, -1)
+    }
+    this.counts.setOwnTotal(totalCells.throttled, this.#throttledUntilMs.size)
+    this.#hasThrottled = this.counts.total(totalCells.throttled) > 0
   }
 
   #publishUnits(): void {

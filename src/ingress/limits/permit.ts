@@ -16,6 +16,8 @@ export class Permit implements Holder {
   sourceKey = 0
   prefixKey = 0
   isProxy = false
+  /** Orders the permits of a thread by their last `begin`. */
+  serial = 0
   readonly #load: NodeLoad
   readonly #scope: number
   #address: string | null = null
@@ -30,10 +32,15 @@ export class Permit implements Holder {
     this.#scope = protocol === 'udp' ? udpScope : 0
   }
 
+  get address(): string {
+    return this.#address ?? ''
+  }
+
   /** Releases what it holds, and from now on counts for the client at `address`. */
   begin(address: string, isProxy: boolean): this {
     this.release()
     this.isProxy = isProxy
+    this.serial = this.#load.nextSerial()
     if (address === this.#address) return this
     const { counts } = this.#load
     const source = sourceKeyOf(address)
@@ -126,6 +133,7 @@ export class Permit implements Holder {
 
   #takeUnit(kind: UnitKind): RefusalReason | null {
     this.addUnit()
+    if (this.#load.exceedsThrottle(this)) return this.#refuse('tcp-memory')
     return this.#load.admitsUnit(this, kind) ? null : this.#refuse('source-share')
   }
 
@@ -135,7 +143,7 @@ export class Permit implements Holder {
   }
 
   #refuse(reason: RefusalReason | null): RefusalReason | null {
-    if (reason !== null) this.#load.recordRefusal(reason, this.#address ?? '')
+    if (reason !== null) this.#load.recordRefusal(reason, this.address)
     return reason
   }
 }

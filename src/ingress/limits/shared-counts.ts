@@ -12,13 +12,23 @@ export const countTables = {
   targets: 3,
   /** The connections of each source at each port. */
   connections: 4,
+  /** The stalled downloads of each source, while TCP memory is short. */
+  stalls: 5,
+  /** Not zero for a source that is throttled. */
+  throttled: 6,
 } as const
 
 /** One of `countTables`. */
 export type CountTable = (typeof countTables)[keyof typeof countTables]
 
 /** The cells that hold exact totals. The cells of `portCell` follow them. */
-export const totalCells = { units: 0, headKib: 1 } as const
+export const totalCells = {
+  units: 0,
+  headKib: 1,
+  stalls: 2,
+  heaviestStalls: 3,
+  throttled: 4,
+} as const
 
 const firstPortCell = 16
 const firstSketchCell = firstPortCell + 2 * 65_536
@@ -108,6 +118,11 @@ export class SharedCounts {
   /** Replaces this thread's part of an exact total. */
   setOwnTotal(cell: number, value: number): void {
     this.#own[cell] = value
+  }
+
+  /** Returns the largest part that a thread has of a total. */
+  max(cell: number): number {
+    return Math.max(...this.#all.map((cells) => Atomics.load(cells, cell)))
   }
 
   total(cell: number): number {

@@ -1,5 +1,6 @@
 import type { ListenSpec } from '#platform/io/loop.ts'
 import { formatPort } from '#wire/ingress-message.ts'
+import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { bindKey, type BindAddress, type PortKey } from './bind-address.ts'
 
 /** Serves one published TCP or UDP port, on any number of addresses. */
@@ -12,6 +13,8 @@ export interface PortListener {
   onRoutesChanged(): void
   /** Closes connections that have no route yet, if their sources hold too much of a nearly full node. */
   shedIdle?(): void
+  /** Returns its TCP connections whose data waits for the client, without those of the HTTP proxy. */
+  listWaiting?(): WaitingDownload[]
   /** Aborts its connections or flows, and stops its timers. */
   stop(): void
 }
@@ -88,6 +91,10 @@ export class ListenerManager {
 
   shedIdle(): void {
     for (const { listener } of this.#ports.values()) listener.shedIdle?.()
+  }
+
+  listWaiting(): WaitingDownload[] {
+    return [...this.#ports.values()].flatMap(({ listener }) => listener.listWaiting?.() ?? [])
   }
 
   /** Stops listening, and aborts all connections. */

@@ -6,6 +6,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
+import type { TcpMemory } from '#platform/io/tcp-memory.ts'
 import { Overlay } from '../overlay/overlay.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -21,6 +22,7 @@ import type { GatewayError } from '../http/exchange/http-context.ts'
 import type { IngressCapacity } from '../limits/capacity.ts'
 import { NodeLoad } from '../limits/node-load.ts'
 import type { SharedCounts } from '../limits/shared-counts.ts'
+import { StalledDownloads } from '../limits/stalled-downloads.ts'
 import {
   bindKey,
   dataPathAddress,
@@ -39,6 +41,7 @@ import { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import type { TlsProvider } from '../tls/tls-codec.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { maxLinkStreams } from '../tunnel/peer-link.ts'
+import { pressureTask } from '../tunnel/tunnel-frame.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { maxStreamsPerPeer, TunnelServer } from '../tunnel/tunnel-server.ts'
 import type { DatagramLoop } from '../datagram/datagram-loop.ts'
@@ -66,6 +69,8 @@ export interface IngressWorkerDeps {
   readonly counts: SharedCounts
   readonly capacity: IngressCapacity
   readonly buckets: BucketTable
+  /** Without it, the node never has pressure on its TCP memory. */
+  readonly readTcpMemory?: () => TcpMemory | null
   /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
 }
@@ -103,6 +108,7 @@ export class IngressWorker {
   readonly #overlay: Overlay
   readonly #health: HealthChecker
   readonly #drains: DrainTracker
+  readonly #stalls: StalledDownloads
   readonly #accessLog: AccessLog
   readonly #warningThrottle: LogThrottle
   /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
@@ -134,6 +140,7 @@ export class IngressWorker {
       onExhausted: (resource) => this.#warnExhausted(resource),
     })
     this.load = this.#createLoad(localDialer)
+    this.#stalls = this.#createStalls()
     this.#tunnelPool = new TunnelPool({
       ...tunnelDeps,
       random,
@@ -141,6 +148,7 @@ export class IngressWorker {
       timeoutMs: () => tunnelTimeoutMs(routes.table),
       onReachable: () => routes.notifyWaiters(),
       onDrain: (node, task) => {
+        if (task === pressureTask) return this.#stalls.onPeerPressure(node)
         routes.markRemoteDraining(node, task)
         this.#onRoutesChanged()
       },
@@ -190,6 +198,7 @@ export class IngressWorker {
     this.#cancelCounters = clock.every(countersIntervalMs, () => {
       this.reportCounters()
       this.#shedIdle()
+      this.#stalls.check()
     })
   }
 
@@ -284,6 +293,14 @@ export class IngressWorker {
         })
       },
       onRefused: (reason, source) => this.#warnRefused(reason, source),
+    })
+  }
+
+  #createStalls(): StalledDownloads {
+    return new StalledDownloads(this.load, {
+      readMemory: () => (this.openConnections > 0 ? (this.#deps.readTcpMemory?.() ?? null) : null),
+      listWaiting: () => [...this.#http.listWaiting(), ...this.#listeners.listWaiting()],
+      notifyPeers: () => this.#tunnelServer.reportPressure(),
     })
   }
 

@@ -9,6 +9,7 @@ import type { IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { Permit } from '../limits/permit.ts'
+import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import type { ClientKey } from '../listener/connection-limiter.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {
@@ -79,6 +80,14 @@ export class Relay
 
   countIdleTicks(): number {
     return this.#copy?.countIdleTicks() ?? 0
+  }
+
+  /** Returns null unless data waits for the client. */
+  asWaiting(): WaitingDownload | null {
+    const { stream, permit } = this.client
+    if (stream.isBacklogged !== true) return null
+    const node = this.#connector.endpoint?.node ?? null
+    return { permit, ackedBytes: stream.ackedBytes, node, reset: () => this.reset() }
   }
 
   /** Aborts both connections. */

@@ -11,6 +11,7 @@ import { EntryConnection, type EntryConnectionDeps } from '../entry-point/entry-
 import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import { Permit } from '../limits/permit.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
+import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
@@ -95,6 +96,10 @@ export class TcpListener implements PortListener {
     for (const connection of this.#unrouted) {
       if (this.#deps.load.shouldShed(connection.clientHost)) connection.reset()
     }
+  }
+
+  listWaiting(): WaitingDownload[] {
+    return [...this.#relays].flatMap((relay) => relay.asWaiting() ?? [])
   }
 
   /** HTTP connections are reset by their connection manager. */

@@ -251,6 +251,10 @@ export class DownstreamTlsStream extends TlsStream<ClientStream> implements Clie
     return this.transport.localAddress
   }
 
+  get isBacklogged(): boolean {
+    return this.transport.isBacklogged === true
+  }
+
   close(): void {
     this.shutdown()
     this.endAfterFlush(() => this.transport.close())

@@ -48,6 +48,12 @@ export const bulkTokenBytes = 16
  */
 export const goawayTask = '.goaway'
 
+/**
+ * DRAIN for this name means that the accepting node is short of TCP memory. The dialling side knows the
+ * clients, so it chooses the stalled streams that end. Version 0.6 ignores it, like any unknown task.
+ */
+export const pressureTask = '.pressure'
+
 /** A value of `frameType`. */
 export type FrameType = (typeof frameType)[keyof typeof frameType]
 

@@ -17,7 +17,7 @@ import type { RouteIndex } from '../upstream/route-index.ts'
 import { BulkAcceptor } from './bulk-setup.ts'
 import type { WindowPool } from './flow-control.ts'
 import { acceptInboundFlow, type TunnelFlow } from './tunnel-flow.ts'
-import { goawayTask } from './tunnel-frame.ts'
+import { goawayTask, pressureTask } from './tunnel-frame.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
 
@@ -180,6 +180,11 @@ export class TunnelServer implements ChannelAcceptor {
   /** Asks every peer to move to a new tunnel. Until it has, its new streams are still served. */
   requestRedial(): void {
     for (const { tunnel } of this.#tunnels) tunnel.drain(goawayTask)
+  }
+
+  /** Tells the peers that have streams that this node is short of TCP memory. */
+  reportPressure(): void {
+    for (const { tunnel } of this.#tunnels) if (tunnel.openStreams > 0) tunnel.drain(pressureTask)
   }
 
   /** Like `requestRedial`, but also for the tunnels that are accepted later. */

@@ -37,6 +37,11 @@ function describe(reason: string, bound: LoadObservation['bound']): [string, str
         'refused large request heads for lack of memory',
         'if the traffic is wanted, raise `max-header-memory`',
       ]
+    case 'tcp-memory':
+      return [
+        'ended stalled downloads for lack of TCP memory',
+        'if the traffic is wanted, add memory or raise `net.ipv4.tcp_mem`, also on the nodes of the tasks',
+      ]
     default:
       return null
   }

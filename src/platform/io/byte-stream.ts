@@ -64,6 +64,8 @@ export interface ClientStream extends ByteStream {
   /** The address that the client connected to. The first read may cost a system call. */
   readonly localAddress: Address
   readonly scheme: Scheme
+  /** Whether data waits in the kernel for the client to read. It costs a system call. */
+  readonly isBacklogged?: boolean
   /** Closes after everything that was sent, and discards further input. No event follows. */
   close(): void
 }

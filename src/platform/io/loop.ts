@@ -91,6 +91,8 @@ export interface Loop {
    * reader from a stalled one long before `onDrained`. It costs a system call.
    */
   ackedBytes(conn: Conn): number
+  /** Returns the bytes that wait in the kernel to be sent. It costs a system call. */
+  unsentBytes(conn: Conn): number
   /** Null if the connection is closed, or without native calls. It costs a system call. */
   congestionState(conn: Conn): CongestionState | null
   /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */

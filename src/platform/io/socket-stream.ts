@@ -157,6 +157,10 @@ export class DownstreamSocket extends SocketStream implements ClientStream {
     return (this.#local ??= this.#header?.destination ?? this.loop.localAddress(this.conn))
   }
 
+  get isBacklogged(): boolean {
+    return this.loop.unsentBytes(this.conn) > 0
+  }
+
   override pause(): void {
     this.#isPaused = true
     super.pause()

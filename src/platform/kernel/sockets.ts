@@ -51,6 +51,11 @@ export const keepAliveSeconds = 15
 const maxCachedHosts = 1024
 const keepAliveIntervalSeconds = 1
 const keepAliveCount = 10
+/**
+ * What may wait unsent in an accepted socket. Without a limit, a client that stalls holds 4 MiB. A
+ * quarter of this value costs a fast download about 20 % more CPU time.
+ */
+export const maxUnsentBytes = 1024 * 1024
 
 /** Where and how to listen. */
 export interface ListenSpec extends HostPort {
@@ -278,6 +283,11 @@ export class Sockets {
     return this.#readTcpInfo(fd) ? Number(this.#info[tcpInfo.acked]) : 0
   }
 
+  /** Returns the number of bytes that the kernel has taken and not yet sent (`tcpi_notsent_bytes`). */
+  unsentBytes(fd: number): number {
+    return this.#readTcpInfo(fd) ? Number((this.#info[tcpInfo.notSent] ?? 0n) & low32Bits) : 0
+  }
+
   /** Returns null if `fd` is not a TCP socket. */
   congestionState(fd: number): CongestionState | null {
     if (!this.#readTcpInfo(fd)) return null
@@ -351,7 +361,8 @@ export class Sockets {
   }
 
   #listenOn(fd: number, backlog: number): OpenResult {
-    // Accepted sockets inherit both options.
+    // Accepted sockets inherit these options.
+    this.limitUnsent(fd, maxUnsentBytes)
     this.setNoDelay(fd)
     this.enableKeepAlive(fd)
     return this.#calls.listen(fd, backlog) === 0 ? { fd } : this.#closeAfterError(fd)

@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import type { TcpMemory } from '#platform/io/tcp-memory.ts'
 import { bindKey, type BindAddress } from '#ingress/listener/bind-address.ts'
 import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { IngressWorker } from '#ingress/process/ingress-worker.ts'
@@ -31,6 +32,8 @@ export class TestNode {
   readonly messages: FromWorker[] = []
   readonly worker: IngressWorker
   readonly loop: Loop
+  /** What the worker sees of the kernel. Other tests share the real figures. */
+  readTcpMemory = (): TcpMemory | null => null
   #addresses: readonly BindAddress[] = []
 
   constructor(
@@ -70,6 +73,7 @@ export class TestNode {
         counts: testCounts(),
         capacity: testCapacity,
         buckets: new BucketTable(BucketTable.allocateMemory(64)),
+        readTcpMemory: () => this.readTcpMemory(),
         send: (message) => this.messages.push(message),
       },
     )

@@ -5,6 +5,7 @@ import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-counts.ts'
 import { Permit } from '../../limits/permit.ts'
+import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { isIgnoredPath } from '../../router/ignored-paths.ts'
@@ -234,6 +235,16 @@ export class Exchange
     if (!this.#idleTicks.count(ackedBytes)) return false
     this.#onTimeout()
     return true
+  }
+
+  /** Describes the response, which waits for its client. `resetClient` ends the downstream side. */
+  asWaiting(resetClient: () => void): WaitingDownload {
+    const reset = (): void => {
+      this.abort('client-timeout')
+      resetClient()
+    }
+    const { ackedBytes } = this.#downstream.connection
+    return { permit: this.permit, ackedBytes, node: this.#connector.endpoint?.node ?? null, reset }
   }
 
   /** Retries an unanswered request to one of `nodes`, if that is safe and another task can take it. */

@@ -3,6 +3,7 @@ import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { Permit } from '../../limits/permit.ts'
+import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange/exchange.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
@@ -120,6 +121,11 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   get idleClient(): string | null {
     const isIdle = this.#state === 'idle' || this.#state === 'head' || this.#state === 'lingering'
     return isIdle ? this.peer.address : null
+  }
+
+  listWaiting(): WaitingDownload[] {
+    const isWaiting = this.isSendBlocked || this.connection.isBacklogged === true
+    return isWaiting ? [this.#exchange.asWaiting(() => this.reset())] : []
   }
 
   closeIdle(): void {

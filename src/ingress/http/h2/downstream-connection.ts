@@ -3,6 +3,7 @@ import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { Permit } from '../../limits/permit.ts'
+import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
@@ -57,7 +58,7 @@ export class Http2DownstreamConnection
   #stateSinceMs = 0
   /** The highest stream that was passed to an exchange. */
   #lastAcceptedId = 0
-  /** The memory of an incomplete header block. Null until a block spans several frames. */
+  /** The memory of an incomplete header block. Null until `#ownPermit` is used. */
   #blockPermit: Permit | null = null
 
   constructor(
@@ -94,6 +95,14 @@ export class Http2DownstreamConnection
 
   get idleClient(): string | null {
     return this.streams.size === 0 && this.#state !== 'closed' ? this.peer.address : null
+  }
+
+  /** Without a stream that waits, the connection itself may hold complete responses. */
+  listWaiting(): WaitingDownload[] {
+    const waiting = [...this.streams.values()].flatMap((stream) => stream.asWaiting() ?? [])
+    if (waiting.length > 0 || this.client.isBacklogged !== true) return waiting
+    const { ackedBytes } = this.client
+    return [{ permit: this.#ownPermit, ackedBytes, node: null, reset: () => this.reset() }]
   }
 
   closeIdle(): void {
@@ -181,10 +190,8 @@ export class Http2DownstreamConnection
       this.#blockPermit?.release()
       return true
     }
-    const { address, isTrusted } = this.peer
-    this.#blockPermit ??= new Permit(this.context.deps.load).begin(address, isTrusted)
     const { maxHeadMemoryBytes } = this.listener.options
-    return this.#blockPermit.takeHead(bytes, maxHeadMemoryBytes, 'blocks') === null
+    return this.#ownPermit.takeHead(bytes, maxHeadMemoryBytes, 'blocks') === null
   }
 
   protected onUnknownHeaders(id: number, fields: DecodedFields, endsStream: boolean): void {
@@ -226,6 +233,11 @@ export class Http2DownstreamConnection
     this.writer.goAway(this.#lastAcceptedId, errorCode, error)
     this.#shutdown('failed', failedLingerMs)
     this.client.pause()
+  }
+
+  get #ownPermit(): Permit {
+    const { address, isTrusted } = this.peer
+    return (this.#blockPermit ??= new Permit(this.context.deps.load).begin(address, isTrusted))
   }
 
   /** Only a request ends the idle time. PING does not, nor does an incomplete header block. */

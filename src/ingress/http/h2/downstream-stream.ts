@@ -2,6 +2,7 @@ import { assert } from '#mesh/base/assert.ts'
 import type { ClientStream, Scheme } from '#platform/io/byte-stream.ts'
 import type { Address, Slab } from '#platform/io/loop.ts'
 import { Permit } from '../../limits/permit.ts'
+import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange/exchange.ts'
 import { RequestParser } from '../h1/request-parser.ts'
@@ -134,6 +135,12 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
     this.#exchange.leaveSilentNodes(nodes)
+  }
+
+  /** Returns null unless its response waits for the client and still holds a stream to the task. */
+  asWaiting(): WaitingDownload | null {
+    if (this.#state !== 'exchange' || !this.isSendBlocked) return null
+    return this.#exchange.asWaiting(() => this.#abort(errorCodes.enhanceYourCalm))
   }
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {

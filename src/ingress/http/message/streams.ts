@@ -4,6 +4,7 @@ import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 import type { ByteStream, ClientStream } from '#platform/io/byte-stream.ts'
 import type { Indexed } from '#platform/io/indexed-set.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
 import type { DirectResponse } from './local-reply.ts'
@@ -29,6 +30,8 @@ export interface DownstreamCodec extends Indexed {
   leaveSilentNodes(nodes: ReadonlySet<string>): void
   /** The client's address while the connection has no request in progress, and otherwise null. */
   readonly idleClient: string | null
+  /** Returns its responses whose data waits for the client. */
+  listWaiting(): WaitingDownload[]
   /** Ends an idle connection at once. The client still gets what was sent. */
   closeIdle(): void
   /** Call this after the worker has begun to drain. */

@@ -215,6 +215,11 @@ export class NodeLoop implements Loop {
     return this.#connections.find(conn)?.ackedBytes ?? 0
   }
 
+  unsentBytes(conn: Conn): number {
+    const connection = this.#connections.find(conn)
+    return nativeSockets()?.unsentBytes(connection?.fd ?? -1) ?? connection?.queuedBytes ?? 0
+  }
+
   congestionState(conn: Conn): CongestionState | null {
     return nativeSockets()?.congestionState(this.#connections.find(conn)?.fd ?? -1) ?? null
   }

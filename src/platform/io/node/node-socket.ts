@@ -2,6 +2,7 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { assert } from '#mesh/base/assert.ts'
 import {
   keepAliveSeconds,
+  maxUnsentBytes,
   Sockets,
   type PeerProcess,
   type TransparentSource,
@@ -72,7 +73,8 @@ export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Serve
   server.on('listening', () => {
     const listener = handleOf(server)
     assert(listener !== null, 'a listening server has a handle')
-    // Accepted sockets inherit both options, which saves five system calls for each.
+    // Accepted sockets inherit these options, which saves six system calls for each.
+    nativeSockets()?.limitUnsent(listener.fd, maxUnsentBytes)
     listener.setNoDelay(true)
     listener.setKeepAlive(true, keepAliveSeconds)
     listener.onconnection = (errno, client) => {

@@ -78,6 +78,7 @@ export class RingConnection implements OpTarget {
   sendingBytes = 0
   remote: Address | null = null
   splice: SpliceState | null = null
+  wasSpliceTarget = false
   /** A connection that waits to splice into this one until the send queue is empty. */
   waitingSource: RingConnection | null = null
   cancelTimeout = noop

@@ -217,6 +217,9 @@ export class RingLoop implements Loop, RingEvents {
     const target = this.#connections.find(to)
     if (source === null || target === null || source.splice !== null) return
     if (target.errno !== 0) return
+    // With `maxUnsentBytes`, a splice takes about 10 % more CPU time. 0 restores the system's default.
+    if (!target.wasSpliceTarget) this.#sockets.limitUnsent(target.fd, 0)
+    target.wasSpliceTarget = true
     source.splice = { target, onSpliced, pipe: null, isLast: false }
   }
 
@@ -256,6 +259,10 @@ export class RingLoop implements Loop, RingEvents {
 
   ackedBytes(conn: Conn): number {
     return this.#sockets.ackedBytes(this.#connections.find(conn)?.fd ?? -1)
+  }
+
+  unsentBytes(conn: Conn): number {
+    return this.#sockets.unsentBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
   congestionState(conn: Conn): CongestionState | null {

@@ -1,0 +1,30 @@
+// The kernel's memory for the buffers of all TCP sockets, of all network namespaces. See tcp(7).
+
+import { totalmem } from 'node:os'
+import { readProcFile } from '../kernel/syscalls.ts'
+
+/** The use of TCP memory. */
+export interface TcpMemory {
+  readonly usedBytes: number
+  /** From here on, the kernel shrinks the buffers of all connections. */
+  readonly pressureBytes: number
+}
+
+let pageBytes: number | undefined
+
+/** Returns null if `/proc` does not show it. */
+export function readTcpMemory(): TcpMemory | null {
+  const used = /^TCP:.* mem (\d+)/m.exec(readProcFile('/proc/self/net/sockstat') ?? '')?.[1]
+  if (used === undefined) return null
+  pageBytes ??= measurePageBytes()
+  const pressure = readProcFile('/proc/sys/net/ipv4/tcp_mem')?.split(/\s/)[1]
+  // Only the first network namespace shows the setting. Its default is a sixteenth of the memory.
+  const pressureBytes = pressure === undefined ? totalmem() / 16 : Number(pressure) * pageBytes
+  return { usedBytes: Number(used) * pageBytes, pressureBytes }
+}
+
+/** Compares the resident size in bytes and in pages. Kernels for arm64 have pages of 4 to 64 KiB. */
+function measurePageBytes(): number {
+  const pages = Number(readProcFile('/proc/self/statm')?.split(' ')[1])
+  return 2 ** Math.round(Math.log2(process.memoryUsage.rss() / pages)) || 4096
+}
