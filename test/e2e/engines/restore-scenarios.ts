@@ -17,7 +17,17 @@ const inTask = async (fixture: EngineFixture, script: string): Promise<string> =
 
 const content = 'cat /data/value; sha256sum -c /data/sum; stat -c %u:%g /data'
 
-/** Gives n3 a volume with a backup on n1. It runs before n3 is lost. */
+/** Changes the role of n3, and waits until that node itself acts on it. */
+async function setRole({ machines }: EngineFixture, command: 'promote' | 'demote'): Promise<void> {
+  const [first, , third] = machines
+  await ok(first, 'node', command, 'n3')
+  await waitFor(`n3 has followed the ${command} command`, async () => {
+    const { code, stdout } = await third.daemon.meshctl('node', 'ls', '--format={{.ManagerStatus}}')
+    return command === 'demote' ? code !== 0 : stdout.match(/Leader|Reachable/g)?.length === 3
+  })
+}
+
+/** Gives n3 a volume with a backup on n1. n3 is a worker meanwhile, and so uses the proxy. It runs before n3 is lost. */
 export const restoreScenario: Scenario = {
   name: 'a restore replaces the data of a volume by that of its backup',
   only: 'docker',
@@ -30,12 +40,14 @@ export const restoreScenario: Scenario = {
     await inTask(fixture, `${fill}; echo saved >/data/value; chown 70:71 /data`)
     // A schedule that is far away leaves every backup to the test.
     await ok(first, 'backup', 'target', 'add', 'spare', 'node:n1', '--schedule', '0 0 29 2 *')
+    await setRole(fixture, 'demote')
     await ok(first, 'backup', 'run', 'saved')
 
     await inTask(fixture, 'echo damaged >/data/value; rm /data/blob')
     await ok(first, 'volume', 'restore', 'saved', '--yes')
     assert.equal(await eventually(() => inTask(fixture, content)), 'saved\n/data/blob: OK\n70:71')
     await inTask(fixture, 'echo unsaved >/data/value')
+    await setRole(fixture, 'promote')
   },
 }
 
