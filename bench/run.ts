@@ -4,6 +4,7 @@
  */
 import { availableParallelism, loadavg } from 'node:os'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
+import { measureBackup } from './backup.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
 import { measureFootprint } from './footprint.ts'
@@ -58,6 +59,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   stack: (options) => measureStack({ rounds: 5, ...options }),
   image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
+  backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
   wake: (options) => measureWake({ rounds: 7, ...options }),
 }
 
