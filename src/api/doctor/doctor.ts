@@ -113,6 +113,10 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       error,
     })
     .exactOptional(),
+  programs: z
+    .object({ hasFilter: z.boolean(), hasLandlock: z.boolean(), hasMounts: z.boolean() })
+    .nullable()
+    .exactOptional(),
   exposedTokenFile: text.exactOptional(),
   mtu: z
     .object({

@@ -1,7 +1,8 @@
-// The rules for the privileges of each node's ingress process.
+// The rules for the privileges of each node's ingress process, and of its programs for volumes.
 import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
-import { observedNodes, type Examination, type IngressPrivileges } from './observations.ts'
+import { observedNodes } from './observations.ts'
+import type { Examination, IngressPrivileges, NodeObservation } from './observations.ts'
 import { listOf, mergeProblems, namesOf, type Finding } from './report.ts'
 
 const privilegesOf = (examination: Examination) =>
@@ -44,11 +45,40 @@ function checkTokens(examination: Examination): Finding[] {
 /** Lists the active protections, for each group of nodes that have the same. */
 function summarize(examination: Examination): CheckSummary {
   const all = privilegesOf(examination)
-  const groups = [...Map.groupBy(all, describe)].map(([text, nodes]) =>
+  const programs = observedNodes(examination).flatMap(({ name, observation }) =>
+    observation.programs === undefined ? [] : { name, active: observation.programs },
+  )
+  const text = [
+    describeGroups(all, describe) || 'no ingress was observed',
+    describeGroups(programs, ({ active }) => describePrograms(active)),
+  ]
+    .filter(Boolean)
+    .join('; ')
+  return all.some(({ isMeantConfined }) => isMeantConfined) ? text : { skipped: text }
+}
+
+function describeGroups<Member extends { readonly name: string }>(
+  all: readonly Member[],
+  textOf: (member: Member) => string,
+): string {
+  const groups = [...Map.groupBy(all, textOf)].map(([text, nodes]) =>
     nodes.length === all.length ? text : `${listOf(namesOf(nodes))}: ${text}`,
   )
-  const text = groups.join('; ') || 'no ingress was observed'
-  return all.some(({ isMeantConfined }) => isMeantConfined) ? text : { skipped: text }
+  return groups.join('; ')
+}
+
+function describePrograms(active: NodeObservation['programs']): string {
+  if (!active) return 'rsync, restic and rclone cannot be confined'
+  const protections = Object.entries({
+    no_new_privs: true,
+    seccomp: active.hasFilter,
+    Landlock: active.hasLandlock,
+    'read-only mounts': active.hasMounts,
+  })
+  const named = (isActive: boolean): string[] =>
+    protections.flatMap(([name, state]) => (state === isActive ? name : []))
+  const missing = named(false).length > 0 ? ` (no ${named(false).join(', no ')})` : ''
+  return `rsync, restic and rclone have ${named(true).join(', ')}${missing}`
 }
 
 function describe(ingress: IngressPrivileges): string {

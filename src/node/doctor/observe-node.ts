@@ -9,6 +9,7 @@ import type {
   EngineDefect,
   NodeObservation,
 } from '#model/diagnosis/observations.ts'
+import { probeProtections } from '#platform/runtime/run-program.ts'
 import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
 import { isRootless } from '../containers/dockerd-settings.ts'
@@ -36,6 +37,7 @@ const catchUpPollMs = 100
  * 10 s.
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
+  const programs = probeProtections()
   const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
     await Promise.all([
       observeEngineAndDisks(parts),
@@ -71,6 +73,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     mtu,
     firewall,
     routingFaults,
+    programs: await programs,
     load: parts.load?.(),
     ...(ingress && { ingress }),
     ...(exposedTokenFile && { exposedTokenFile }),

@@ -85,12 +85,21 @@ function launcherFor(job: ProgramJob | undefined): string[] {
   return [process.execPath, '--no-warnings', entryScripts.programLauncher, JSON.stringify(job)]
 }
 
-/** Starts the launcher without a program, and returns what it has applied. Null if it does not work. */
+/** Without the cache, the launcher of a checkout needs three times as long. */
+function launcherVariables(): Record<string, string> {
+  const cache = process.env['NODE_COMPILE_CACHE']
+  return cache === undefined ? {} : { NODE_COMPILE_CACHE: cache }
+}
+
+let protections: JobProtections | null = null
+
+/** Returns what the launcher applies on this node, or null if it does not work. It keeps a success. */
 export async function probeProtections(): Promise<JobProtections | null> {
   const [node, ...args] = launcherFor({ access: 'copy' })
-  if (node === undefined) return null
-  const { output } = await runProgram(node, args, { isBrief: true, timeoutMs: probeTimeoutMs })
-  return parseJsonObject(String(output)) as JobProtections | null
+  if (node === undefined || protections !== null) return protections
+  const options = { isBrief: true, timeoutMs: probeTimeoutMs, env: launcherVariables() }
+  const { output } = await runProgram(node, args, options)
+  return (protections = parseJsonObject(String(output)) as JobProtections | null)
 }
 
 /**
@@ -105,8 +114,7 @@ export async function runProgram(
   options: ProgramOptions = {},
 ): Promise<ProgramExit> {
   const { signal, cwd, isBrief = false } = options
-  // Without the cache, the launcher of a checkout needs three times as long.
-  const cache = options.job && { NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] }
+  const cache = options.job && launcherVariables()
   const env = { PATH: searchPath(), LC_ALL: 'C', ...cache, ...options.env }
   const path = isBrief ? name : await findProgram(name, env.PATH)
   const prefix = isBrief || path === null ? [] : await parentDeathPrefix()

@@ -108,6 +108,22 @@ test('the protections of each ingress are listed, and only an unwanted root is a
   )
 })
 
+test('the protections of rsync, restic and rclone are listed', () => {
+  const programs = { hasFilter: true, hasLandlock: true, hasMounts: true }
+  const observations = {
+    n1: { programs },
+    n2: { programs: { ...programs, hasLandlock: false, hasMounts: false } },
+    n3: { programs: null },
+  }
+  const { Summary = '' } =
+    reportOf({ observations }).Checks.find(({ Name }) => Name === 'confinement') ?? {}
+  assert.deepEqual(Summary.split('; ').slice(1), [
+    'n1: rsync, restic and rclone have no_new_privs, seccomp, Landlock, read-only mounts',
+    'n2: rsync, restic and rclone have no_new_privs, seccomp (no Landlock, no read-only mounts)',
+    'n3: rsync, restic and rclone cannot be confined',
+  ])
+})
+
 test('a join token that other users can read is a warning', () => {
   const { Findings } = reportOf({ observations: { n2: { exposedTokenFile: '/etc/m.yaml' } } })
   assert.deepEqual(
