@@ -2,6 +2,7 @@
 // names are wire names, because the ingress may be of an older build than the daemon.
 
 import * as z from 'zod'
+import { maxFigure } from '#model/stats/sum-counts.ts'
 import { latencyBuckets } from '#model/traffic/figures.ts'
 
 /** The id of the series that sums everything beyond a cardinality limit. */
@@ -158,7 +159,10 @@ export function parseListenerKey(id: string): SeriesKey | null {
   return { serviceId, protocol, port: Number(port), task }
 }
 
-const count = z.number().min(0)
+/** Validates a counter, a gauge or a rate that an ingress or another node reports. */
+export const figureSchema = z.number().min(0).max(maxFigure)
+
+const count = figureSchema
 const counts = (length: number) => z.array(count).length(length).readonly()
 
 const trafficCount = z.object({

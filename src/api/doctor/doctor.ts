@@ -21,7 +21,7 @@ import { networksOf } from '#model/network.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
-import { loadCountsSchema } from '#wire/ingress-counts.ts'
+import { figureSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -130,8 +130,8 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
 
 /** The times are the node's wall clock when it received the request, and when it responded. */
 const responseSchema = z.object({
-  startedAtMs: z.number(),
-  endedAtMs: z.number(),
+  startedAtMs: figureSchema,
+  endedAtMs: figureSchema,
   observation: observationSchema,
 })
 

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { IngressPort } from '#model/observed.ts'
 import type { ApiIngressPort, IngressReport } from '#model/responses/extensions.ts'
-import type { KeyedHttpCount } from '#wire/ingress-counts.ts'
+import { figureSchema, type KeyedHttpCount } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
@@ -24,11 +24,11 @@ export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
     .array(
       z.object({
         Name: z.string(),
-        Requests: z.number(),
-        InFlight: z.number(),
-        Retries: z.number(),
-        Responses: z.array(z.number()),
-        LatencySumMs: z.number(),
+        Requests: figureSchema,
+        InFlight: figureSchema,
+        Retries: figureSchema,
+        Responses: z.array(figureSchema),
+        LatencySumMs: figureSchema,
       }),
     )
     .exactOptional(),

@@ -3,11 +3,11 @@ import * as z from 'zod'
 import { loadField, rounded, type Load } from '#model/stats/load.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
 import type { NodeUsage } from '#node/usage/usage-sampler.ts'
+import { figureSchema as amount } from '#wire/ingress-counts.ts'
 
 /** The steps of the history that `ServiceStats.Trend` has. */
 const trendSteps = 30
 
-const amount = z.number().min(0)
 const amounts = z.array(amount).max(64).readonly()
 const usage = z.object({ Cpus: amount.nullable(), MemoryBytes: amount })
 const byId = <Value extends z.ZodType>(value: Value) =>

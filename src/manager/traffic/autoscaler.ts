@@ -1,13 +1,14 @@
 // Chooses the number of replicas from the load of a service.
 import { scaleMetrics, type ScaleMetric } from '#model/labels/traffic-labels.ts'
+import { maxFigure } from '#model/stats/sum-counts.ts'
 import type { ServiceLoad } from '#model/traffic/figures.ts'
 
 /** One round of figures about a service. */
 export interface ScaleRound {
   /** The time since the last round. */
   readonly elapsedMs: number
-  /** The increase of the counters in that time, and the current gauges. */
-  readonly load: ServiceLoad
+  /** By node id: the increase of the counters in that time, and the current gauges. */
+  readonly loads: ReadonlyMap<string, ServiceLoad>
   readonly overlayConnections: number
   /** The CPU that all tasks use, in cores. Null if it is unknown, or says nothing now. */
   readonly cpus: number | null
@@ -48,8 +49,8 @@ interface Sample {
   readonly atMs: number
   readonly durationMs: number
   readonly loads: Readonly<Record<ScaleMetric, number | null>>
-  /** The mean time of the requests that ended. Null if none did. */
-  readonly requestMs: number | null
+  /** That of `ScaleRound.loads`. Empty without a target for the concurrency. */
+  readonly byNode: ReadonlyMap<string, ServiceLoad>
 }
 
 /**
@@ -80,30 +81,56 @@ export class Autoscaler {
     return { replicas: Math.max(min, peak.replicas), reason: peak.reason }
   }
 
-  #sample({ elapsedMs, load, overlayConnections, cpus }: ScaleRound): Sample {
-    const requests = (1000 * load.requests) / elapsedMs
-    const times = this.#samples.flatMap(({ requestMs }) => requestMs ?? []).sort((a, b) => a - b)
-    const usualMs = times[times.length >> 1]
-    // Requests in flight include the queue. More tasks do not help against a stalled database.
-    // Long requests arrive in few rounds, so the limit also follows the mean rate.
-    const rate = Math.max(requests, this.#mean('requests', stableWindowMs))
-    const maxInFlight = usualMs === undefined ? Infinity : (2 * rate * usualMs) / 1000
-    const concurrency = Math.min(load.inFlight, maxInFlight)
-    const connections = load.open + load.inFlight + overlayConnections
+  #sample({ elapsedMs, loads, overlayConnections, cpus, targets }: ScaleRound): Sample {
+    const byNode = targets.concurrency === undefined ? new Map<string, ServiceLoad>() : loads
+    let requests = 0
+    let inFlight = 0
+    let open = overlayConnections
+    let maxInFlight = 0
+    for (const [node, load] of loads) {
+      const rate = (1000 * load.requests) / elapsedMs
+      requests += rate
+      inFlight += load.inFlight
+      open += load.open
+      if (byNode.has(node)) maxInFlight += this.#maxInFlight(node, rate) ?? load.inFlight
+    }
+    const concurrency = Math.min(inFlight, maxInFlight)
     return {
       atMs: this.#nowMs,
       durationMs: elapsedMs,
-      loads: { requests, concurrency, connections, cpu: cpus },
-      requestMs: load.finished === 0 ? null : load.busyMs / load.finished,
+      loads: { requests, concurrency, connections: open + inFlight, cpu: cpus },
+      byNode,
     }
+  }
+
+  /**
+   * Returns twice the requests in flight that a node's rate and usual request time explain, or null if
+   * it has finished no request. More are a queue, and more tasks do not help against a stalled
+   * database. With one time for all nodes, a node that reports short requests would lower the limit of the others.
+   */
+  #maxInFlight(node: string, rate: number): number | null {
+    const times = this.#samples
+      .flatMap(({ byNode }) => byNode.get(node) ?? [])
+      .flatMap(({ busyMs, finished }) =>
+        finished > 0 ? Math.min(maxFigure, busyMs / finished) : [],
+      )
+      .sort((a, b) => a - b)
+    const usualMs = times[times.length >> 1]
+    if (usualMs === undefined) return null
+    // Long requests arrive in few rounds, so the limit also follows the mean rate.
+    const meanRate = this.#mean(
+      stableWindowMs,
+      ({ byNode, durationMs }) => (1000 * (byNode.get(node)?.requests ?? 0)) / durationMs,
+    )
+    return (2 * Math.max(rate, meanRate) * usualMs) / 1000
   }
 
   #highestNeed({ targets, replicas }: ScaleRound): ScaleResult {
     const needs = scaleMetrics.flatMap((metric): ScaleResult | [] => {
       const target = targets[metric]
       if (target === undefined) return []
-      const stable = this.#mean(metric, stableWindowMs)
-      const burst = this.#mean(metric, burstWindowMs)
+      const stable = this.#mean(stableWindowMs, ({ loads }) => loads[metric])
+      const burst = this.#mean(burstWindowMs, ({ loads }) => loads[metric])
       const load = burst > burstFactor * replicas * target ? Math.max(stable, burst) : stable
       const reason = `${toThreeDigits(load)} ${units[metric]}, target ${toThreeDigits(target)} each`
       if (this.#samples.at(-1)?.loads[metric] === null) return { replicas, reason }
@@ -115,11 +142,12 @@ export class Autoscaler {
   }
 
   /** Time without a sample counts as idle, so a few samples add no task. */
-  #mean(metric: ScaleMetric, windowMs: number): number {
+  #mean(windowMs: number, valueOf: (sample: Sample) => number | null): number {
     let sum = 0
-    for (const { atMs, durationMs, loads } of this.#samples) {
+    for (const sample of this.#samples) {
+      const { atMs, durationMs } = sample
       const overlapMs = Math.min(durationMs, atMs - (this.#nowMs - windowMs))
-      if (overlapMs > 0) sum += (loads[metric] ?? 0) * overlapMs
+      if (overlapMs > 0) sum += (valueOf(sample) ?? 0) * overlapMs
     }
     return sum / windowMs
   }

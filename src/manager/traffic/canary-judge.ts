@@ -1,76 +1,43 @@
-// Decides whether a canary is worse than the stable version, and when its step is over.
-import type { CanarySettings, CanaryStep } from '#model/labels/traffic-labels.ts'
-import { addCounts } from '#model/stats/sum-counts.ts'
+// Decides whether a canary has failed, and when its step is over.
+import type { CanaryStep } from '#model/labels/traffic-labels.ts'
+import { addVersionCounts, emptyVersionCount } from '#model/traffic/figures.ts'
 import {
-  compareFigures,
-  countResponses,
-  emptyVersionCount,
-  latencyBucketOf,
-  latencyQuantileMs,
-  toVersionFigures,
-  type VersionCount,
-} from '#model/traffic/figures.ts'
-
-/** The counts of both versions for one period. */
-export type VersionPair = Readonly<Record<'stable' | 'canary', VersionCount>>
+  addPairs,
+  CanaryTest,
+  describePair,
+  sumPairs,
+  type CanaryConditions,
+  type CanaryFigures,
+} from './canary-test.ts'
 
 /** One round of figures about a canary. */
-export interface CanaryRound {
-  /** The time since the last round. */
-  readonly elapsedMs: number
-  readonly counts: VersionPair
-  /** The totals of the stable version since the canary began. */
-  readonly baseline: VersionCount
+export interface CanaryRound extends CanaryConditions {
+  /** Every node, also one without traffic. */
+  readonly nodes: readonly (CanaryFigures & { readonly id: string; readonly name: string })[]
   /** Every node has reported. */
   readonly isComplete: boolean
-  readonly checks: CanarySettings['checks']
-  /** The share that the canary has now. */
-  readonly percent: number
   /** Null while the tasks of the step start. `ageMs` is by the wall clock. */
   readonly step: (CanaryStep & { readonly index: number; readonly ageMs: number }) | null
-  /** The ids of the canary's running tasks. */
-  readonly tasks: readonly string[]
 }
 
 /** What to do with a canary. `reason` has the figures. */
 export type CanaryResult = { readonly kind: 'fail' | 'end-step'; readonly reason: string } | null
 
-const windowMs = 5000
-/** One window adds at most `maxStep`, so it takes five bad ones, and no single burst decides. */
-const maxStep = 2
-const rollbackScore = 9
-/** A canary may be this much worse, as a share of its requests, however good the stable version is. */
-const tolerances = { errors: 0.002, latency: 0.03 }
-/** A slow response takes twice the stable version's p90, and at least this much longer. */
-const minSlowdownMs = 50
-/** The latency of a new task counts only after this time and this many requests. */
-const warmUp = { durationMs: 60_000, requests: 30 }
-/** A canary that fails nearly everything is not given five windows. */
-const outright = { afterMs: 10_000, minErrors: 10, minCanaryRate: 0.8, maxStableRate: 0.1 }
 /** A new leader watches a step for this long, even if its time is over. */
 const minWatchMs = 30_000
 
-const noCounts: VersionPair = { stable: emptyVersionCount(''), canary: emptyVersionCount('') }
-
-/** The requests of one version in a window, and the bad ones among them. */
-interface Outcomes {
-  readonly all: number
-  readonly bad: number
-}
+const noFigures: CanaryFigures = { counts: sumPairs([]), baseline: emptyVersionCount('') }
 
 /**
- * Judges one canary with a CUSUM test (Page 1954) for errors and one for slow responses. A z-test at
- * each look would roll back half of all good releases, and a fixed limit all those that share an
- * outage with the stable version.
+ * Judges one canary. It must pass with the figures of the cluster, with those of each node, and with
+ * those of the cluster without each node. So no node can hide the failures that the others see, even
+ * if each of those has too little traffic to judge by itself.
  */
 export class CanaryJudge {
-  #window = { counts: noCounts, durationMs: 0 }
-  /** The time in which the canary had a share. */
-  #exposure = { counts: noCounts, durationMs: 0 }
-  #step = { index: -1, counts: noCounts, watchedMs: 0 }
-  readonly #scores = { errors: 0, latency: 0 }
-  #tasks: ReadonlySet<string> = new Set()
-  #cold = { durationMs: 0, requests: 0 }
+  readonly #ofCluster = new CanaryTest('cluster')
+  /** By node id. */
+  readonly #ofNodes = new Map<string, Readonly<Record<'alone' | 'without', CanaryTest>>>()
+  #step = { index: -1, counts: noFigures.counts, watchedMs: 0 }
   #failure: string | null = null
 
   /** Takes the next round. A failure is final. */
@@ -81,111 +48,48 @@ export class CanaryJudge {
   }
 
   #test(round: CanaryRound): string | null {
-    const { counts, elapsedMs } = round
-    const extend = (period: { counts: VersionPair; durationMs: number }) => ({
-      counts: addPairs(period.counts, counts),
-      durationMs: period.durationMs + elapsedMs,
-    })
-    this.#exposure = extend(this.#exposure)
-    this.#window = extend(this.#window)
-    const isWarm = this.#warmUp(round)
-    const figures = (): string => `(${describePair(this.#exposure.counts)})`
-    if (this.#failsOutright(round)) return `nearly all requests to the canary failed ${figures()}`
-    if (this.#window.durationMs < windowMs) return null
-    const window = this.#window.counts
-    this.#window = { counts: noCounts, durationMs: 0 }
-    if (this.#score('errors', round, window, errorsOf))
-      return `the canary had more errors than the old version ${figures()}`
-    const p90Ms = latencyQuantileMs(round.baseline, 0.9)
-    if (round.checks === 'errors' || !isWarm || p90Ms === null) return null
-    const firstSlow = latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
-    const slowOf = (count: VersionCount) => ({
-      all: countResponses(count),
-      bad: countResponses(count, firstSlow),
-    })
-    if (!this.#score('latency', round, window, slowOf)) return null
-    return `the canary was slower than the old version ${figures()}`
+    const { nodes } = round
+    // A subtraction from the total would lose the others' counts beside a very large one.
+    const sumsFromEnd = [noFigures]
+    for (const node of nodes.toReversed())
+      sumsFromEnd.push(addFigures(sumsFromEnd.at(-1) ?? noFigures, node))
+    const failure = this.#ofCluster.test({ ...round, ...(sumsFromEnd.pop() ?? noFigures) })
+    if (failure !== null) return failure
+    let earlier = noFigures
+    for (const node of nodes) {
+      const { alone, without } = this.#ofNodes.getOrInsertComputed(node.id, () => ({
+        alone: new CanaryTest('part'),
+        without: new CanaryTest('part'),
+      }))
+      const onNode = alone.test({ ...round, ...node })
+      if (onNode !== null) return `on ${node.name}, ${onNode}`
+      const others = addFigures(earlier, sumsFromEnd.pop() ?? noFigures)
+      const onOthers = without.test({ ...round, ...others })
+      if (onOthers !== null) return `on the nodes other than ${node.name}, ${onOthers}`
+      earlier = addFigures(earlier, node)
+    }
+    return null
   }
 
-  /** Returns whether all tasks were warm during the current window. */
-  #warmUp({ tasks, counts, elapsedMs }: CanaryRound): boolean {
-    const added = tasks.filter((task) => !this.#tasks.has(task)).length
-    this.#tasks = new Set(tasks)
-    const { durationMs, requests } = this.#cold
-    // All tasks share the requests, so each new one has had its part when all have.
-    if (added > 0) this.#cold = { ...warmUp, requests: warmUp.requests * tasks.length }
-    else if (durationMs > 0 || requests > 0)
-      this.#cold = {
-        durationMs: durationMs - elapsedMs,
-        requests: requests - counts.canary.requests,
-      }
-    else return true
-    return false
-  }
-
-  #failsOutright({ percent, baseline }: CanaryRound): boolean {
-    const { counts, durationMs } = this.#exposure
-    const { canary } = counts
-    const stable = percent === 100 ? baseline : counts.stable
-    return (
-      durationMs >= outright.afterMs &&
-      canary.errors >= outright.minErrors &&
-      canary.errors > outright.minCanaryRate * canary.requests &&
-      stable.errors <= outright.maxStableRate * stable.requests
-    )
-  }
-
-  /** Adds a window to a score, and returns whether that has reached the limit. */
-  #score(
-    check: keyof typeof tolerances,
-    { percent, baseline }: CanaryRound,
-    window: VersionPair,
-    outcomesOf: (count: VersionCount) => Outcomes,
-  ): boolean {
-    const canary = outcomesOf(window.canary)
-    // At 100 % the stable version is idle, so its past stands in for it.
-    const stable =
-      percent === 100 ? scaled(outcomesOf(baseline), canary.all) : outcomesOf(window.stable)
-    if (canary.all === 0 || stable.all === 0) return false
-    const step = logLikelihoodRatio(stable, canary, tolerances[check])
-    const bounded = Math.min(maxStep, Math.max(-maxStep, step))
-    this.#scores[check] = Math.max(0, this.#scores[check] + bounded)
-    return this.#scores[check] >= rollbackScore
-  }
-
-  #followStep({ step, counts, elapsedMs, isComplete, checks, tasks }: CanaryRound): CanaryResult {
+  #followStep({ step, nodes, elapsedMs, isComplete, checks, tasks }: CanaryRound): CanaryResult {
     if (step === null) return null
     const { index, durationMs, ageMs } = step
     // The time before the first round of a step is not known to belong to it.
     if (this.#step.index !== index) {
-      this.#step = { index, counts: noCounts, watchedMs: 0 }
+      this.#step = { index, counts: noFigures.counts, watchedMs: 0 }
       return null
     }
     const isWatched = (isComplete || checks === 'none') && tasks.length > 0
     const watchedMs = this.#step.watchedMs + (isWatched ? elapsedMs : 0)
-    this.#step = { index, counts: addPairs(this.#step.counts, counts), watchedMs }
+    const counts = sumPairs([this.#step, ...nodes].map((each) => each.counts))
+    this.#step = { index, counts, watchedMs }
     if (durationMs === null || !isWatched) return null
     const isOver = watchedMs >= durationMs || (ageMs >= durationMs && watchedMs >= minWatchMs)
     return isOver ? { kind: 'end-step', reason: describePair(this.#step.counts) } : null
   }
 }
 
-/** Weighs "6 times as bad as the stable version" against "1.5 times as bad". */
-function logLikelihoodRatio(stable: Outcomes, canary: Outcomes, tolerance: number): number {
-  const bad = canary.bad + stable.bad + tolerance * stable.all
-  const ratio = (6 * canary.all + stable.all) / (1.5 * canary.all + stable.all)
-  return canary.bad * Math.log(4) - bad * Math.log(ratio)
-}
-
-const errorsOf = ({ requests, errors }: VersionCount): Outcomes => ({ all: requests, bad: errors })
-
-const scaled = ({ all, bad }: Outcomes, to: number): Outcomes =>
-  all === 0 ? { all, bad } : { all: to, bad: (bad * to) / all }
-
-const addPairs = (left: VersionPair, right: VersionPair): VersionPair => ({
-  stable: addCounts(left.stable, right.stable),
-  canary: addCounts(left.canary, right.canary),
+const addFigures = (left: CanaryFigures, right: CanaryFigures): CanaryFigures => ({
+  counts: addPairs(left.counts, right.counts),
+  baseline: addVersionCounts(left.baseline, right.baseline),
 })
-
-const describePair = ({ stable, canary }: VersionPair): string =>
-  compareFigures(toVersionFigures(canary), toVersionFigures(stable))

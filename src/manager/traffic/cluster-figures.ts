@@ -1,25 +1,35 @@
-// Sums the reports of the nodes.
+// Checks the report of each node by itself, so that none can cancel the figures of another.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { deltaOf, sumById, type Series } from '#model/stats/sum-counts.ts'
+import { deltaOf, isInRange, sumById, type Series } from '#model/stats/sum-counts.ts'
+import { taskById } from '#model/task.ts'
 import type { ServiceLoad, TaskLoad, TrafficReport, VersionCount } from '#model/traffic/figures.ts'
 
-/** The figures of the whole cluster in one round. The maps are by series id. */
+/** The figures of one node in one round. The maps are by series id, and empty if nothing is known. */
+export interface NodeFigures {
+  readonly id: NodeId
+  readonly name: string
+  /** Since the last round, with the current gauges. */
+  readonly loads: ReadonlyMap<string, ServiceLoad>
+  /** Since the last round. */
+  readonly versions: ReadonlyMap<string, VersionCount>
+  /** Since each canary began, also under an earlier leader. */
+  readonly versionTotals: ReadonlyMap<string, VersionCount>
+}
+
+/** The figures of the whole cluster in one round. */
 export interface FigureRound {
   /** The names of the nodes whose load is unknown. */
   readonly missing: readonly string[]
   /** No node is missing, and none is reporting for the first time. */
   readonly isComplete: boolean
-  /** Since the last round, with the current gauges. */
-  readonly loads: ReadonlyMap<string, ServiceLoad>
+  /** Every node of the catalog. */
+  readonly nodes: readonly NodeFigures[]
+  /** By task id. Each comes from the node to which the catalog assigns the task. */
   readonly tasks: ReadonlyMap<string, TaskLoad>
   /** By service id: the time since the last connection to a virtual IP. See `TrafficReport`. */
   readonly virtualIpIdleMs: ReadonlyMap<string, number>
-  /** Since the last round. */
-  readonly versions: ReadonlyMap<string, VersionCount>
-  /** Since each canary began, also under an earlier leader. */
-  readonly versionTotals: ReadonlyMap<string, VersionCount>
 }
 
 /** What the rules know in one round. */
@@ -41,44 +51,69 @@ export class ClusterFigures {
   /** For how many rounds in a row each node has sent no report. */
   #missedRounds = new Map<NodeId, number>()
 
-  /** The first report of a daemon is only the baseline for its next one. */
+  /**
+   * Takes the reports of a round. One with an impossible figure counts as absent. A node's first
+   * report is only the baseline for its next one. So is one with another epoch or with a counter that
+   * fell, as after a restart; the node's load is then unknown for this round.
+   */
   read(view: ClusterView, reports: ReadonlyMap<NodeId, TrafficReport>): FigureRound {
     const missing: string[] = []
-    const versions: VersionCount[] = []
-    const loads: ServiceLoad[] = []
+    const nodes: NodeFigures[] = []
+    const tasks = new Map<string, TaskLoad>()
+    const virtualIpIdleMs = new Map<string, number>()
     const missedRounds = new Map<NodeId, number>()
-    let hasNewDaemon = false
     const latest = new Map<NodeId, TrafficReport>()
+    let hasBaseline = false
     for (const node of nodesOf(view.catalog)) {
       const before = this.#last.get(node.id)
-      const report = reports.get(node.id)
+      const report = ifPossible(reports.get(node.id))
       const known = report ?? before
       if (known !== undefined) latest.set(node.id, known)
       const rounds = (this.#missedRounds.get(node.id) ?? 0) + 1
       if (report === undefined) missedRounds.set(node.id, rounds)
-      if (report?.isComplete !== true && !isLost(view, node)) missing.push(node.name)
-      hasNewDaemon ||= report !== undefined && before?.epoch !== report.epoch
-      if (report === undefined || before?.epoch !== report.epoch) continue
-      loads.push(...increases(before.loads, report.loads).map((load) => perRound(load, rounds)))
-      versions.push(...increases(before.versions, report.versions))
+      const increase = before && report && increaseOf(before, report)
+      hasBaseline ||= report !== undefined && !increase
+      if ((report?.isComplete !== true || increase === null) && !isLost(view, node))
+        missing.push(node.name)
+      nodes.push({
+        id: node.id,
+        name: node.name,
+        loads: summed(increase?.loads.map((load) => perRound(load, rounds)) ?? []),
+        versions: summed(increase?.versions ?? []),
+        versionTotals: summed(known?.versions ?? []),
+      })
+      for (const task of report?.tasks ?? []) {
+        if (taskById(view.catalog, task.id)?.node === node.id) tasks.set(task.id, task)
+      }
+      for (const { id, idleMs } of report?.virtualIps ?? [])
+        virtualIpIdleMs.set(id, Math.min(idleMs, virtualIpIdleMs.get(id) ?? idleMs))
     }
     this.#last = latest
     this.#missedRounds = missedRounds
-    const versionTotals = summed([...latest.values()].flatMap((report) => report.versions))
-    const current = [...reports.values()]
-    const virtualIps = current.flatMap((report) => report.virtualIps)
-    // The most recent use comes last, and so replaces the others.
-    virtualIps.sort((left, right) => right.idleMs - left.idleMs)
-    return {
-      missing,
-      isComplete: missing.length === 0 && !hasNewDaemon,
-      loads: summed(loads),
-      tasks: new Map(current.flatMap(({ tasks }) => tasks.map((task) => [task.id, task] as const))),
-      virtualIpIdleMs: new Map(virtualIps.map(({ id, idleMs }) => [id, idleMs])),
-      versions: summed(versions),
-      versionTotals,
-    }
+    const isComplete = missing.length === 0 && !hasBaseline
+    return { missing, isComplete, nodes, tasks, virtualIpIdleMs }
   }
+}
+
+/** An attempt and its error are counted together, so no period has more errors than requests. */
+const isPossible = (count: Series & Partial<VersionCount>): boolean =>
+  isInRange(count) && (count.errors ?? 0) <= (count.requests ?? 0)
+
+function ifPossible(report: TrafficReport | undefined): TrafficReport | undefined {
+  if (report === undefined) return undefined
+  const { versions, loads, tasks, virtualIps } = report
+  return [...versions, ...loads, ...tasks, ...virtualIps].every(isPossible) ? report : undefined
+}
+
+/** Returns null if the counters have begun again. */
+function increaseOf(
+  before: TrafficReport,
+  after: TrafficReport,
+): Pick<TrafficReport, 'loads' | 'versions'> | null {
+  const loads = increases(before.loads, after.loads)
+  const versions = increases(before.versions, after.versions)
+  const hasRisen = before.epoch === after.epoch && [...loads, ...versions].every(isPossible)
+  return hasRisen ? { loads, versions } : null
 }
 
 /** The ingress of a node whose daemon is down may still carry traffic. */
@@ -98,7 +133,7 @@ function increases<Count extends Series>(
   after: readonly Count[],
 ): Count[] {
   const earlier = summed(before)
-  return after.map((count) => deltaOf(count, earlier.get(count.id)))
+  return sumById(after).map((count) => deltaOf(count, earlier.get(count.id)))
 }
 
 const summed = <Count extends Series>(counts: readonly Count[]): Map<string, Count> =>

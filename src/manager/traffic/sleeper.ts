@@ -127,11 +127,11 @@ const runnableTasksOf = ({ view }: ControlRound, { id }: ServiceView): TaskView[
 
 /** Returns how long this round's figures allow a service to have been idle. Unknown load is traffic. */
 function idleMsOf(round: ControlRound, service: ServiceView): number {
-  const { isComplete, loads, tasks: taskLoads, virtualIpIdleMs } = round.figures
-  const load = loads.get(service.id)
+  const { isComplete, nodes, tasks: taskLoads, virtualIpIdleMs } = round.figures
+  const loads = nodes.flatMap((node) => node.loads.get(service.id) ?? [])
   const tasks = runnableTasksOf(round, service)
   const isInUse =
-    (load !== undefined && load.requests + load.inFlight + load.opened + load.open > 0) ||
+    loads.some((load) => load.requests + load.inFlight + load.opened + load.open > 0) ||
     // A task that starts may be restoring its data, and one that fails needs an operator.
     tasks.some(({ id, state }) => state !== 'running' || hasDirectClients(taskLoads.get(id))) ||
     isPausedWithOldTasks(service, tasks) ||

@@ -10,9 +10,9 @@ import { endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
 import {
   canaryIdOf,
   emptyVersionCount,
-  noLoad,
   toVersionFigures,
   versionSeriesId,
+  type ServiceLoad,
   type TrafficReport,
   type VersionCount,
 } from '#model/traffic/figures.ts'
@@ -29,7 +29,8 @@ import {
 } from '#model/traffic/state.ts'
 import { isUpdating } from '../orchestrator/update-progress.ts'
 import { Autoscaler } from './autoscaler.ts'
-import { CanaryJudge, type VersionPair } from './canary-judge.ts'
+import { CanaryJudge } from './canary-judge.ts'
+import { sumPairs, type VersionPair } from './canary-test.ts'
 import { ClusterFigures, type ControlRound, type FigureRound } from './cluster-figures.ts'
 import { Rebalancer } from './rebalancer.ts'
 import { isPausedWithOldTasks, Sleeper } from './sleeper.ts'
@@ -99,10 +100,12 @@ export class TrafficController {
     service: ServiceView,
   ): Pick<ApiTrafficStatus, 'Versions' | 'Missing'> {
     if (this.#last === null || !isMeasured(catalog, service)) return { Missing: [] }
-    const { missing: Missing, versionTotals } = this.#last.figures
+    const { missing: Missing, nodes } = this.#last.figures
     const canary = canaryOnTrial(trafficStateOf(catalog, service.id), service)
     if (canary === null) return { Missing }
-    const totals = pairOf(versionTotals, service, canary)
+    const totals = sumPairs(
+      nodes.map(({ versionTotals }) => pairOf(versionTotals, service, canary)),
+    )
     const Stable = toVersionFigures(totals.stable)
     const Canary = toVersionFigures(totals.canary)
     return { Versions: { Stable, Canary }, Missing }
@@ -135,8 +138,12 @@ export class TrafficController {
     const startedAtMs = parseRfc3339(canary.StartedAt ?? '')
     const result = judge.judge({
       elapsedMs,
-      counts: pairOf(figures.versions, service, canary),
-      baseline: pairOf(figures.versionTotals, service, canary).stable,
+      nodes: figures.nodes.map(({ id, name, versions, versionTotals }) => ({
+        id,
+        name,
+        counts: pairOf(versions, service, canary),
+        baseline: pairOf(versionTotals, service, canary).stable,
+      })),
       isComplete: figures.isComplete,
       checks: settings.checks,
       percent: canary.Percent,
@@ -170,11 +177,16 @@ export class TrafficController {
     const { cpu } = scale.targets
     const cores = scale.isCpuRelative ? template.limits.nanoCpus / 1e9 || 1 : 1
     const knowsConnections = scale.targets.connections === undefined || !connections.includes(null)
+    const loads = new Map<string, ServiceLoad>()
+    for (const node of figures.nodes) {
+      const load = node.loads.get(id)
+      if (load !== undefined) loads.set(node.id, load)
+    }
     const autoscaler = this.#autoscalers.getOrInsertComputed(id, () => new Autoscaler())
     const result = autoscaler.scale({
       ...scale,
       elapsedMs,
-      load: figures.loads.get(id) ?? noLoad(id),
+      loads,
       overlayConnections: connections.reduce<number>((sum, open) => sum + (open ?? 0), 0),
       cpus: isUpdating(service) ? null : cpusOf(round, running),
       replicas,

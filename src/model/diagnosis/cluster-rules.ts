@@ -29,10 +29,16 @@ export const raftCheck: DoctorCheck = {
     // A worker reports a quorum that it does not reach, but cannot confirm one.
     if (examination.hasQuorum === null) return skippedOnWorker
     const count = examination.nodes.filter(({ role }) => role === 'manager').length
-    const leader = observedNodes(examination).find(({ observation }) => observation.raft.isLeader)
+    const leader = leaderOf(examination)
     return `${countOf(count, 'manager')}${leader === undefined ? '' : `, led by ${leader.name}`}`
   },
 }
+
+/** Returns the manager that says that it leads. A worker's claim could hide the loss of the quorum. */
+const leaderOf = (examination: Examination): ObservedNode | undefined =>
+  observedNodes(examination).find(
+    ({ role, observation }) => role === 'manager' && observation.raft.isLeader,
+  )
 
 function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
   const { nodes, self, hasQuorum, appliedIndex } = examination
@@ -40,7 +46,7 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
   const managers = nodes.filter(({ role }) => role === 'manager')
   const missing = managers.filter(({ id }) => reachability.down.has(id))
   const needed = quorumOf(managers.length)
-  const leader = observed.find(({ observation }) => observation.raft.isLeader)
+  const leader = leaderOf(examination)
   const isLedElsewhere = leader !== undefined && leader.id !== self
   if (managers.length - missing.length < needed || (hasQuorum === false && !isLedElsewhere)) {
     if (hasQuorum === true) return []

@@ -278,10 +278,12 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
   const middle = sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1)
   const median = middle.find(({ id }) => id === self) ?? middle[0]
   if (median === undefined) return []
+  // A node states its own uncertainty. A large one must not hide the skew between two other nodes.
+  const medianUncertaintyMs = Math.min(warnSkewMs, Math.max(0, median.uncertaintyMs))
   return mergeProblems(
     clocks.flatMap(({ name, aheadMs, uncertaintyMs }): NodeProblem[] => {
       const skewMs = aheadMs - median.aheadMs
-      const certainMs = Math.abs(skewMs) - uncertaintyMs - median.uncertaintyMs
+      const certainMs = Math.abs(skewMs) - uncertaintyMs - medianUncertaintyMs
       if (certainMs <= warnSkewMs) return []
       const amount = `${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`
       return [

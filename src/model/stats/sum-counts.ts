@@ -3,6 +3,17 @@
 /** An id plus fields that are numbers or arrays of numbers. */
 export type Series = { readonly id: string }
 
+/** The bound of every figure that another process reports. No sum or product of a few is infinite. */
+export const maxFigure: number = 2 ** 64
+
+/** Whether all numbers of a series are from 0 to `maxFigure`. A `deltaOf` is not if a counter fell. */
+export const isInRange = (count: Series): boolean => Object.values(count).every(isFigure)
+
+const isFigure = (value: unknown): boolean =>
+  Array.isArray(value)
+    ? value.every(isFigure)
+    : typeof value !== 'number' || (value >= 0 && value <= maxFigure)
+
 /**
  * Adds two series of the same shape, field by field and element by element. It keeps the left id.
  */

@@ -96,6 +96,17 @@ export const emptyVersionCount = (id: string): VersionCount => ({
   latencies: Array.from({ length: latencyBuckets }, () => 0),
 })
 
+/** Adds two counts. The judge does so many times for each node, so one without requests costs nothing. */
+export function addVersionCounts(left: VersionCount, right: VersionCount): VersionCount {
+  if (left.requests === 0 || right.requests === 0) return left.requests === 0 ? right : left
+  return {
+    id: left.id,
+    requests: left.requests + right.requests,
+    errors: left.errors + right.errors,
+    latencies: left.latencies.map((count, bucket) => count + (right.latencies[bucket] ?? 0)),
+  }
+}
+
 /** Counts the responses from `bucket` on. */
 export const countResponses = ({ latencies }: VersionCount, bucket = 0): number =>
   latencies.slice(bucket).reduce((sum, count) => sum + count, 0)

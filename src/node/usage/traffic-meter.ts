@@ -1,7 +1,14 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
-import { addCounts, deltaOf, sumById, zeroGauges, type Series } from '#model/stats/sum-counts.ts'
+import {
+  addCounts,
+  deltaOf,
+  isInRange,
+  sumById,
+  zeroGauges,
+  type Series,
+} from '#model/stats/sum-counts.ts'
 import {
   noLoad,
   type ServiceLoad,
@@ -83,9 +90,6 @@ function addIncreases<Count extends Series>(
   for (const count of after) {
     const increase = zeroGauges(deltaOf(count, earlier.get(count.id)))
     const total = totals.get(count.id)
-    const hasFallen = Object.values(increase)
-      .flat()
-      .some((value) => Number(value) < 0)
-    if (!hasFallen) totals.set(count.id, total ? addCounts(total, increase) : increase)
+    if (isInRange(increase)) totals.set(count.id, total ? addCounts(total, increase) : increase)
   }
 }

@@ -11,12 +11,15 @@ import { runCommand } from '../network/host-command.ts'
 import { readVipUse } from '../network/sleeping-vips.ts'
 import { attachmentsOf } from '../network/tasks/task-drain.ts'
 import { readTaskSockets } from '../network/tasks/task-sockets.ts'
-import { serviceLoadsSchema, versionCountsSchema } from '#wire/ingress-counts.ts'
+import {
+  figureSchema as amount,
+  serviceLoadsSchema,
+  versionCountsSchema,
+} from '#wire/ingress-counts.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { TrafficMeter } from './traffic-meter.ts'
 import type { UsageSampler } from './usage-sampler.ts'
 
-const amount = z.number().min(0)
 const id = z.string().max(64)
 
 /** Validates `TrafficReport`. */

@@ -39,7 +39,12 @@ function simulate(arrivals: readonly number[], options: ScaleOptions = {}) {
     load.inFlight = queue.length + served.length / requestsPerTask
     if (second % 2 === 0) continue
     const limits = { min: 1, max: 100, mayGrow: true, mayShrink: true }
-    const figures = { elapsedMs: 2000, load, overlayConnections: 0, cpus: null }
+    const figures = {
+      elapsedMs: 2000,
+      loads: new Map([['n1', load]]),
+      overlayConnections: 0,
+      cpus: null,
+    }
     const result = autoscaler.scale({ ...figures, ...limits, targets, replicas: tasks.length })
     load = { ...noLoad('') }
     if (result === null) continue

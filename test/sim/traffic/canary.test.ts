@@ -1,12 +1,15 @@
 // The targets of the canary's judge, on seeded traffic. `docs/releases.md` has the results.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { maxFigure } from '#model/stats/sum-counts.ts'
+import { emptyVersionCount, latencyBucketOf, type VersionCount } from '#model/traffic/figures.ts'
 import {
   badRelease,
   goodSituations,
   simulateRelease,
   type ReleaseOutcome,
   type Situation,
+  type Spread,
 } from './releases.ts'
 
 const releases = Number(process.env['RELEASES'] ?? 25)
@@ -54,3 +57,47 @@ test('a release that fails 20 % of 500 requests/s costs 2 % of the errors of a r
   t.diagnostic(`worst ratio: ${ratio}`)
   assert.ok(ratio <= 0.02, `${ratio}`)
 })
+
+/** Each release of several nodes costs as much as several of one node. */
+const simulateSpread = (situation: Situation, rate: number, spread: Spread): ReleaseOutcome[] =>
+  Array.from({ length: Math.ceil(releases / 5) }, (_, seed) =>
+    simulateRelease(situation, rate, seed + 1, spread),
+  )
+
+for (const [name, situation] of Object.entries(goodSituations)) {
+  test(`keeps a good release whose quietest node has 1 % of 500 requests/s: ${name}`, () => {
+    assert.equal(summarize(simulateSpread(situation, 500, { shares: [0.01, 0.99] })).share, 0)
+  })
+}
+
+const successes = (requests: number): VersionCount => {
+  const empty = emptyVersionCount('')
+  return { ...empty, requests, latencies: empty.latencies.with(latencyBucketOf(40), requests) }
+}
+
+const inventions = {
+  successes: { stable: successes(maxFigure / 1000), canary: successes(maxFigure / 1000) },
+  'errors of the old version': {
+    stable: { ...emptyVersionCount(''), requests: 1e4, errors: 1e4 },
+    canary: successes(0),
+  },
+}
+
+for (const [name, invented] of Object.entries(inventions)) {
+  test(`rolls back a bad release although a node invents ${name}`, () => {
+    const cases = [
+      { behaviour: { errorRate: 1 }, rate: 5, seconds: 30 },
+      { behaviour: { errorRate: 0.2 }, rate: 50, seconds: 36 },
+      { behaviour: { errorRate: 0.05 }, rate: 500, seconds: 36 },
+      { behaviour: { slowdown: 3 }, rate: 500, seconds: 100 },
+    ]
+    for (const { behaviour, rate, seconds } of cases) {
+      const spread = { shares: [0.25, 0.25, 0.25, 0.25], invented }
+      const result = summarize(simulateSpread(badRelease(behaviour), rate, spread))
+      assert.ok(
+        result.share === 1 && result.seconds <= seconds,
+        JSON.stringify([behaviour, result]),
+      )
+    }
+  })
+}

@@ -1,6 +1,7 @@
 // Simulates releases with `mesh.canary=auto`, and passes their traffic to the product's judge.
 import { SeededRandom } from '#mesh/base/random.ts'
 import { CanaryJudge } from '#manager/traffic/canary-judge.ts'
+import { sumPairs, type VersionPair } from '#manager/traffic/canary-test.ts'
 import { controlPeriodMs } from '#manager/traffic/traffic-controller.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { addCounts } from '#model/stats/sum-counts.ts'
@@ -120,20 +121,33 @@ const maxSamples = 24
 /** A report is up to 2 s old, and the decision needs a moment to reach the ingresses. */
 const reactionSeconds = 3
 
+/** The nodes that a release's traffic enters through. */
+export interface Spread {
+  /** The share of each node. The single clients of a situation all use the first. */
+  readonly shares: readonly number[]
+  /** What one more node, which has no traffic, reports in each round. */
+  readonly invented?: VersionPair
+}
+
 /** Runs one release of a service with four replicas. */
-export function simulateRelease(situation: Situation, rate: number, seed: number): ReleaseOutcome {
+export function simulateRelease(
+  situation: Situation,
+  rate: number,
+  seed: number,
+  { shares, invented }: Spread = { shares: [1] },
+): ReleaseOutcome {
   const chance = new Chance(seed)
   const behaviourAt = situation(chance)
   const steps = trafficSettingsOf({ 'mesh.canary': 'auto' }).canary?.steps ?? []
   const judge = new CanaryJudge()
-  let baseline = emptyVersionCount('')
+  const baselines: VersionCount[] = []
   let second = 0
   let canaryErrors = 0
   for (const [index, step] of steps.entries()) {
     const { percent } = step
     const startedAt = second
     const tasks = Array.from({ length: Math.ceil((4 * percent) / 100) }, (_, at) => `task ${at}`)
-    const countOf = (isCanary: boolean, seconds: number): VersionCount => {
+    const countOf = (isCanary: boolean, seconds: number, node: number): VersionCount => {
       const share = (isCanary ? percent : 100 - percent) / 100
       const moments = Array.from({ length: seconds }, (_, at) =>
         behaviourAt({
@@ -143,18 +157,25 @@ export function simulateRelease(situation: Situation, rate: number, seed: number
           taskAgeSeconds: second + at - startedAt,
         }),
       )
-      return sample(chance, rate * share, moments)
+      const own = node === 0 ? moments : moments.map((one) => ({ ...one, failingRequests: 0 }))
+      return sample(chance, rate * share * (shares[node] ?? 0), own)
     }
     for (;;) {
       const seconds = controlPeriodMs / 1000
-      const counts = { stable: countOf(false, seconds), canary: countOf(true, seconds) }
+      const real = shares.map((_, node) => ({
+        stable: countOf(false, seconds, node),
+        canary: countOf(true, seconds, node),
+      }))
       second += seconds
-      baseline = addCounts(baseline, counts.stable)
-      canaryErrors += counts.canary.errors
+      canaryErrors += sumPairs(real).canary.errors
+      const nodes = [...real, ...(invented ? [invented] : [])].map((counts, node) => {
+        const baseline = addCounts(baselines[node] ?? emptyVersionCount(''), counts.stable)
+        baselines[node] = baseline
+        return { id: `n${node}`, name: `n${node}`, counts, baseline }
+      })
       const result = judge.judge({
         elapsedMs: controlPeriodMs,
-        counts,
-        baseline,
+        nodes,
         isComplete: true,
         checks: 'errors,latency',
         percent,
@@ -163,7 +184,7 @@ export function simulateRelease(situation: Situation, rate: number, seed: number
       })
       if (result?.kind === 'end-step') break
       if (result === null) continue
-      canaryErrors += countOf(true, reactionSeconds).errors
+      for (const node of shares.keys()) canaryErrors += countOf(true, reactionSeconds, node).errors
       return { rolledBackAtSeconds: second, canaryErrors }
     }
   }

@@ -35,6 +35,8 @@ export class TrafficCluster extends FakeCluster {
   }
   /** When a virtual IP of `web` last got a connection. */
   virtualIpUsedAtMs = 0
+  /** Changes the report of a node on its way to the leader. */
+  alterReport = (_node: NodeId, report: TrafficReport): TrafficReport => report
 
   constructor(labels: Record<string, string>, replicas: number, more: Partial<ServiceSpec> = {}) {
     super()
@@ -88,7 +90,9 @@ export class TrafficCluster extends FakeCluster {
       const nodes = [...this.members.keys()].filter((node) => !this.silent.has(node))
       const needed = this.controller.figuresNeeded(view.catalog)
       const isFresh = needed === 'fresh'
-      const all = new Map(nodes.map((node) => [node, this.#reportOf(node, isFresh)]))
+      const all = new Map(
+        nodes.map((node) => [node, this.alterReport(node, this.#reportOf(node, isFresh))]),
+      )
       const input = { view, reports: needed === 'none' ? null : all, isFresh, nowMs }
       for (const change of this.controller.decide({ ...input, monotonicMs: nowMs }))
         this.apply([change])

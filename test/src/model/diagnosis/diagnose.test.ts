@@ -33,6 +33,7 @@ interface Faults extends Partial<Examination> {
   readonly observations?: Readonly<Record<string, Partial<NodeObservation>>>
   readonly aheadMs?: Readonly<Record<string, number>>
   readonly uncertaintyMs?: number
+  readonly uncertainNode?: string
 }
 
 const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
@@ -65,7 +66,8 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
     }
   }
   const nodes = names.map((name, at) => {
-    const clock = { aheadMs: faults.aheadMs?.[name] ?? 0, uncertaintyMs: faults.uncertaintyMs ?? 1 }
+    const uncertaintyMs = name === faults.uncertainNode ? dayMs : (faults.uncertaintyMs ?? 1)
+    const clock = { aheadMs: faults.aheadMs?.[name] ?? 0, uncertaintyMs }
     const result = faults.results?.[name] ?? { kind: 'observed', observation: observe(name), clock }
     const diskFault = faults.hanging?.includes(name)
       ? ({ kind: 'hanging', path: '/d' } as const)
@@ -292,6 +294,23 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   "the coordinator's own clock": [
     { aheadMs: { n2: 60_000, n3: 60_000 } },
     /^clocks error: n1: the clock is 60 s behind/,
+  ],
+  'a wrong clock beside a node that states a large uncertainty': [
+    { aheadMs: { n3: 60_000 }, uncertainNode: 'n2' },
+    /^clocks error: n3: the clock is 60 s ahead/,
+  ],
+  'no quorum, although a worker says that it leads': [
+    {
+      size: 4,
+      hanging: ['n1', 'n2'],
+      hasQuorum: false,
+      observations: {
+        n1: { raft: { isLeader: false, appliedIndex: 10 } },
+        n4: { raft: { isLeader: true, appliedIndex: 10 } },
+      },
+    },
+    /^disk error: n1 and n2: /,
+    /^raft error: there is no quorum/,
   ],
   'an offset that slow responses explain': [{ aheadMs: { n2: 3000 }, uncertaintyMs: 2500 }],
   'overlay packets of one node': [
