@@ -1,9 +1,8 @@
 import { Resolver } from 'node:dns'
 import { isIPv4 } from 'node:net'
-import { buffer } from 'node:stream/consumers'
 import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { parseJsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { forbidden } from '../server/api-error.ts'
@@ -39,7 +38,8 @@ export async function serveContainerRequest(
   if (route === 'POST /containers/create') await createContainer(context, engine, request)
   else if (verb === 'connect') await connect(context, engine, request, network)
   else if (verb === 'disconnect') await disconnect(context, engine, request, network)
-  else if (/^GET \/containers\/(?:[^/]+\/)?json$/.test(route)) return read(context, engine, request)
+  else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route))
+    return read(context, engine, request)
   else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
   else return false
   return true
@@ -166,29 +166,46 @@ function onBridge(
 
 /**
  * Serves a listing or an inspection with the ids of overlays in place of those of their bridges.
- * Compose recreates a container whose `NetworkID` is not that of its network.
+ * Compose recreates a container whose `NetworkID` is not that of its network. A reader's request is
+ * never passed on as it is, because the response has the output of health checks.
  *
- * @returns False if there is nothing to translate, or if the engine responds with an error.
+ * @returns False if there is nothing to change.
  */
 async function read(
   context: ApiContext,
   engine: LocalEngine,
-  { req, res, query }: EngineRequest,
+  { caller, req, res, query }: EngineRequest,
 ): Promise<boolean> {
-  if (networksOf(context.localView().catalog).length === 0) return false
+  const { catalog } = context.localView()
+  const isReader = !hasRole(catalog, caller, 'deployer')
+  if (!isReader && networksOf(catalog).length === 0) return false
   const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
   const url = withNetworkFilter(context, req.url ?? '/', query)
   const closed = new AbortController()
   res.once('close', () => closed.abort())
-  const body = await engine.get(url, closed.signal).then(buffer, () => null)
-  if (body === null) return false
+  const { status, body } = await engine.read(url, closed.signal)
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
-  const translated = body
+  const translated = (isReader ? withoutHealthOutput(body) : body)
     .toString()
     .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
-  res.writeHead(200, { 'content-type': 'application/json' }).end(translated)
+  res.writeHead(status, { 'content-type': 'application/json' }).end(translated)
   return true
+}
+
+const healthSchema = z.object({
+  State: z.object({
+    Health: z.object({ Log: z.array(z.custom<{ Output: string }>(isJsonObject)) }),
+  }),
+})
+
+/** Replaces what the health checks of a container have printed, which can hold a secret. */
+function withoutHealthOutput(body: Buffer): Buffer {
+  const container = parseLossless(body)
+  const checks = healthSchema.safeParse(container).data?.State.Health.Log
+  if (checks === undefined) return body
+  for (const check of checks) check.Output = 'withheld from readers'
+  return toBody(container as object)
 }
 
 /** Replaces the ids of overlays in the `network` filter by their names. */

@@ -5,7 +5,7 @@ import {
   type ServerResponse,
 } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { json } from 'node:stream/consumers'
+import { buffer, json } from 'node:stream/consumers'
 import type { Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
@@ -159,6 +159,23 @@ export class LocalEngine {
    */
   async get(url: string, signal: AbortSignal): Promise<IncomingMessage> {
     return this.#call(clampVersion(url, await this.#probe(signal)), signal)
+  }
+
+  /**
+   * Sends a GET of `url`, and returns the whole response, whatever its status.
+   *
+   * @throws ApiError 503 if the engine does not give it, or when `signal` aborts.
+   */
+  async read(url: string, signal: AbortSignal): Promise<{ status: number; body: Buffer }> {
+    return this.#send(await this.#pathFor(url), signal, 'GET')
+      .then(async (response) => {
+        // As in `forward`, the engine's minimum version may have changed.
+        if (response.statusCode === 400) this.#status = null
+        return { status: response.statusCode ?? 500, body: await buffer(response) }
+      })
+      .catch((error: Error) => {
+        throw engineUnreachable(error.message)
+      })
   }
 
   /** Ends all calls and upgraded connections. */
