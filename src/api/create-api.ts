@@ -62,7 +62,7 @@ export function createApi(deps: ApiDeps): Api {
         const request = { caller, req, res, method: req.method ?? 'GET', path, query }
         const matched = matchRoute(request.method, path)
         const actor = await authorize(context, request, matched.role)
-        const serve = (): Promise<void> => handleRequest(context, request, matched)
+        const serve = (): Promise<void> => handleRequest(context, { ...request, actor }, matched)
         await (matched.isAudited ? deps.audit.record(actor, request, res, serve) : serve())
       }
       handle().catch((error: unknown) => {

@@ -25,8 +25,8 @@ const deployerPaths = anyOf(
   'auth|commit|session|grpc|build(?:/prune|/cancel)?',
 )
 
-/** These return the files of a container, among them its secrets. */
-const auditedReads = anyOf('containers/.*/(?:archive|export)')
+/** These return the files of a container, among them its secrets, or those of an image. */
+const auditedReads = anyOf('containers/.*/(?:archive|export)', 'images/(?:.*/)?get')
 
 /**
  * Decides on a request that has no route. The patterns are allow-lists, so an unknown path is for

@@ -24,7 +24,7 @@ import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { checkDays } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
@@ -71,13 +71,21 @@ const changeSchema = z.strictObject({
 
 type SettingsChange = z.infer<typeof changeSchema>
 
-/** `GET /mesh/edge`. A reader does not get the dynamic file, which holds hashes and tokens. */
+/**
+ * `GET /mesh/edge`. The dynamic file holds hashes and tokens, so a response with it is audited. A
+ * reader does not get it, and `brief` leaves it out for clients that poll.
+ */
 export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const { Dynamic: _secret, ...withoutFile } = settings
-  const isShown = hasRole(catalog, request.caller, 'deployer')
-  sendJson<EdgeSettings>(request, 200, isShown ? settings : withoutFile)
+  const { Dynamic = {}, ...withoutFile } = settings
+  const { caller, query, actor, res } = request
+  if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer'))
+    return sendJson<EdgeSettings>(request, 200, withoutFile)
+  const send = async (): Promise<void> => sendJson<EdgeSettings>(request, 200, settings)
+  await (Object.keys(Dynamic).length > 0
+    ? context.deps.audit.record(actor, request, res, send)
+    : send())
 }
 
 /**

@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
+import type { AuditActor } from '../recorders/audit-log.ts'
 import { badRequest, renderError, type ErrorBody } from './api-error.ts'
 import type { Caller } from './deps.ts'
 import { engineError } from './swarm-errors.ts'
@@ -8,6 +9,8 @@ import { engineError } from './swarm-errors.ts'
 /** One API request and its response, as passed to a handler. */
 export interface RequestContext {
   readonly caller: Caller
+  /** The caller for the audit log. Null if the node that forwarded the request logs it. */
+  readonly actor: AuditActor | null
   readonly req: IncomingMessage
   readonly res: ServerResponse
   readonly method: string

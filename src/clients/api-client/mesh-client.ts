@@ -424,8 +424,10 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: '/mesh/stats', query })
   }
 
-  edge(): Promise<EdgeSettings> {
-    return this.#http.call({ method: 'GET', path: '/mesh/edge' })
+  /** Returns the edge's settings. A read of the dynamic file is audited, so it must be asked for. */
+  edge({ hasDynamicFile = false } = {}): Promise<EdgeSettings> {
+    const query = { brief: hasDynamicFile ? undefined : '1' }
+    return this.#http.call({ method: 'GET', path: '/mesh/edge', query })
   }
 
   certificates(): Promise<CertificateReport[]> {

@@ -67,7 +67,8 @@ export async function proxyApiCall(
     if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
-      const { Enabled, EntryPoints, Constraints } = await client.http.call<EdgeSettings>(read)
+      const brief = { ...read, query: { ...read.query, brief: '1' } }
+      const { Enabled, EntryPoints, Constraints } = await client.http.call<EdgeSettings>(brief)
       const summary: EdgeSummary = { Enabled, EntryPoints, ...(Constraints && { Constraints }) }
       return sendValue(res, 200, summary)
     }

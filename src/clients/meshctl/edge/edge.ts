@@ -93,7 +93,7 @@ export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  printObjects(io, [await client.edge()], {
+  printObjects(io, [await client.edge({ hasDynamicFile: true })], {
     ...flags,
     optional: ['Acme', 'Constraints', 'Dynamic', 'Limits', 'Network', 'PingEntryPoint'],
   })

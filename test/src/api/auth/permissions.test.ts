@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { matchRoute, routes, upgradeRole } from '#api/routes.ts'
+import type { AuditEntry } from '#model/cluster/user.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { userCallerOf } from '../user-caller.ts'
 
 function roleOf(request: string): string {
   const [method = '', path = ''] = request.split(' ')
@@ -126,4 +129,38 @@ test('a write is audited if its object is named like a dry run, or if it has no 
   assert.ok(isAudited('DELETE', '/mesh/certificates/validate'))
   assert.ok(isAudited('POST', '/containers/create'))
   assert.ok(isAudited('PUT', '/services/a'))
+})
+
+test('the export of an image is audited, however it is named', () => {
+  const exports = ['/images/get', '/images/team/app:1/get', '/images/a/%67et']
+  const paths = [...exports, '/images/json', '/images/get/json']
+  assert.deepEqual(
+    paths.filter((path) => isAudited('GET', path)),
+    exports,
+  )
+})
+
+test('a read of the edge is audited if and only if its response has the dynamic file', async () => {
+  const caller = { kind: 'local' } as const
+  await using server = await startApi({}, { caller })
+  const admin = await userCallerOf(server, 'admin')
+  const reader = await userCallerOf(server, 'reader')
+  const hasFile = async (user: object, query = ''): Promise<boolean> => {
+    Object.assign(caller, user)
+    return (await server.call('GET', `/mesh/edge${query}`)).text.includes('canary')
+  }
+  assert.equal(await hasFile(admin), false)
+  const headers = { customRequestHeaders: { 'X-Token': 'canary' } }
+  await server.call('POST', '/mesh/edge', {
+    Dynamic: { http: { middlewares: { a: { headers } } } },
+  })
+  assert.deepEqual(
+    [await hasFile(reader), await hasFile(admin, '?brief=1'), await hasFile(admin)],
+    [false, false, true],
+  )
+  const entries = (await server.call('GET', '/mesh/audit/self')).json as AuditEntry[]
+  assert.deepEqual(
+    entries.filter(({ Method }) => Method === 'GET').map(({ User, Path }) => `${User} ${Path}`),
+    ['admin /mesh/edge'],
+  )
 })
