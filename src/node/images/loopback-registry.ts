@@ -1,6 +1,7 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import QuickLRU from 'quick-lru'
 import type { Disk } from '#mesh/base/disk.ts'
@@ -28,7 +29,9 @@ const portCount = 100
 /** The port is part of the name under which the engine keeps an image, so it is saved. */
 const portFile = 'image-port'
 const username = 'meshd'
-const maxConnections = 256
+const maxConnections = 512
+/** Of those, the ones that have not sent the password. A further one replaces the oldest. */
+const maxAnonymous = 256
 const pathPattern = /^\/v2\/.+\/(manifests|blobs)\/(sha256:[0-9a-f]{64})(?:\?|$)/
 
 /** An image that the engine was told to pull, and why its latest request failed. */
@@ -48,11 +51,14 @@ export class LoopbackRegistry implements PushedImages, Disposable {
   readonly #password = randomBytes(24).toString('base64url')
   readonly #offers = new QuickLRU<string, Offer>({ maxSize: 512 })
   readonly #server = createServer((req, res) => this.#serve(req, res))
+  /** Oldest first. */
+  readonly #anonymous = new Set<Socket>()
   #port: Promise<number> | null = null
 
   constructor(deps: LoopbackRegistryDeps) {
     this.#deps = deps
     this.#server.maxConnections = maxConnections
+    this.#server.on('connection', (socket) => this.#admit(socket))
     this.#server.unref().on('error', () => {})
   }
 
@@ -100,12 +106,21 @@ export class LoopbackRegistry implements PushedImages, Disposable {
     throw engineFault('engine/refused', `cannot serve the pushed image on any port from ${ports}`)
   }
 
+  /** Makes room for a new connection, so that no process without the password can exclude the engine. */
+  #admit(socket: Socket): void {
+    this.#anonymous.add(socket.once('close', () => this.#anonymous.delete(socket)))
+    const [oldest] = this.#anonymous
+    if (oldest !== undefined && this.#anonymous.size > maxAnonymous)
+      this.#anonymous.delete(oldest.destroy())
+  }
+
   #serve(req: IncomingMessage, res: ServerResponse): void {
     res.setHeader('docker-distribution-api-version', 'registry/2.0')
     if (!this.#isAuthorized(req)) {
       res.setHeader('www-authenticate', 'Basic realm="meshd"')
       return sendFailure(res, 401, 'UNAUTHORIZED', 'only meshd may pull from this address')
     }
+    this.#anonymous.delete(req.socket)
     if (req.method !== 'GET' && req.method !== 'HEAD')
       return sendFailure(res, 405, 'UNSUPPORTED', 'use `meshctl image push`')
     if (req.url === '/v2/') return void res.end()

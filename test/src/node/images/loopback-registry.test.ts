@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { rmSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
@@ -61,6 +63,23 @@ test('an engine gets the manifest and the blobs of a located image, with the pas
   )
   assert.equal(await registry.locate('nginx'), null)
   assert.deepEqual(cluster.nodes[3].files(), [])
+})
+
+test('connections without the password do not keep the engine out', async () => {
+  await using cluster = await startImageCluster()
+  const { source } = await startWorker(cluster)
+  const { port } = new URL(`http://${source.local}`)
+  using sockets = new DisposableStack()
+  let closed = 0
+  for (let count = 0; count < 300; count++) {
+    const socket = sockets.adopt(connect(Number(port), '127.0.0.1'), (each) => each.destroy())
+    await once(
+      socket.resume().on('close', () => closed++),
+      'connect',
+    )
+  }
+  assert.equal(await (await get(source, layerPath)).text(), 'own')
+  await eventually(() => assert.equal(closed, 300 + 1 - 256))
 })
 
 test('a worker learns of and receives only the images of its tasks', async () => {
