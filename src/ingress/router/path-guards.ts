@@ -22,6 +22,9 @@ const anyRequest: Matcher = { kind: 'and', operands: [] }
 /** A backslash is always escaped in a normalised path. */
 const escapedSeparator = /%(?:2F|5C)/
 
+/** Bounds the work of a pattern on the parents of a path. */
+const maxScriptPathLength = 256
+
 /** A route that restricts access. It matches all requests for its hosts. */
 class GuardedRoute<Route extends ReviewedRoute> implements IndexedRoute {
   readonly route: Route
@@ -107,7 +110,7 @@ export class PathGuards<Route extends ReviewedRoute> {
 
   #predicateOf(route: Route): ResolvedPredicate {
     return this.#predicates.getOrInsertComputed(route, ({ config }) =>
-      orNever(() => compileResolved(config.matcher)),
+      orNever(() => compileResolved(config.matcher, restrictsAccess(config))),
     )
   }
 }
@@ -169,24 +172,37 @@ function resolvePath(path: string): string {
   return posix.normalize(decoded.replaceAll(/;[^/]*/g, '')).toLowerCase()
 }
 
-function compileResolved(matcher: Matcher): ResolvedPredicate {
+/** Returns the paths above `path` that may name a script, without the root. */
+const parentsOf = (path: string): string[] =>
+  [...path.slice(0, maxScriptPathLength).matchAll(/(?<=.)\//g)].map(({ index }) =>
+    path.slice(0, index),
+  )
+
+/**
+ * @param coversPathInfo - A path also matches with further segments, which a CGI server gives to the
+ *   same script (RFC 3875 §4.1.5). That holds for the paths that a guard names, and for those that an
+ *   open route excludes.
+ */
+function compileResolved(matcher: Matcher, coversPathInfo: boolean): ResolvedPredicate {
   if ('operands' in matcher) {
-    const operands = matcher.operands.map(compileResolved)
+    const operands = matcher.operands.map((operand) => compileResolved(operand, coversPathInfo))
     if (matcher.kind === 'or') return (request, path) => operands.some((one) => one(request, path))
     return (request, path) => operands.every((one) => one(request, path))
   }
   if (matcher.kind === 'not') {
-    const operand = compileResolved(matcher.operand)
+    const operand = compileResolved(matcher.operand, !coversPathInfo)
     return (request, path) => !operand(request, path)
   }
   if (matcher.kind === 'path-regexp') {
     const pattern = RE2JS.compile(matcher.pattern, RE2JS.CASE_INSENSITIVE)
-    return (_, path) => pattern.test(path)
+    return (_, path) =>
+      pattern.test(path) || (coversPathInfo && parentsOf(path).some((one) => pattern.test(one)))
   }
   if (!('path' in matcher)) return compileMatcher(matcher, true)
   const own = resolvePath(matcher.path)
   if (matcher.kind === 'path-prefix') return (_, path) => path.startsWith(own)
   const bare = own.replace(/\/$/, '')
-  if (matcher.kind === 'path') return (_, path) => path === bare || path === `${bare}/`
+  if (matcher.kind === 'path' && (!coversPathInfo || bare === ''))
+    return (_, path) => path === bare || path === `${bare}/`
   return (_, path) => path === bare || path.startsWith(`${bare}/`)
 }

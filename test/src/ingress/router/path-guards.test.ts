@@ -92,3 +92,21 @@ test('a prefix that is stripped within a segment does not lead past a guard', ()
   ]
   return check(routes, { '/apiadmin': 403, '/apix': 200, '/api/x': 200, '/api': 200 })
 })
+
+test('a guarded path covers further segments, which may reach the same script', async () => {
+  const paths = ['Path(`/cgi/admin`)', 'Path(`/`)', 'PathRegexp(`[.]php$`)']
+  const guarded = paths.map((rule) => route(`${hostA} && ${rule}`, guard))
+  const open = route(under('/cgi/admin/public'))
+  await check([open, ...guarded, route(hostA)], {
+    '/cgi/admin/x': 403,
+    '/a/b.php/x/y': 403,
+    '/cgi/admin/public': 200,
+    '/cgi/administer': 200,
+    '/a/b.phps/x': 200,
+  })
+  await check([...guarded, route(hostA, {}, 'other')], { '/cgi/admin/x': 200 })
+  await check([route(`${hostA} && !Path(\`/admin\`)`), route(hostA, guard)], {
+    '/admin/x': 403,
+    '/x': 200,
+  })
+})
