@@ -22,8 +22,12 @@ const onlyReplies = [
   `iifname ${anyReplyBridge} drop`,
 ]
 
+/** Whether the engine named this bridge. One that an operator named may also carry the node's own link. */
+const isEngineBridge = ({ id, device }: EngineNetwork): boolean =>
+  device === 'docker0' || device === `br-${id.slice(0, 12)}`
+
 /**
- * Builds the table `inet mesh_guard`. It does not exist while this node has no bridge.
+ * Builds the table `inet mesh_guard`. It does not exist while the engine has no bridge.
  *
  * @param networks - All networks of the engine.
  */
@@ -32,11 +36,14 @@ export function guardRules(
   networks: readonly EngineNetwork[],
   { gossipPort, dataPathPort }: PeerPorts,
 ): Ruleset {
-  const named = (name: string) => networks.filter((network) => network.name === name)
-  const own = [...named(bridgeNameOf({ node: self })), ...networks.filter(({ overlay }) => overlay)]
-  const replyBridges = named(replyBridgeNameOf({ node: self }))
-  if (own.length + replyBridges.length === 0) return { 'inet mesh_guard': null }
-  const devices = own.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
+  const taskBridge = bridgeNameOf({ node: self })
+  const bridges = networks.filter(
+    (network) =>
+      network.name === taskBridge || network.overlay !== undefined || isEngineBridge(network),
+  )
+  const replyBridges = networks.filter(({ name }) => name === replyBridgeNameOf({ node: self }))
+  if (bridges.length + replyBridges.length === 0) return { 'inet mesh_guard': null }
+  const devices = bridges.flatMap(({ device }) => (device === null ? [] : `"${device}"`))
   const subnets = replyBridges.flatMap((network) => network.subnets)
   const isReply = 'ct state established,related accept'
   return {

@@ -3,6 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import { bridgeNameOf } from '../containers/docker/container-state.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -57,6 +58,8 @@ export interface HostNetworksDeps {
 }
 
 const checkPeriodMs = 4000
+/** The period of the check of the rules on a node that has never had a task. */
+const idleVerifyPeriodMs = 120_000
 /** Each pass may run programs, which takes about 15 ms of CPU time. */
 const minPassIntervalMs = 100
 
@@ -103,6 +106,7 @@ export class HostNetworks implements Disposable {
   #hasPorts: boolean | null = null
   #returnError: string | null = null
   #isCheckDue = false
+  #verifiedAtMs = -Infinity
   #isLeaving = false
   #isClosed = false
 
@@ -377,7 +381,7 @@ export class HostNetworks implements Disposable {
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = describeFault(error))
     await this.#syncLinks(networks, existing, isCheck).catch(onError)
-    if (isDue) await this.#verifyRules().catch(onError)
+    if (isDue) await this.#verifyRules(existing).catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
     if (reason !== null && reason !== this.#kernelError) {
       log.warn({ reason }, 'cannot set up overlay networks, retrying')
@@ -410,7 +414,14 @@ export class HostNetworks implements Disposable {
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }
 
-  async #verifyRules(): Promise<void> {
+  async #verifyRules(existing: readonly EngineNetwork[]): Promise<void> {
+    const { self, clock } = this.#deps
+    const prefix = bridgeNameOf({ node: self })
+    const hasOwnBridge = existing.some(
+      ({ name, overlay }) => overlay !== undefined || name.startsWith(prefix),
+    )
+    if (!hasOwnBridge && clock.monotonicMs() - this.#verifiedAtMs < idleVerifyPeriodMs) return
+    this.#verifiedAtMs = clock.monotonicMs()
     if (await this.#firewall.verify()) return
     const message = 'another program changed the nftables rules of overlay networks; restoring them'
     this.#deps.log.warn({}, message)

@@ -110,6 +110,9 @@ export const trafficScenarios: readonly Scenario[] = [
           `socat -u /dev/null TCP:${second.daemon.address}:${port},connect-timeout=2 && echo ${port} &`,
       )
       assert.equal(await sh(other, `exec 2>/dev/null\n${probes.join('\n')}\nwait`), '2377')
+      const fromDocker0 = `for port in 2377 4789 7946; do nc -w 1 ${second.daemon.address} $port -e true && echo $port & done; wait`
+      const reached = await second.engine?.docker('run', '--rm', 'busybox', 'sh', '-c', fromDocker0)
+      assert.equal(reached?.trim(), '2377')
 
       for (const [port, task] of [[18_701, other] as const, [18_702, closed] as const]) {
         await waitFor(`port ${port} reaches its task`, async () => {
