@@ -96,9 +96,9 @@ export function toStack(context: ConversionContext): Stack | null {
     data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
     services: [...dependencies].flatMap(([key, own]) => {
       const service = entryOf(project.services, key) ?? {}
-      warnOfHostAccess(service, diagnostics)
       const isAwaited = awaited.has(serviceName(project, key))
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
+      if (spec !== undefined) warnOfHostAccess(service, spec, diagnostics)
       return spec === undefined
         ? []
         : [{ spec, dependencies: own, written: service, at: positionOf(service) }]

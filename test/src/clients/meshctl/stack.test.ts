@@ -307,6 +307,44 @@ test('a file from outside the project and a mount of a system folder get a warni
   ])
 })
 
+test('warns of system folders, also behind a volume, and of privileges over the node', async () => {
+  const volumes = {
+    root: { driver_opts: { type: 'none', o: 'rw,bind', device: '/' } },
+    layers: { driver_opts: { type: 'overlay', o: 'lowerdir=/srv:/etc', device: 'overlay' } },
+    data: { driver_opts: { type: 'none', o: 'bind', device: '/srv/data' } },
+    nfs: { driver_opts: { type: 'nfs', o: 'addr=192.0.2.1', device: ':/' } },
+  }
+  const services = {
+    a: {
+      image: 'i',
+      volumes: ['/usr/local/bin:/a', '/var/spool/cron/crontabs:/b', 'root:/c', 'layers:/d:ro'],
+    },
+    b: {
+      image: 'i',
+      cap_add: ['cap_sys_admin'],
+      deploy: { labels: { 'mesh.container.privileged': 'true' } },
+    },
+    c: {
+      image: 'i',
+      cap_add: ['NET_ADMIN'],
+      volumes: ['/usr/share:/a:ro', 'data:/b', 'nfs:/c', '/srv:/d'],
+    },
+  }
+  await using server = await startApi()
+  const { err } = await deploy(server, JSON.stringify({ services, volumes }), ['--dry-run'])
+  assert.deepEqual(
+    err.match(/(?<=the service can ).*/g),
+    [
+      'read and change /usr/local/bin of its node',
+      'read and change /var/spool/cron/crontabs of its node',
+      'read and change / of its node',
+      'read /etc of its node',
+      'control its node with the capability SYS_ADMIN and privileged mode',
+    ],
+    err,
+  )
+})
+
 test('a file without an end, and standard input, have a size limit', async () => {
   const device = await stackConfig('services: {a: {image: i, env_file: /dev/zero}}')
   assert.match(device.err, /cannot read \/dev\/zero: it is larger than 16 MiB/)
