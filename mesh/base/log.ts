@@ -1,3 +1,5 @@
+import type { Clock } from './clock.ts'
+
 /** The structured fields of a log line. */
 export type LogFields = { readonly [name: string]: unknown }
 
@@ -12,6 +14,12 @@ export interface Log {
   error(fields: LogFields, message: string): void
   /** Returns a logger whose lines name `area` as the component that wrote them. */
   child(area: string): Log
+}
+
+/** What nearly every driver is given, so that a test can supply fakes. */
+export interface DriverDeps {
+  readonly clock: Clock
+  readonly log: Log
 }
 
 /** A logger that discards everything. */

@@ -18,14 +18,17 @@ export interface NewObject extends ObjectRef {
   readonly body: Json
 }
 
-/** An object in the catalog. */
-export interface StoredObject extends NewObject {
+/** When an object was written. */
+export interface ObjectVersion {
   /** The index of its last change. */
   readonly version: number
   /** The `atMs` of the transactions that created it and last changed it. */
   readonly createdAtMs: number
   readonly updatedAtMs: number
 }
+
+/** An object in the catalog. */
+export interface StoredObject extends NewObject, ObjectVersion {}
 
 /** One operation of a transaction. */
 export type Change =

@@ -1,7 +1,6 @@
-import type { Clock } from '../base/clock.ts'
 import type { Disk } from '../base/disk.ts'
 import type { JsonObject } from '../base/json.ts'
-import type { Log } from '../base/log.ts'
+import type { DriverDeps } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { InitialRoot, MeshPolicy } from '../catalog/policy.ts'
 import type { MemberMeta } from '../membership/types.ts'
@@ -52,13 +51,11 @@ export interface JoinParams {
   readonly adoptsDataPathPort?: boolean
 }
 
-export interface MeshNodeDeps {
+export interface MeshNodeDeps extends DriverDeps {
   /** This node's data directory. */
   readonly disk: Disk
   readonly policy: MeshPolicy
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
   /** Returns the maximum event loop delay since the last call. */
   readonly eventLoopDelayMs: () => number
   /** Must end the process. It is called when the disk or the state is no longer reliable. */

@@ -2,17 +2,19 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { JoiningNode } from '#mesh/catalog/policy.ts'
-import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  ObjectVersion,
+  CatalogIndex,
+  CatalogReader,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { Node, NodeDescription } from './docker.ts'
 import type { Platform, ResourceAmounts } from './task-spec.ts'
 
 /** A node of the catalog, with defaults filled in. */
-export interface NodeView {
+export interface NodeView extends ObjectVersion {
   readonly id: NodeId
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
   /** The name that an operator set, or else the hostname. */
   readonly name: string
   readonly hostname: string

@@ -1,5 +1,5 @@
 // The `service` kind: its view, its claims and the rule for its name.
-import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type { ObjectVersion, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from './catalog-object.ts'
 import type {
   PortConfig,
@@ -18,11 +18,8 @@ import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 export const namespaceLabel = 'com.docker.stack.namespace'
 
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
-export interface ServiceView {
+export interface ServiceView extends ObjectVersion {
   readonly id: string
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   /** A stopped service counts as replicated, with no replicas. */

@@ -1,6 +1,11 @@
 // The `task` kind: its view, the order of its states, and the times in its lifecycle.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  ObjectVersion,
+  CatalogIndex,
+  CatalogReader,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { parseRfc3339 } from './formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
@@ -11,11 +16,8 @@ import { defaultUpdateDeadlineMs } from './labels/service-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
 /** A task of the catalog, with defaults filled in. */
-export interface TaskView {
+export interface TaskView extends ObjectVersion {
   readonly id: string
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
   readonly serviceId: string
   readonly serviceName: string
   /** 0 for the task of a global service, whose node acts as its slot. */

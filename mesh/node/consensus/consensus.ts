@@ -1,6 +1,6 @@
-import { withTimeout, type Clock } from '../../base/clock.ts'
+import { withTimeout } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import type { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { Catalog } from '../../catalog/catalog.ts'
@@ -29,7 +29,7 @@ import { RemovedCheck } from './removed-check.ts'
 import { Snapshotter } from './snapshotter.ts'
 import { StateMachine } from './state-machine.ts'
 
-export interface ConsensusOptions {
+export interface ConsensusOptions extends DriverDeps {
   readonly self: NodeId
   /** This node's Raft id. Defaults to that of its first incarnation. */
   readonly raftId?: RaftId
@@ -37,9 +37,7 @@ export interface ConsensusOptions {
   /** Must be open. `stop` closes it. */
   readonly storage: RaftStorage
   readonly transport: Transport
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
   /** Called at most once, when the disk or the state is unusable. The process must end. */
   readonly fatal: (error: Error) => void
   /** The disk budget of the log, excluding snapshots. */

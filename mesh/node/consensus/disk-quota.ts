@@ -1,6 +1,6 @@
-import { sleep, withTimeout, type Clock } from '../../base/clock.ts'
+import { sleep, withTimeout } from '../../base/clock.ts'
 import type { DiskSpace } from '../../base/disk.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { isDiskFull } from '../../storage/fs-disk.ts'
 
@@ -17,10 +17,8 @@ const retryDelayMs = 500
 /** A write hangs once it has outlasted this many checks. A pause of the process counts as one. */
 const maxChecksPerWrite = 5
 
-export interface DiskQuotaDeps {
+export interface DiskQuotaDeps extends DriverDeps {
   readonly freeSpace: () => Promise<DiskSpace>
-  readonly clock: Clock
-  readonly log: Log
   /** Called each time that free space drops below the reserve, so that a leader can step down. */
   readonly onLow: () => void
   /** Called when `stallError` may have changed. */

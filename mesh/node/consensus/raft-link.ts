@@ -1,6 +1,5 @@
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import type { Message, RaftId } from '../../raft/types.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
@@ -20,11 +19,9 @@ const partsPerBurst = 4
 /** About 30 s of bursts that the transport did not accept. */
 const maxFailedSends = 1500
 
-export interface RaftLinkDeps {
+export interface RaftLinkDeps extends DriverDeps {
   readonly raftId: RaftId
   readonly transport: Transport
-  readonly clock: Clock
-  readonly log: Log
   /** Whether to accept Raft messages from the node. */
   readonly isAdmitted: (node: NodeId) => boolean
   readonly isIdOf: (node: NodeId, id: RaftId) => boolean

@@ -1,6 +1,5 @@
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
@@ -18,11 +17,9 @@ const maxCampaignDelayMs = 4000
 /** A forced recovery takes longer than this. A shorter isolation is treated as a restart. */
 const minIsolationMs = 15_000
 
-export interface RemovedCheckDeps {
+export interface RemovedCheckDeps extends DriverDeps {
   readonly self: NodeId
   readonly transport: Transport
-  readonly clock: Clock
-  readonly log: Log
   /** Returns the managers in the local catalog. */
   readonly managers: () => readonly NodeId[]
   readonly appliedIndex: () => number

@@ -1,5 +1,4 @@
-import type { Clock } from '../../base/clock.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import type { RaftId, Snapshot, SnapshotMeta } from '../../raft/types.ts'
 import { isDiskFull } from '../../storage/fs-disk.ts'
 import type { RaftStorage } from '../../storage/raft-storage.ts'
@@ -31,11 +30,9 @@ const retryMs = 60_000
 export const segmentBytesOf = (maxLogBytes: number): number =>
   Math.min(Math.floor(maxLogBytes * segmentShare), maxSegmentBytes)
 
-export interface SnapshotterDeps {
+export interface SnapshotterDeps extends DriverDeps {
   readonly storage: RaftStorage
   readonly quota: DiskQuota
-  readonly clock: Clock
-  readonly log: Log
   readonly raftId: RaftId
   readonly snapshotEveryEntries?: number
   /** The disk budget of the log. */

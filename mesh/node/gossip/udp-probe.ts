@@ -1,7 +1,6 @@
-import type { Clock } from '../../base/clock.ts'
 import { withTimeout } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import { EncryptedUdp } from '../../transport/udp/encrypted-udp.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../wire/swim-message.ts'
@@ -15,13 +14,11 @@ export interface UdpProbeTarget {
   readonly address: string
 }
 
-interface UdpProbeSource {
+interface UdpProbeSource extends DriverDeps {
   readonly self: NodeId
   /** The address to send from. */
   readonly host: string
   readonly keys: readonly Uint8Array[]
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /**

@@ -1,7 +1,6 @@
 import type { TLSSocket } from 'node:tls'
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
@@ -13,9 +12,7 @@ const checkMs = 1000
  */
 const graceMs = 20_000
 
-export interface MemberConnectionsDeps {
-  readonly clock: Clock
-  readonly log: Log
+export interface MemberConnectionsDeps extends DriverDeps {
   readonly identity: () => NodeIdentity
   readonly isMember: (peer: PeerIdentity) => boolean
 }

@@ -1,8 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import { catchHandlerErrors } from './framed-stream.ts'
 import { maxPublishedBytes, messageIdBytes, type Libp2pHost } from './libp2p-host.ts'
 import type { PeerConnections } from './peer-connections.ts'
@@ -11,11 +10,9 @@ const checkMs = 1000
 /** Long enough for a new peer to get its stream, even on a busy machine. */
 const reidentifyAfterChecks = 5
 
-export interface BroadcastDeps {
+export interface BroadcastDeps extends DriverDeps {
   readonly host: Libp2pHost
   readonly peers: PeerConnections
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /**

@@ -7,10 +7,9 @@ import {
 } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
 import { formatHostPort, parseHostPort, type HostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
+import type { DriverDeps } from '../../base/log.ts'
 import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
@@ -53,10 +52,8 @@ export interface Libp2pTransportOptions {
   readonly mayLead?: (node: NodeId, issuedAtMs: number) => boolean
 }
 
-export interface Libp2pTransportDeps {
-  readonly clock: Clock
+export interface Libp2pTransportDeps extends DriverDeps {
   readonly random: Random
-  readonly log: Log
 }
 
 interface RequestChannel {

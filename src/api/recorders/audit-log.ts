@@ -2,9 +2,9 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { withTimeout } from '#mesh/base/clock.ts'
 import { generateId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import type { AuditEntry } from '#model/cluster/user.ts'
@@ -34,10 +34,8 @@ export const auditEntrySchema: z.ZodType<AuditEntry> = z.object({
   Changes: z.array(z.string()).exactOptional(),
 })
 
-interface AuditDeps {
-  readonly clock: Clock
+interface AuditDeps extends DriverDeps {
   readonly random: Random
-  readonly log: Log
 }
 
 /**

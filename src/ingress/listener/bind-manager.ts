@@ -1,5 +1,4 @@
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log, LogFields } from '#mesh/base/log.ts'
+import type { DriverDeps, LogFields } from '#mesh/base/log.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 import { exhaustionByErrno } from '#platform/io/resource-exhaustion.ts'
@@ -19,10 +18,8 @@ export interface BindProbeResult {
   readonly onFailed: (code: string) => void
 }
 
-export interface BindManagerOptions {
+export interface BindManagerOptions extends DriverDeps {
   readonly probe: BindProbe
-  readonly clock: Clock
-  readonly log: Log
   /**
    * Whether this node must have the address. Other addresses may exist on one node only, or move.
    */

@@ -1,7 +1,6 @@
 import { isIPv6 } from 'node:net'
 import { unreachable } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log, LogFields } from '#mesh/base/log.ts'
+import type { DriverDeps, LogFields } from '#mesh/base/log.ts'
 import type { EdgeCertificate } from '#model/edge/credentials.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 import type { DaemonRelay } from '../dns/daemon-relay.ts'
@@ -50,7 +49,7 @@ export interface IngressMainOptions {
   readonly confinement?: Confinement | null
 }
 
-export interface IngressMainDeps {
+export interface IngressMainDeps extends DriverDeps {
   readonly probeBind: BindProbe
   /** It serves until the process exits, because tasks that drain still resolve names. */
   readonly dns: Pick<DnsServer, 'setNetworks' | 'counts' | 'retire'>
@@ -60,8 +59,6 @@ export interface IngressMainDeps {
   readonly sockets: () => readonly BindAddress[]
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
-  readonly clock: Clock
-  readonly log: Log
   /** Returns the lines that were logged since the last call, for the daemon to keep. */
   readonly takeLogLines?: () => readonly string[]
   /** Writes access log lines. It never rejects; lines that cannot be written are dropped. */

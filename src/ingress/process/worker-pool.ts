@@ -1,8 +1,8 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { Watchdog, type Clock } from '#mesh/base/clock.ts'
+import { Watchdog } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
@@ -33,11 +33,9 @@ export interface WorkerEvents {
   onExit(reason: string): void
 }
 
-export interface WorkerPoolOptions {
+export interface WorkerPoolOptions extends DriverDeps {
   /** The largest number of workers. */
   readonly size: number
-  readonly clock: Clock
-  readonly log: Log
   readonly spawn: (events: WorkerEvents) => WorkerHandle
   readonly events: WorkerPoolEvents
 }

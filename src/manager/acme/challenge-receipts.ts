@@ -1,17 +1,15 @@
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { challengesRecordKey } from '#wire/records.ts'
 
-export interface ReceiptDeps {
+export interface ReceiptDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'watchRecords'>
   readonly view: () => ClusterView
-  readonly clock: Clock
-  readonly log: Log
 }
 
 const checkPeriodMs = 100

@@ -1,9 +1,9 @@
 // Performs the steps of one order, and stores its progress before each step that depends on it.
 import { createHash } from 'node:crypto'
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { sleep } from '#mesh/base/clock.ts'
 import { generateId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
@@ -27,7 +27,7 @@ import { orderError } from './http-call.ts'
 import { createAlpnCertificate, createCsr, keyGenerator, readKeyPair } from './key-pairs.ts'
 
 /** What a run needs from the leader. */
-export interface OrderRunDeps {
+export interface OrderRunDeps extends DriverDeps {
   readonly catalog: () => CatalogReader
   /**
    * Commits a transaction, and returns its index.
@@ -37,9 +37,7 @@ export interface OrderRunDeps {
   readonly write: (changes: readonly Change[]) => Promise<number>
   /** Resolves when every reachable node serves the challenge with this token. */
   readonly waitForNodes: (token: string, signal: AbortSignal) => Promise<void>
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
   readonly signal: AbortSignal
 }
 

@@ -1,5 +1,5 @@
-import { sleep, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { AlertState } from '#model/notify/alert.ts'
@@ -30,7 +30,7 @@ export interface AlertSource {
 }
 
 /** What both loops of a node share. */
-export interface AlertLoopDeps {
+export interface AlertLoopDeps extends DriverDeps {
   readonly receivers: () => readonly NotifyReceiver[]
   /** Resolves as `sendMessage` does. */
   readonly send: (
@@ -38,9 +38,7 @@ export interface AlertLoopDeps {
     events: readonly NotifyEvent[],
     signal: AbortSignal,
   ) => Promise<string | null>
-  readonly clock: Clock
   readonly random: Random
-  readonly log: Log
 }
 
 /** The time between two passes. Conditions depend on time and on gossip, and not only on the catalog. */

@@ -6,7 +6,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { MemberAddress } from '#mesh/catalog/policy.ts'
 import { isLocalAddress, sourceAddressFor } from '#mesh/transport/local-address.ts'
@@ -101,12 +101,10 @@ export async function chooseAdvertiseAddress(
   return (await network.sourceFor(internetHost)) ?? network.addresses()[0] ?? last ?? '127.0.0.1'
 }
 
-export interface AddressWatchDeps {
+export interface AddressWatchDeps extends DriverDeps {
   readonly inputs: () => AddressInputs
   readonly onChange: (address: string) => void
   readonly network: HostNetwork
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /**

@@ -1,5 +1,5 @@
 // The `cluster` kind: the only object that holds cluster-wide settings and secrets.
-import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import type { ObjectVersion, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
 import { parseByteSize } from '../formats/units.ts'
@@ -8,11 +8,8 @@ import { rebalanceLabel } from '../labels/traffic-labels.ts'
 import { withSameSpec } from './spec-version.ts'
 
 /** The view of the cluster object. */
-export interface ClusterSettings {
+export interface ClusterSettings extends ObjectVersion {
   readonly id: string
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
   /** The number of tasks kept per slot, including the running one. Negative keeps all. */
   readonly taskHistoryLimit: number
   /** `--dispatcher-heartbeat`. See `lostAfterMs`. */

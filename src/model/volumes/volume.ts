@@ -1,6 +1,12 @@
 // The `volume` kind: the home of a kept volume. The object outlives the services that use it.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  ObjectVersion,
+  CatalogIndex,
+  CatalogReader,
+  Change,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Observed, VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
@@ -52,11 +58,8 @@ declare module '../catalog-object.ts' {
 }
 
 /** A volume of the catalog. */
-export interface VolumeView {
+export interface VolumeView extends ObjectVersion {
   readonly id: string
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
   readonly name: string
   readonly home: NodeId | null
   readonly epoch: number

@@ -1,6 +1,5 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type {
   ContainerEngine,
@@ -10,10 +9,8 @@ import type {
 import { isUnreachable, isRetryable } from '../containers/engine-fault.ts'
 
 /** The engine to monitor, with a clock and a log. */
-export interface EngineMonitorDeps {
+export interface EngineMonitorDeps extends DriverDeps {
   readonly engine: ContainerEngine
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** What an `EngineMonitor` reports to the agent. */

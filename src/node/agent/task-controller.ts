@@ -1,7 +1,6 @@
 import { unreachable } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type {
@@ -33,9 +32,7 @@ export type Publish = (
 ) => 'key-too-long' | 'value-too-long' | 'full' | null
 
 /** The parts of the daemon that all tasks use: gossip, the ingress and the network. */
-export interface TaskServices {
-  readonly clock: Clock
-  readonly log: Log
+export interface TaskServices extends DriverDeps {
   readonly publish: Publish
   /**
    * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.

@@ -5,8 +5,7 @@ import { performServerHandshake } from 'node:http2'
 import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { Writable, type Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -28,12 +27,10 @@ import {
 import type { FileNames, TargetSession } from './target-session.ts'
 
 /** What the proxy needs of the daemon. */
-export interface BackupProxyDeps {
+export interface BackupProxyDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'barrier' | 'leader'>
   readonly streams: Pick<NodeStreams, 'serve' | 'open'>
   readonly catalog: () => CatalogReader
-  readonly clock: Clock
-  readonly log: Log
 }
 
 const checkIntervalMs = 1000

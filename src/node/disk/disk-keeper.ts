@@ -1,6 +1,5 @@
-import type { Clock } from '#mesh/base/clock.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CleanupLimits } from '#model/disk/cleanup.ts'
 import {
@@ -17,7 +16,7 @@ import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineCleaner } from './engine-cleaner.ts'
 import type { EngineStorage } from './engine-storage.ts'
 
-export interface DiskKeeperDeps {
+export interface DiskKeeperDeps extends DriverDeps {
   readonly dataDir: string
   /** Null with the `process` runtime. */
   readonly engine: {
@@ -29,8 +28,6 @@ export interface DiskKeeperDeps {
   /** The value of `--image-keep`. May be infinite. */
   readonly keepMs: number
   readonly onPressure: (pressure: DiskPressure | null) => void
-  readonly clock: Clock
-  readonly log: Log
 }
 
 type PressureLevel = DiskPressure['level'] | undefined

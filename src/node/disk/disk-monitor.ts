@@ -1,5 +1,5 @@
-import { Watchdog, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { Watchdog } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshError } from '#mesh/base/mesh-error.ts'
 import { reserveBytes } from '#mesh/node/consensus/disk-quota.ts'
 import { noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
@@ -15,10 +15,8 @@ export interface MonitoredDisk {
   fillReserve(): Promise<void>
 }
 
-export interface DiskMonitorDeps {
+export interface DiskMonitorDeps extends DriverDeps {
   readonly disk: MonitoredDisk
-  readonly clock: Clock
-  readonly log: Log
   /** Why the Raft log cannot be written, or null. */
   readonly stallError: () => MeshError | null
   readonly onChange: (fault: DiskFault | null) => void

@@ -1,6 +1,5 @@
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
@@ -20,7 +19,7 @@ import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineStorage, StoredContainer } from './engine-storage.ts'
 import type { PulledImages } from './pulled-images.ts'
 
-export interface EngineCleanerDeps {
+export interface EngineCleanerDeps extends DriverDeps {
   readonly node: NodeId
   readonly storage: Pick<EngineStorage, 'images' | 'containers'>
   readonly pulled: PulledImages
@@ -28,8 +27,6 @@ export interface EngineCleanerDeps {
   readonly removeContainer: (id: string) => Promise<void>
   /** Null while the catalog may be incomplete, so that every image would look unused. */
   readonly catalog: () => CatalogReader | null
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** What one cleanup is to do. */

@@ -1,6 +1,5 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import type { Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { blobsOf, imagesOf, type ImageBlob } from '#model/images/image.ts'
@@ -10,11 +9,9 @@ import type { ClusterView } from '#model/observed.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import type { ClusterBlobs } from './cluster-blobs.ts'
 
-interface BlobKeeperDeps {
+interface BlobKeeperDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'self' | 'role' | 'leader' | 'barrier' | 'propose' | 'watchCatalog'>
   readonly view: () => ClusterView
-  readonly clock: Clock
-  readonly log: Log
 }
 
 const spec = { name: 'the blob store', kinds: ['image'], resyncMs: 10_000, minIntervalMs: 200 }

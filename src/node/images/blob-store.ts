@@ -2,9 +2,8 @@ import { randomUUID } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat, statfs, utimes } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { Clock } from '#mesh/base/clock.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { isFault, type MeshError } from '#mesh/base/mesh-error.ts'
 import { reserveBytes } from '#mesh/node/consensus/disk-quota.ts'
 import { noSpaceCodes } from '#mesh/storage/disk-reserve.ts'
@@ -25,9 +24,7 @@ export interface StoreSpace {
   readonly totalBytes: number
 }
 
-export interface BlobStoreDeps {
-  readonly clock: Clock
-  readonly log: Log
+export interface BlobStoreDeps extends DriverDeps {
   /** The default measures the file system. */
   readonly measureSpace?: () => Promise<StoreSpace>
 }

@@ -1,7 +1,7 @@
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -21,12 +21,10 @@ import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { nativeSockets, peerProcessOf } from '#platform/io/node/node-socket.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 
-export interface IngressLinkOptions {
+export interface IngressLinkOptions extends DriverDeps {
   readonly dataDir: string
   /** The daemon's version, sent in `hello`. */
   readonly version: string
-  readonly clock: Clock
-  readonly log: Log
   /**
    * An ingress that is silent for this long is killed. A healthy one sends counters every second.
    */

@@ -1,7 +1,6 @@
 import { isIPv4, type Server } from 'node:net'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { bridgeNameOf } from '../containers/docker/container-state.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
@@ -42,15 +41,13 @@ import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
 import { StaleFlows } from './stale-flows.ts'
 
-export interface HostNetworksDeps {
+export interface HostNetworksDeps extends DriverDeps {
   readonly self: NodeId
   readonly engine: EngineNetworks
   readonly config: PeerPorts
   /** Absent or null if the ingress is root. */
   readonly ingressUser?: TapOwner | null
   readonly run: RunCommand
-  readonly clock: Clock
-  readonly log: Log
   /** Receives the result of every check of the machine. */
   readonly onStatus: (status: NetworkStatus) => void
   /** Called when the rules of a table are in force. */

@@ -1,5 +1,5 @@
-import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ClusterView, TaskRecord } from '#model/observed.ts'
 import { rounded } from '#model/stats/load.ts'
@@ -43,11 +43,9 @@ const maxEngineMs = 10_000
 const noUsage: NodeUsage = { machine: null, tasks: new Map() }
 
 /** What a measurement needs of the daemon. */
-export interface SamplerDeps {
+export interface SamplerDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'self'>
   readonly view: () => ClusterView
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** Resolves with the engine's statistics of a container, or with null if it does not give them promptly. */

@@ -1,7 +1,7 @@
-import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
@@ -23,14 +23,12 @@ import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
 import type { LocalVolumes } from './local-volumes.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
-export interface VolumeKeeperDeps {
+export interface VolumeKeeperDeps extends DriverDeps {
   readonly node: NodeId
   readonly volumes: LocalVolumes
   readonly catalog: () => CatalogReader
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
   readonly publish: (key: RecordKey, value: Json | null) => string | null
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** The record of a volume, or why it could not be read or set up. */

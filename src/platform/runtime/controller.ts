@@ -1,6 +1,6 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { CatalogDelta } from '#mesh/catalog/types.ts'
@@ -22,10 +22,8 @@ export interface ControllerSpec {
 export type ControllerPass = (signal: AbortSignal) => Promise<void> | void
 
 /** What a controller needs of the daemon. */
-export interface ControllerDeps {
+export interface ControllerDeps extends DriverDeps {
   readonly node: { watchCatalog(listener: (delta: CatalogDelta) => void): () => void }
-  readonly clock: Clock
-  readonly log: Log
 }
 
 const firstRetryMs = 100

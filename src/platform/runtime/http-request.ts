@@ -1,5 +1,10 @@
 // Outgoing HTTP requests as promises.
-import { request as httpRequest, type ClientRequest, type IncomingMessage } from 'node:http'
+import {
+  request as httpRequest,
+  type ClientRequest,
+  type IncomingMessage,
+  type OutgoingHttpHeaders,
+} from 'node:http'
 import { request as httpsRequest, type RequestOptions } from 'node:https'
 import { productVersion } from './paths.ts'
 
@@ -13,7 +18,7 @@ export const responseTo = (request: ClientRequest, body?: string): Promise<Incom
  */
 export function requestUrl(
   url: string,
-  options: RequestOptions,
+  options: Omit<RequestOptions, 'headers'> & { readonly headers: OutgoingHttpHeaders },
   body?: string,
 ): Promise<IncomingMessage> {
   const request = url.startsWith('http:') ? httpRequest : httpsRequest

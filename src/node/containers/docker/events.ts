@@ -1,17 +1,15 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { type Clock, sleep } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { DockerClient } from './docker-client.ts'
 import { readJsonLines } from './calls.ts'
 
 /** Selects the events of a `DockerEvents` stream, and receives them. */
-export interface DockerEventsOptions {
+export interface DockerEventsOptions extends DriverDeps {
   readonly client: DockerClient
   /** Docker's event filters, for events of type `container`, `network` or `volume`. */
   readonly filters: Readonly<Record<string, string[]>>
-  readonly clock: Clock
-  readonly log: Log
   /** Called with the id of the container that an event concerns. */
   readonly onEvent: (id: string) => void
   /** Called when a network is removed, if the filters select that event. */

@@ -1,6 +1,6 @@
 import type Docker from 'dockerode'
 import { type Clock, Watchdog } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
@@ -49,9 +49,7 @@ export interface PullTracker {
   track(reference: string, localId: string | null, pull: () => Promise<void>): Promise<void>
 }
 
-export interface DockerImagesDeps {
-  readonly clock: Clock
-  readonly log: Log
+export interface DockerImagesDeps extends DriverDeps {
   /** Without it, no pulled image is ever removed. */
   readonly pulls?: PullTracker | undefined
   readonly pushed?: PushedImages | undefined

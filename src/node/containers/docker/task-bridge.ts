@@ -3,9 +3,8 @@ import { networkInterfaces } from 'node:os'
 import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import * as z from 'zod'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
 import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
@@ -16,12 +15,10 @@ import { engineFault, isUnreachable } from '../engine-fault.ts'
 import { defaultMtu, findSmallUplink, readLinkMtus } from '../link-mtu.ts'
 
 /** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
-export interface TaskBridgeDeps {
+export interface TaskBridgeDeps extends DriverDeps {
   readonly docker: Docker
   readonly calls: DockerCalls
   readonly disk: Pick<Disk, 'read' | 'replace' | 'remove'>
-  readonly clock: Clock
-  readonly log: Log
   /** The addresses of the nodes and the subnets of overlay networks, which the bridge must not cover. */
   readonly clusterAddresses: () => readonly string[]
 }

@@ -2,9 +2,8 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { arch, availableParallelism, homedir, totalmem } from 'node:os'
-import type { Clock } from '#mesh/base/clock.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { HostModePort } from '#model/docker.ts'
 import type { TaskAccess } from '../task-access.ts'
@@ -22,9 +21,7 @@ import { hasHealthCheck, ProcessHealth } from './health.ts'
 import { ProcessLog } from './log.ts'
 import { SpawnThrottle, stopSignalNumber, SupervisedChild } from './supervised-child.ts'
 
-export interface ProcessEngineDeps {
-  readonly clock: Clock
-  readonly log: Log
+export interface ProcessEngineDeps extends DriverDeps {
   /** PATH and HOME of the daemon, which tasks inherit. */
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Where tasks with host-mode ports listen. The default is all addresses. */

@@ -1,9 +1,9 @@
 import { Resolver } from 'node:dns'
 import { join } from 'node:path'
 import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'dockerode'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { sleep } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { networksOf, overlayLabel } from '#model/network.ts'
@@ -18,9 +18,7 @@ import { engineResolver } from '../docker/resolv-conf.ts'
 import type { DockerdSettingsReader } from '../dockerd-settings.ts'
 import { ResolverFile, type ResolverSettings } from './resolver-files.ts'
 
-export interface StandaloneContainersDeps {
-  readonly clock: Clock
-  readonly log: Log
+export interface StandaloneContainersDeps extends DriverDeps {
   /** `publish` sets a gossiped record, or deletes it with null. It returns the reason of a refusal. */
   readonly node: { publish(key: RecordKey, value: Json): string | null }
   readonly view: () => ClusterView

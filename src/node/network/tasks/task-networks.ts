@@ -1,6 +1,6 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
-import type { Log } from '#mesh/base/log.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import type { EngineNetworks } from '../../containers/engine-networks.ts'
@@ -25,7 +25,7 @@ import {
 } from './task-drain.ts'
 import { readTaskSockets } from './task-sockets.ts'
 
-export interface TaskNetworksDeps {
+export interface TaskNetworksDeps extends DriverDeps {
   readonly node: Gossip
   readonly store: { readonly view: ClusterView }
   readonly engine: EngineNetworks
@@ -37,8 +37,6 @@ export interface TaskNetworksDeps {
   }
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** After this time, a task whose networks are not usable fails, so that another node can run it. */
