@@ -1,4 +1,5 @@
 // Handlers for `/mesh/backups`.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   backupSubjectsOf,
@@ -118,7 +119,6 @@ function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
   if (obstacle === null) return
   throw conflict(
     subject.volume ? `volume ${subject.volume.name} cannot be read now` : 'no run can start now',
-    obstacle,
-    'see `meshctl volume ls`',
+    ...splitRemedy(obstacle, 'see `meshctl volume ls`'),
   )
 }
