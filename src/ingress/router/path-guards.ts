@@ -18,6 +18,9 @@ export interface ReviewedRoute {
 /** A rule that sees a path as `resolvePath` returns it. */
 type ResolvedPredicate = (request: EdgeRequest, path: string) => boolean
 
+/** As `script`, a path may also be that of a script with further segments (RFC 3875 §4.1.5). */
+type PathReading = 'whole' | 'script'
+
 const anyRequest: Matcher = { kind: 'and', operands: [] }
 /** A backslash is always escaped in a normalised path. */
 const escapedSeparator = /%(?:2F|5C)/
@@ -51,7 +54,10 @@ export class PathGuards<Route extends ReviewedRoute> {
   readonly #byPath = new HostIndex<GuardedRoute<Route>>()
   /** All routes whose rule has a path. Beside a guarded host, such a route is an exception from it. */
   readonly #withPath = new Set<Route>()
-  readonly #predicates = new Map<Route, ResolvedPredicate>()
+  readonly #predicates = {
+    whole: new Map<Route, ResolvedPredicate>(),
+    script: new Map<Route, ResolvedPredicate>(),
+  }
   readonly #serviceOf: (upstream: string) => string | undefined
   #isEmpty = true
 
@@ -96,9 +102,22 @@ export class PathGuards<Route extends ReviewedRoute> {
     )
     if (rivals.length === 0) return found
     const resolved = resolvePath(withWholePrefix(path, found.config))
-    const matches = (route: Route): boolean => this.#predicateOf(route)(request, resolved)
-    const lastRank = matches(found) ? found.rank : Number.POSITIVE_INFINITY
-    return rivals.find(({ route }) => route.rank < lastRank && matches(route))?.route ?? found
+    const findRival = (reading: PathReading): Route | undefined => {
+      const matches = (route: Route): boolean =>
+        this.#predicateOf(route, reading)(request, resolved)
+      const isOwn = matches(found)
+      // A closed route names no service, so it cannot claim further segments that have their own route.
+      const needsTasks = reading === 'script' && isOwn && this.#withPath.has(found)
+      return rivals.find(
+        ({ route }) =>
+          (!isOwn || route.rank < found.rank) &&
+          (!needsTasks || route.config.action.kind === 'forward') &&
+          matches(route),
+      )?.route
+    }
+    // Further segments never take a request from a guard, because the other one may admit more clients.
+    const isOpen = found.config.action.kind === 'forward' && !restrictsAccess(found.config)
+    return findRival('whole') ?? (isOpen ? findRival('script') : undefined) ?? found
   }
 
   /** A service has several upstreams if it has both `mesh.route` and Traefik's labels. */
@@ -108,9 +127,9 @@ export class PathGuards<Route extends ReviewedRoute> {
     return this.#serviceOf(action.upstream) === this.#serviceOf(otherAction.upstream)
   }
 
-  #predicateOf(route: Route): ResolvedPredicate {
-    return this.#predicates.getOrInsertComputed(route, ({ config }) =>
-      orNever(() => compileResolved(config.matcher, restrictsAccess(config))),
+  #predicateOf(route: Route, reading: PathReading): ResolvedPredicate {
+    return this.#predicates[reading].getOrInsertComputed(route, ({ config }) =>
+      orNever(() => compileResolved(config.matcher, reading, restrictsAccess(config))),
     )
   }
 }
@@ -179,18 +198,24 @@ const parentsOf = (path: string): string[] =>
   )
 
 /**
- * @param coversPathInfo - A path also matches with further segments, which a CGI server gives to the
- *   same script (RFC 3875 §4.1.5). That holds for the paths that a guard names, and for those that an
- *   open route excludes.
+ * @param isProtected - A guard names the paths of `matcher`, or an open route excludes them. Only such
+ *   a path also matches with further segments.
  */
-function compileResolved(matcher: Matcher, coversPathInfo: boolean): ResolvedPredicate {
+function compileResolved(
+  matcher: Matcher,
+  reading: PathReading,
+  isProtected: boolean,
+): ResolvedPredicate {
+  const coversPathInfo = reading === 'script' && isProtected
   if ('operands' in matcher) {
-    const operands = matcher.operands.map((operand) => compileResolved(operand, coversPathInfo))
+    const operands = matcher.operands.map((operand) =>
+      compileResolved(operand, reading, isProtected),
+    )
     if (matcher.kind === 'or') return (request, path) => operands.some((one) => one(request, path))
     return (request, path) => operands.every((one) => one(request, path))
   }
   if (matcher.kind === 'not') {
-    const operand = compileResolved(matcher.operand, !coversPathInfo)
+    const operand = compileResolved(matcher.operand, reading, !isProtected)
     return (request, path) => !operand(request, path)
   }
   if (matcher.kind === 'path-regexp') {

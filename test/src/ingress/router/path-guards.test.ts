@@ -110,3 +110,22 @@ test('a guarded path covers further segments, which may reach the same script', 
     '/x': 200,
   })
 })
+
+test('further segments do not take a request from another guard', async () => {
+  const admit = { middlewares: [{ ...deny, ranges: ['127.0.0.0/8'] }] }
+  for (const rule of ['Path(`/api`)', 'PathRegexp(`^/api$`)']) {
+    const exact = route(`${hostA} && ${rule}`, admit)
+    await check([exact, route(hostA, guard)], { '/api': 200, '/api/secret': 403 })
+    await check([exact, route(under('/api/admin'), guard), route(hostA)], {
+      '/api/admin': 403,
+      '/api/Admin': 403,
+      '/api/x': 200,
+    })
+  }
+})
+
+test('a closed path leaves further segments to a route that names them', async () => {
+  const closed = route(`${hostA} && Path(\`/api\`)`, { action: { kind: 'respond', status: 503 } })
+  await check([closed, route(under('/api/'), {}, 'other')], { '/api': 503, '/api/users': 200 })
+  await check([closed, route(hostA)], { '/api/users': 503 })
+})
