@@ -237,13 +237,15 @@ export class Exchange
     return true
   }
 
-  /** Describes the response, which waits for its client. `resetClient` ends the downstream side. */
-  asWaiting(resetClient: () => void): WaitingDownload {
+  /**
+   * Describes the response, which waits for its client. `ackedBytes` is the progress of this response
+   * alone, and `resetClient` ends the downstream side.
+   */
+  asWaiting(ackedBytes: number, resetClient: () => void): WaitingDownload {
     const reset = (): void => {
       this.abort('client-timeout')
       resetClient()
     }
-    const { ackedBytes } = this.#downstream.connection
     return { permit: this.permit, ackedBytes, node: this.#connector.endpoint?.node ?? null, reset }
   }
 

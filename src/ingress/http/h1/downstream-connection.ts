@@ -125,7 +125,9 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   listWaiting(): WaitingDownload[] {
     const isWaiting = this.isSendBlocked || this.connection.isBacklogged === true
-    return isWaiting ? [this.#exchange.asWaiting(() => this.reset())] : []
+    return isWaiting
+      ? [this.#exchange.asWaiting(this.connection.ackedBytes, () => this.reset())]
+      : []
   }
 
   closeIdle(): void {

@@ -140,7 +140,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   /** Returns null unless its response waits for the client and still holds a stream to the task. */
   asWaiting(): WaitingDownload | null {
     if (this.#state !== 'exchange' || !this.isSendBlocked) return null
-    return this.#exchange.asWaiting(() => this.#abort(errorCodes.enhanceYourCalm))
+    return this.#exchange.asWaiting(this.sentBytes, () => this.#abort(errorCodes.enhanceYourCalm))
   }
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {

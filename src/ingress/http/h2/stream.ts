@@ -125,6 +125,11 @@ export abstract class Http2Stream implements SessionStream {
     else this.onSendDrained()
   }
 
+  /** Unlike `ackedBytes`, it does not grow while the peer takes the data of other streams. */
+  protected get sentBytes(): number {
+    return this.#sentBytes
+  }
+
   protected get hasQueuedData(): boolean {
     return this.#sendBuffer.length > 0
   }

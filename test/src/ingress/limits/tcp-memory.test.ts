@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
-import type { Readable } from 'node:stream'
+import { Duplex, type Readable } from 'node:stream'
 import { describe, test } from 'node:test'
 import { noopHandler, type Conn } from '#platform/io/loop.ts'
 import { maxUnsentBytes } from '#platform/kernel/sockets.ts'
@@ -106,6 +106,55 @@ describe(
     }
   },
 )
+
+test("HTTP/2 streams with open windows do not count each other's progress", async (t) => {
+  const { first, second, port } = await openTwoNodes(cluster, ['127.0.52.21', '127.0.52.22'])
+  const tasks = new TestTasks()
+  t.after(() => {
+    tasks.close()
+    first.worker.stop()
+    second.worker.stop()
+  })
+  const length = 90
+  let started = 0
+  const address = await tasks.serve((socket) => {
+    socket.on('error', () => {})
+    socket.once('data', () => {
+      started += 1
+      socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${body.length}\r\n\r\n`)
+      socket.write(body.subarray(0, 2 ** 20))
+    })
+  })
+  const spec = { http: [hostRoute('a', 'a', false)], port, peers: [], tasks: { a: address } }
+  first.worker.receive({
+    kind: 'routes',
+    table: entryTable(first.id, { ...spec, taskNode: first.id }),
+  })
+  first.listen([{ protocol: 'tcp', host: first.address, port }])
+  const socket = connect({ host: first.address, port }).on('error', () => {})
+  // The connection takes about 1 MB/s, which is far less than 64 KiB in two seconds for each stream.
+  const slow = new Duplex({ read() {}, write: (chunk, _, done) => socket.write(chunk, done) })
+  const reader = setInterval(
+    () => slow.push(socket.read(Math.min(socket.readableLength, 65_536) || 1) ?? ''),
+    64,
+  )
+  const settings = { initialWindowSize: 2 ** 30 }
+  const session = connectHttp2('http://a', { createConnection: () => slow, settings })
+  t.after(() => {
+    clearInterval(reader)
+    session.destroy()
+    socket.destroy()
+  })
+  session.on('error', () => {}).setLocalWindowSize(2 ** 30)
+  for (let at = 0; at < length; at += 1)
+    session
+      .request()
+      .on('error', () => {})
+      .resume()
+  await eventually(() => assert.equal(started, length))
+  first.readTcpMemory = () => ({ usedBytes: 2 ** 28, pressureBytes: 2 ** 26 })
+  await eventually(() => assert.equal(first.worker.load.report().refusals[0]?.reason, 'tcp-memory'))
+})
 
 test('the socket of a client that does not read takes little unsent data', async (t) => {
   const loop = createLoop(testEngine, systemClock)
