@@ -251,7 +251,7 @@ class Importer {
         await client.volumes.import(name, { Hostname, Service: spec.Name })
       const registryAuth =
         this.#flags.withRegistryAuth === true
-          ? registryLogin(spec.TaskTemplate.ContainerSpec.Image, io.env)
+          ? (registryLogin(spec.TaskTemplate.ContainerSpec.Image, io) ?? null)
           : null
       // The version makes the update fail if the service was started in the meantime.
       const result = await (same === undefined

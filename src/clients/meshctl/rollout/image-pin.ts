@@ -1,7 +1,9 @@
-import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
+import { parseJsonObject } from '#mesh/base/json.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 import type { ImageDistribution } from '#model/responses/system.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -56,8 +58,9 @@ export async function resolveImage(
   }: { readonly sendsAuth: boolean; readonly queriesRegistry: boolean },
 ): Promise<PinnedSpec> {
   const { Image } = spec.TaskTemplate.ContainerSpec
-  const login = sendsAuth || queriesRegistry ? registryLogin(Image, session.io.env) : null
-  const registryAuth = sendsAuth ? (login ?? emptyLogin) : null
+  const found = sendsAuth || queriesRegistry ? registryLogin(Image, session.io) : null
+  const login = found ?? null
+  const registryAuth = sendsAuth && found !== undefined ? (login ?? emptyLogin) : null
   if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
   try {
     const { Descriptor, Platforms } = await session.client.distribution(Image, login)
@@ -109,16 +112,26 @@ const helperTimeoutMs = 10_000
 
 /**
  * Returns the credentials that `docker login` saved for the image's registry, encoded for the
- * `X-Registry-Auth` header. Returns null if there are none.
+ * `X-Registry-Auth` header. Returns null if there are none. If they cannot be read, it warns and returns
+ * undefined, which must not clear stored ones.
  */
 export function registryLogin(
   image: string,
-  env: Readonly<Record<string, string | undefined>>,
-): string | null {
-  const config = readConfig(env['DOCKER_CONFIG'] ?? join(env['HOME'] ?? '', '.docker'))
+  io: Pick<Session['io'], 'env' | 'err'>,
+): string | null | undefined {
   const registry = registryOf(image)
-  const helper = config.credHelpers?.[registry] ?? config.credsStore
-  const login = helper === undefined ? storedLogin(config, registry) : helperLogin(helper, registry)
+  let login: object | null
+  try {
+    const config = readConfig(io.env['DOCKER_CONFIG'] ?? join(io.env['HOME'] ?? '', '.docker'))
+    const helper = config.credHelpers?.[registry] ?? config.credsStore
+    login = helper ? helperLogin(helper, registry, io.env) : storedLogin(config, registry)
+  } catch (error) {
+    io.err(
+      `warning: your login for ${registry} cannot be read, so none is sent, ` +
+        `and stored credentials are not changed: ${errorMessage(error)}\n`,
+    )
+    return undefined
+  }
   if (login === null) return null
   const encoded = Buffer.from(JSON.stringify({ ...login, serveraddress: registry }))
   // base64url with padding, because the engine ignores credentials without it.
@@ -131,12 +144,13 @@ export function registryOf(image: string): string {
   return host === dockerHub ? dockerHubKey : host
 }
 
+/** @throws If the file exists and cannot be read. The error does not quote its text. */
 function readConfig(directory: string): DockerConfig {
-  try {
-    return JSON.parse(readFileSync(join(directory, 'config.json'), 'utf8')) as DockerConfig
-  } catch {
-    return {}
-  }
+  const path = join(directory, 'config.json')
+  if (statSync(path, { throwIfNoEntry: false }) === undefined) return {}
+  const config = parseJsonObject(readFileSync(path, 'utf8'))
+  if (config === null) throw new Error(`${path} is not a JSON object`)
+  return config
 }
 
 function storedLogin({ auths = {} }: DockerConfig, registry: string): object | null {
@@ -147,18 +161,27 @@ function storedLogin({ auths = {} }: DockerConfig, registry: string): object | n
   return { username, password: rest.join(':') }
 }
 
-/** Runs a Docker credential helper, which reads the registry on stdin and prints JSON. */
-function helperLogin(helper: string, registry: string): object | null {
-  if (!/^[\w.-]+$/.test(helper)) return null
-  try {
-    const options = { input: registry, encoding: 'utf8', timeout: helperTimeoutMs } as const
-    const output: unknown = JSON.parse(
-      execFileSync(`docker-credential-${helper}`, ['get'], options),
-    )
-    const { Username, Secret } = output as { readonly Username: string; readonly Secret: string }
-    if (Username === '<token>') return { identitytoken: Secret }
-    return { username: Username, password: Secret }
-  } catch {
-    return null
-  }
+/**
+ * Runs a Docker credential helper, which reads the registry on stdin and prints JSON. Returns null if
+ * it has no login for the registry.
+ *
+ * @throws If it is missing, fails or times out. The error does not quote its output.
+ */
+function helperLogin(helper: string, registry: string, env: Session['io']['env']): object | null {
+  const program = `docker-credential-${helper}`
+  if (!/^[\w.-]+$/.test(helper)) throw new Error('the name of the credential helper is invalid')
+  const { error, status, signal, stdout } = spawnSync(program, ['get'], {
+    input: registry,
+    encoding: 'utf8',
+    timeout: helperTimeoutMs,
+    env: { ...process.env, ...env },
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
+  if (status === null) throw error ?? new Error(`${program} ended with ${signal}`)
+  if (status !== 0 && stdout.includes('credentials not found')) return null
+  if (status !== 0) throw new Error(`${program} ended with ${status}`)
+  const { Username, Secret } = parseJsonObject(stdout) ?? {}
+  if (typeof Secret !== 'string') throw new Error(`${program} printed no credentials`)
+  if (Username === '<token>') return { identitytoken: Secret }
+  return { username: Username, password: Secret }
 }

@@ -57,6 +57,35 @@ test('errors and a dry run change nothing', async () => {
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
+test('a login that cannot be read leaves the stored credentials alone', async (t) => {
+  await using server = await startApi()
+  const dir = mkdtempSync(join(tmpdir(), 'stack-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const helpers = {
+    good: `echo '{"Username":"me","Secret":"password"}'`,
+    locked: 'echo the keyring is locked; exit 1',
+    garbled: 'echo password',
+    empty: 'echo credentials not found in native keychain; exit 1',
+  }
+  for (const [name, script] of Object.entries(helpers))
+    writeFileSync(join(dir, `docker-credential-${name}`), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  const deployWith = async (config: string): Promise<[isStored: boolean, hasWarned: boolean]> => {
+    writeFileSync(join(dir, 'config.json'), config)
+    const file = 'services: {a: {image: "registry.test/a:1"}}'
+    const env = { DOCKER_CONFIG: dir, PATH: dir }
+    const { code, err } = await deploy(server, file, ['-d', '--with-registry-auth'], { env })
+    assert.equal(code, 0, err)
+    assert.doesNotMatch(err, /password/)
+    const stored = servicesOf(server)[0]?.Spec.TaskTemplate.ContainerSpec.PullOptions
+    return [stored !== undefined, err.includes('cannot be read')]
+  }
+  assert.deepEqual(await deployWith('{"credsStore":"good"}'), [true, false])
+  for (const name of ['locked', 'garbled', 'missing'])
+    assert.deepEqual(await deployWith(`{"credsStore":"${name}"}`), [true, true], name)
+  assert.deepEqual(await deployWith('{"auths": password'), [true, true])
+  assert.deepEqual(await deployWith('{"credsStore":"empty"}'), [false, false])
+})
+
 test('an unchanged service keeps its rollback target, also when its credentials are renewed', async (t) => {
   await using server = await startApi()
   const dir = mkdtempSync(join(tmpdir(), 'stack-'))

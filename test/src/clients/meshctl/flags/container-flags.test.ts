@@ -91,12 +91,13 @@ test("finds the credentials of docker login by the image's registry", (t) => {
   const auth = Buffer.from('me:a:b').toString('base64')
   const config = { auths: { 'r.example:5000': { auth } } }
   writeFileSync(join(dir, 'config.json'), JSON.stringify(config))
-  const login = registryLogin('r.example:5000/app', { DOCKER_CONFIG: dir }) ?? ''
+  const io = { env: { DOCKER_CONFIG: dir }, err: assert.fail }
+  const login = registryLogin('r.example:5000/app', io) ?? ''
   assert.equal(login.length % 4, 0, 'the engine requires padding')
   assert.deepEqual(JSON.parse(Buffer.from(login, 'base64url').toString()), {
     username: 'me',
     password: 'a:b',
     serveraddress: 'r.example:5000',
   })
-  assert.equal(registryLogin('other.example/app', { DOCKER_CONFIG: dir }), null)
+  assert.equal(registryLogin('other.example/app', io), null)
 })
