@@ -37,6 +37,7 @@ export const nativeFunctions = {
     munmap: { return: 'int32', arguments: ['pointer', 'uint64'] },
     sched_getscheduler: { return: 'int32', arguments: ['int32'] },
     sched_setscheduler: { return: 'int32', arguments: ['int32', 'int32', 'pointer'] },
+    sysinfo: { return: 'int32', arguments: ['pointer'] },
     __errno_location: { return: 'pointer', arguments: [] },
   },
 

@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import fs from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
+import os from 'node:os'
 import { test } from 'node:test'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { Permit } from '#ingress/limits/permit.ts'
@@ -148,3 +151,21 @@ test("the kernel's figures are read in bytes", { skip: process.platform !== 'lin
   assert.equal(usedBytes % 4096, 0)
   assert.ok(pressureBytes > mib)
 })
+
+test(
+  "a container's own memory does not lower the limit",
+  { skip: process.platform !== 'linux' },
+  (t) => {
+    const { readFileSync } = fs
+    const visibleBytes = os.totalmem()
+    t.mock.method(os, 'totalmem', () => 16 * mib)
+    t.mock.method(fs, 'readFileSync', (path: string) =>
+      readFileSync(path.endsWith('/tcp_mem') ? '/missing' : path, 'utf8'),
+    )
+    syncBuiltinESMExports()
+    const memory = readTcpMemory()
+    t.mock.restoreAll()
+    syncBuiltinESMExports()
+    assert.ok(memory !== null && memory.pressureBytes >= visibleBytes / 16)
+  },
+)
