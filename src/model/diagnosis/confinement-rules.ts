@@ -10,10 +10,14 @@ const privilegesOf = (examination: Examination) =>
     ingress === undefined ? [] : { ...ingress, name },
   )
 
-/** Warns of an ingress that is root although its daemon meant to confine it, and of a readable join token. */
+/** Warns of an ingress or programs that a root daemon cannot confine, and of a readable join token. */
 export const confinementCheck: DoctorCheck = {
   name: 'confinement',
-  findings: (examination) => [...checkConfinement(examination), ...checkTokens(examination)],
+  findings: (examination) => [
+    ...checkConfinement(examination),
+    ...checkPrograms(examination),
+    ...checkTokens(examination),
+  ],
   summary: summarize,
 }
 
@@ -27,6 +31,21 @@ function checkConfinement(examination: Examination): Finding[] {
         Severity: 'warning',
         Problem: `the ingress runs as root, so a fault in it exposes the whole node: ${reason}`,
         Remedy: `${remedy}, and restart meshd; --ingress-user root accepts the risk`,
+      }
+    }),
+  )
+}
+
+function checkPrograms(examination: Examination): Finding[] {
+  return mergeProblems(
+    observedNodes(examination).flatMap(({ name, observation: { programs, ingress } }) => {
+      const isRoot = ingress !== undefined && (ingress.isMeantConfined || ingress.uid === 0)
+      if (programs !== null || !isRoot) return []
+      return {
+        node: name,
+        Severity: 'warning',
+        Problem: `${describePrograms(null)}, so moves and backups fail, or run unconfined on a processor other than x86-64 and arm64`,
+        Remedy: 'reinstall meshd, and check that no security policy of the host restricts it',
       }
     }),
   )
@@ -68,6 +87,8 @@ function describeGroups<Member extends { readonly name: string }>(
 }
 
 function describePrograms(active: NodeObservation['programs']): string {
+  if (active === 'unknown')
+    return 'the protections of rsync, restic and rclone are not known, because the probe did not finish'
   if (!active) return 'rsync, restic and rclone cannot be confined'
   const protections = Object.entries({
     no_new_privs: true,

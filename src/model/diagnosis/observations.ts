@@ -179,8 +179,11 @@ export interface NodeObservation {
   readonly overlays: readonly OverlayObservation[]
   /** Absent while the ingress is not running. */
   readonly ingress?: IngressPrivileges
-  /** The confinement of rsync, restic and rclone. Null if there is none, and absent in version 0.6. */
-  readonly programs?: Readonly<Record<'hasFilter' | 'hasLandlock' | 'hasMounts', boolean>> | null
+  /** The confinement of rsync, restic and rclone. Null if there is none, `unknown` after a timeout, and absent in 0.6. */
+  readonly programs?:
+    | Readonly<Record<'hasFilter' | 'hasLandlock' | 'hasMounts', boolean>>
+    | 'unknown'
+    | null
   /** A configuration file whose join token other users can read. */
   readonly exposedTokenFile?: string
   readonly mtu?: MtuObservation

@@ -93,12 +93,18 @@ function launcherVariables(): Record<string, string> {
 
 let protections: JobProtections | null = null
 
-/** Returns what the launcher applies on this node, or null if it does not work. It keeps a success. */
-export async function probeProtections(): Promise<JobProtections | null> {
+/**
+ * Returns what the launcher applies on this node, null if it does not work, or `unknown` if it was too
+ * slow or could not be started. It keeps a success. Jobs use the launcher whatever the result is.
+ */
+export async function probeProtections(
+  timeoutMs = probeTimeoutMs,
+): Promise<JobProtections | 'unknown' | null> {
   const [node, ...args] = launcherFor({ access: 'copy' })
   if (node === undefined || protections !== null) return protections
-  const options = { isBrief: true, timeoutMs: probeTimeoutMs, env: launcherVariables() }
-  const { output } = await runProgram(node, args, options)
+  const options = { isBrief: true, timeoutMs, env: launcherVariables() }
+  const { output, cause } = await runProgram(node, args, options)
+  if (cause !== null) return 'unknown'
   return (protections = parseJsonObject(String(output)) as JobProtections | null)
 }
 

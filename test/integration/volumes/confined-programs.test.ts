@@ -28,7 +28,8 @@ const canary = join(root, 'canary')
 const data = join(root, 'data')
 after(() => rmSync(root, { recursive: true }))
 shellIn(root, 'mkdir data programs; echo secret >canary; chmod 644 canary; echo own >data/file')
-const protections = (await probeProtections()) ?? assert.fail('the launcher does not work')
+const probed = (await probeProtections(60_000)) ?? assert.fail('the launcher does not work')
+const protections = probed === 'unknown' ? assert.fail('the launcher is too slow') : probed
 const needsLandlock = { skip: !protections.hasLandlock && 'the kernel has no Landlock' }
 
 /** Replaces a program by one that fails, and prints the files that it can read and its privileges. */

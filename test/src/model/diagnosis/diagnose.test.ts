@@ -126,6 +126,23 @@ test('the protections of rsync, restic and rclone are listed', () => {
   ])
 })
 
+test('programs that a root daemon cannot confine are a warning, and a slow probe is not', () => {
+  const active = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false }
+  const ingress = { isMeantConfined: false, uid: 0, capabilityCount: 2, ...active, error: null }
+  const observations = {
+    n1: { ingress, programs: 'unknown' as const },
+    n2: { ingress, programs: null },
+    n3: { ingress: { ...ingress, uid: 1000 }, programs: null },
+  }
+  const { Findings } = reportOf({ observations })
+  assert.deepEqual(
+    Findings.map(({ Severity, Nodes }) => [Severity, Nodes]),
+    [['warning', ['n2']]],
+  )
+  const { Checks } = reportOf({ observations: { n1: observations.n1 } })
+  assert.match(Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '', /are not known/)
+})
+
 test('a join token that other users can read is a warning', () => {
   const { Findings } = reportOf({ observations: { n2: { exposedTokenFile: '/etc/m.yaml' } } })
   assert.deepEqual(

@@ -6,7 +6,7 @@ import { join, relative } from 'node:path'
 import { PassThrough, Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
+import { findProgram, probeProtections, runProgram } from '#platform/runtime/run-program.ts'
 
 const runner = import.meta.resolve('#platform/runtime/run-program.ts')
 const newFolder = () => mkdtempDisposableSync(join(tmpdir(), 'run-program-'))
@@ -114,3 +114,11 @@ test('a program runs without setpriv, and with one that lacks the option', async
   writeScript(join(folder.path, 'setpriv'), 'echo --nnp; exit 1')
   assert.equal(await outputOfDaemon(folder.path, code), '7\n')
 })
+
+test(
+  'a probe of the launcher that times out has no result',
+  { skip: process.platform !== 'linux' },
+  async () => {
+    assert.equal(await probeProtections(1), 'unknown')
+  },
+)
