@@ -41,22 +41,26 @@ export const socketLookup: LookupFunction = (host, { all }, done) => {
 
 /**
  * Looks a name up in the text of hosts(5), and then with the servers and the search list of
- * resolv.conf(5). It rejects if the name has no address.
+ * resolv.conf(5). Like glibc, it skips a server that is not an address. It rejects if the name has no address.
  */
 export async function resolveWith(
   host: string,
   files: { readonly hosts: string; readonly resolvConf: string },
+  port = 53,
 ): Promise<string[]> {
   const listed = linesOf(files.hosts).flatMap(([address = '', ...names]) =>
     isIP(address) !== 0 && names.includes(host.toLowerCase()) ? address : [],
   )
   if (listed.length > 0) return listed
   const settings = linesOf(files.resolvConf)
-  const servers = settings.flatMap(([key, server]) => (key === 'nameserver' ? (server ?? []) : []))
+  const servers = settings.flatMap(([key, server = '']) =>
+    key === 'nameserver' && isIP(server) !== 0 ? server : [],
+  )
   const [, ...domains] = settings.findLast(([key]) => key === 'search' || key === 'domain') ?? []
   const searched = domains.map((domain) => `${host}.${domain}`)
   const resolver = new Resolver({ timeout: 5000, tries: 2 })
-  resolver.setServers(servers.length > 0 ? servers : ['127.0.0.1'])
+  const withPort = (ip: string): string => (isIP(ip) === 6 ? `[${ip}]:${port}` : `${ip}:${port}`)
+  resolver.setServers((servers.length > 0 ? servers : ['127.0.0.1']).map(withPort))
   for (const name of host.includes('.') ? [host, ...searched] : [...searched, host]) {
     const results = await Promise.allSettled([resolver.resolve4(name), resolver.resolve6(name)])
     const found = results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []))

@@ -19,13 +19,15 @@ test('a name is looked up in the hosts, and then in DNS with the search list', a
   await once(server.bind(0, '127.0.0.1'), 'listening')
   const files = {
     hosts: '192.0.2.1\tnas NAS.lan # db\n#192.0.2.2 db\n2001:db8::1 nas',
-    resolvConf: `search lan corp.test\nnameserver 127.0.0.1:${server.address().port}\n`,
+    resolvConf:
+      'search lan corp.test\nnameserver dns.lan\nnameserver 10.0.0\nnameserver 127.0.0.1\nnameserver fe80::1%lo\n',
   }
-  assert.deepEqual(await resolveWith('nas', files), ['192.0.2.1', '2001:db8::1'])
-  assert.deepEqual(await resolveWith('nas.LAN', files), ['192.0.2.1'])
-  assert.deepEqual(await resolveWith('db', files), ['192.0.2.7'])
-  assert.deepEqual(await resolveWith('db.corp.test', files), ['192.0.2.7'])
-  await assert.rejects(resolveWith('other', files), /no address/)
+  const { port } = server.address()
+  assert.deepEqual(await resolveWith('nas', files, port), ['192.0.2.1', '2001:db8::1'])
+  assert.deepEqual(await resolveWith('nas.LAN', files, port), ['192.0.2.1'])
+  assert.deepEqual(await resolveWith('db', files, port), ['192.0.2.7'])
+  assert.deepEqual(await resolveWith('db.corp.test', files, port), ['192.0.2.7'])
+  await assert.rejects(resolveWith('other', files, port), /no address/)
 })
 
 test("the daemon's copy is read only if the original cannot be", (t) => {
