@@ -11,6 +11,8 @@ const nonRetryableIdleShare = 0.5
 const maxIdleConnections = 1024
 /** A client's login ends with its private connection, so that one stays as long as in Traefik. */
 const privateIdleMs = 90_000
+/** The requests of a login need the same connection, however short the announced timeout is. */
+const minPrivateIdleMs = 1000
 /** Few, because no limit of the client counts idle connections. */
 const maxPrivateIdleConnections = 8
 /** How long a graceful close may take before the connection is reset. */
@@ -71,7 +73,9 @@ export class ConnectionPool implements ConnectionOwner {
       if (stream === undefined) return null
       const idleMs = nowMs - stream.idleSinceMs
       const limitMs = this.#maxIdleMs(stream)
-      if (idleMs < (isRetryable ? limitMs : limitMs * nonRetryableIdleShare)) return stream
+      // Closing a private connection costs a login, so the margin to an announced timeout must suffice.
+      const isSafe = isRetryable || (this.isPrivate && stream.keepAliveSeconds !== null)
+      if (idleMs < (isSafe ? limitMs : limitMs * nonRetryableIdleShare)) return stream
       this.close(stream, nowMs)
     }
   }
@@ -135,7 +139,8 @@ export class ConnectionPool implements ConnectionOwner {
   }
 
   #maxIdleMs({ keepAliveSeconds }: UpstreamStream): number {
-    if (this.isPrivate) return privateIdleMs
-    return keepAliveSeconds === null ? defaultIdleMs : keepAliveSeconds * 1000 - idleMarginMs
+    if (keepAliveSeconds === null) return this.isPrivate ? privateIdleMs : defaultIdleMs
+    const idleMs = keepAliveSeconds * 1000 - idleMarginMs
+    return this.isPrivate ? Math.min(Math.max(idleMs, minPrivateIdleMs), privateIdleMs) : idleMs
   }
 }
