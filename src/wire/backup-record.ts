@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
 import { maxFoundBackups, maxRemovedBackups, maxRunErrorLength } from '#model/backup/run-record.ts'
-import type { RunRecord } from '#model/backup/run-record.ts'
+import { maxMissingBackups, type RunRecord } from '#model/backup/run-record.ts'
 
 const amount = z.number().nonnegative()
 
@@ -31,6 +31,7 @@ export const runRecordSchema: z.ZodType<RunRecord> = z.union([
     Error: error,
     IsVerified: z.literal(true).exactOptional(),
     Removed: z.array(id).max(maxRemovedBackups).exactOptional(),
+    Missing: z.array(id).max(maxMissingBackups).exactOptional(),
     Found: z.array(found).max(maxFoundBackups).exactOptional(),
   }),
 ])

@@ -62,6 +62,8 @@ export interface Backup {
   readonly IsDump?: boolean
   /** When a trial restore of it last succeeded. */
   readonly VerifiedAtMs?: number
+  /** Since when the target has not had it, as while its disk is not mounted. Retention does not count it. */
+  readonly MissingSinceMs?: number
 }
 
 /** `verify` is a trial restore of the newest backup. */
@@ -125,7 +127,7 @@ export interface BackupOutcome {
   readonly EndedAtMs: number
   /** `empty`: there was no data, so nothing was stored. */
   readonly Result: 'succeeded' | 'failed' | 'empty'
-  /** What went wrong, and what to try. A run that succeeded has one if its cleanup failed. */
+  /** What went wrong, and what to try. A run that succeeded has one if its cleanup failed, or found earlier backups missing. */
   readonly Error?: string
   /** The number of runs in a row that did not succeed, this one included. */
   readonly Failures: number
@@ -169,11 +171,13 @@ export const repositoriesOfVolume = (
 export const lastBackupOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
   newest(repositories.flatMap(({ Backups }) => Backups.slice(0, 1)))
 
-/** The newest backup in any of these repositories that passed a trial restore. */
+/** The newest backup in any of these repositories that passed a trial restore, and is not missing. */
 export const lastVerifiedOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
   newest(
     repositories.flatMap(
-      ({ Backups }) => Backups.find((it) => it.VerifiedAtMs !== undefined) ?? [],
+      ({ Backups }) =>
+        Backups.find((it) => it.VerifiedAtMs !== undefined && it.MissingSinceMs === undefined) ??
+        [],
     ),
   )
 

@@ -2,7 +2,7 @@
 // catalog's list, because a worker can give a snapshot any time and any tag.
 import { backupSettingsOf, type KeepPolicy } from '../labels/backup-labels.ts'
 import { folderOf, type Backup, type BackupRepository, type BackupRun } from './repository.ts'
-import { maxFoundBackups, maxRemovedBackups } from './run-record.ts'
+import { maxFoundBackups, maxMissingDays, maxRemovedBackups } from './run-record.ts'
 
 /** A snapshot as the target lists it. */
 export interface TargetSnapshot {
@@ -69,8 +69,10 @@ export interface PruningPlan {
   readonly isConfirmed: boolean
   /** The expired backups, and what runs have left without reporting it. */
   readonly forget: readonly TargetSnapshot[]
-  /** The ids of the listed backups that the target does not have. */
+  /** The ids of the backups that the target does not have, and that stay listed. */
   readonly missing: readonly string[]
+  /** The ids of those that leave the list. */
+  readonly dropped: readonly string[]
   /** Only after a recovery: the backups of the lost cluster that are to be listed. */
   readonly found?: readonly Backup[]
 }
@@ -90,15 +92,28 @@ export function planPruning(
   const leftovers = unlistedOf(repository, snapshots).filter((it) => isLeftover(repository, it))
   const [added, ...listed] = Backups
   if (added === undefined || Run.Pruning?.Error !== undefined) {
-    return { isConfirmed: false, forget: leftovers.slice(0, maxRemovedBackups), missing: [] }
+    return {
+      isConfirmed: false,
+      forget: leftovers.slice(0, maxRemovedBackups),
+      missing: [],
+      dropped: [],
+    }
   }
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
   if (find(added)?.tags.includes(runTag(Run.ID)) !== true) {
-    return { isConfirmed: false, forget: [], missing: [added.ID] }
+    return { isConfirmed: false, forget: [], missing: [], dropped: [added.ID] }
   }
   const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
   const present = listed.filter((it) => find(it) !== undefined)
-  const expired = expiredBackups(added, present, backupSettingsOf(Labels).keep)
+  const { keep } = backupSettingsOf(Labels)
+  const expired = expiredBackups(added, present, keep)
+  const absent = listed.filter((it) => !present.includes(it))
+  const due = expiredBackups(added, listed, keep)
+  // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
+  const isDropped = (it: Backup): boolean =>
+    it.MissingSinceMs === undefined
+      ? due.includes(it) && present.some(({ Folder }) => Folder === it.Folder)
+      : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   const others = snapshots.filter(
     (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
   )
@@ -108,7 +123,8 @@ export function planPruning(
       0,
       maxRemovedBackups,
     ),
-    missing: listed.flatMap((it) => (present.includes(it) ? [] : it.ID)),
+    missing: absent.flatMap((it) => (isDropped(it) ? [] : it.ID)),
+    dropped: absent.filter(isDropped).map(({ ID }) => ID),
     ...(RecoveredFolders && {
       found: unlistedBackups(repository, others).slice(0, maxFoundBackups),
     }),

@@ -8,9 +8,13 @@ export const runRecordPrefix = 'backup/'
 /** Bounds `Backups` in the catalog. An older backup stays on the target, but is not listed. */
 export const maxListedBackups = 1000
 
-/** Bound `Removed` and `Found`, so that a record fits into the gossip. A later run removes the rest. */
+/** Bound `Removed`, `Missing` and `Found`, so that a record fits into the gossip. A later run handles the rest. */
 export const maxRemovedBackups = 300
+export const maxMissingBackups = 100
 export const maxFoundBackups = 50
+
+/** A backup that the target lacks stays listed for this long, because its disk may return. */
+export const maxMissingDays = 30
 
 /** Bounds the text of an error in a record. */
 export const maxRunErrorLength = 800
@@ -23,8 +27,10 @@ export const runRecordKey = (run: BackupRun, { Volume }: BackupRepository): Reco
 export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
   /** Of a trial restore: the newest backup has passed all its checks. */
   readonly IsVerified?: true
-  /** Only from the manager that prunes: the ids of listed backups that the target no longer has. */
+  /** Only from the manager that prunes: the ids of the backups that leave the list. */
   readonly Removed?: readonly string[]
+  /** Only from the manager that prunes: the ids of those that stay listed, although the target lacks them. */
+  readonly Missing?: readonly string[]
   /** Only from the manager that prunes: the backups of a lost cluster that were not listed. */
   readonly Found?: readonly Backup[]
 }

@@ -1,6 +1,7 @@
 // The rules for backups.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { backupOverviewOf } from '../backup/planning/status.ts'
+import { maxMissingDays } from '../backup/run-record.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
@@ -31,6 +32,7 @@ function checkBackups({ reports, unserved, storedAtHome, toRotate }: BackupOverv
   const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(checkBackup),
+    ...reports.flatMap(checkMissing),
     ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
       const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
       const Problem = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
@@ -56,6 +58,19 @@ function checkBackups({ reports, unserved, storedAtHome, toRotate }: BackupOverv
       `add a target elsewhere with ${addTarget}`,
     ),
   ]
+}
+
+/** Reports the listed backups that the target lacked at the last backup. */
+function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): Finding[] {
+  // Only a further backup would end the warning.
+  if (Status === 'off' || Status === 'removed') return []
+  const ids = Backups.flatMap(({ ID, MissingSinceMs }) => (MissingSinceMs === undefined ? [] : ID))
+  const name = Volume?.Name ?? Name
+  return warning(
+    ids,
+    `target ${Target} lacks ${countOf(ids.length, 'backup')} of ${name}`,
+    `mount the target's disk, and run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
+  )
 }
 
 /** Reports the managers through which a worker cannot reach a target. */

@@ -110,6 +110,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
 }
 
 function statusOf(backup: Backup, report: BackupReport): string {
+  if (backup.MissingSinceMs !== undefined) return 'missing'
   if (backup === unrestorableOf(report)) return 'unrestorable'
   return backup.VerifiedAtMs === undefined ? 'good' : 'verified'
 }

@@ -203,9 +203,13 @@ function afterPruning(
     const isWithdrawn = isBeingRead(subject.body, catalog)
     return isWithdrawn ? end(subject.body, { Result: 'succeeded' }) : { ...subject.body, Run: run }
   }
-  const { Removed = [], Found } = record
+  const { Removed = [], Missing, Found } = record
   const { RecoveredFolders: _, ...complete } = subject.body
-  const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID))
+  const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
+    if (Missing === undefined) return backup
+    const { MissingSinceMs = nowMs, ...present } = backup
+    return Missing.includes(backup.ID) ? { ...present, MissingSinceMs } : present
+  })
   if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
   const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
   return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)

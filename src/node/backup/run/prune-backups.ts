@@ -1,8 +1,8 @@
 // The second step of a backup, on a manager: confirms the new snapshot, and removes the expired ones.
-import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { foldersOf } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
-import { maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
+import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /**
@@ -49,11 +49,20 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
       if (!isExpected) errors.set(folder, error)
     }
   }
-  const Removed = [...removed, ...plan.missing].slice(0, maxRemovedBackups)
+  const Removed = [...removed, ...plan.dropped].slice(0, maxRemovedBackups)
   if (!plan.isConfirmed) {
     return { Result: 'failed', Error: 'the target does not have the reported snapshot', Removed }
   }
-  const result = { Result: 'succeeded', Removed, ...(Found && { Found }) } as const
+  // A backup in a folder that could not be read keeps its state.
+  const missing = item.Backups.filter((it) =>
+    Backups.includes(it) ? plan.missing.includes(it.ID) : it.MissingSinceMs !== undefined,
+  ).slice(0, maxMissingBackups)
+  const Missing = missing.map(({ ID }) => ID)
+  const result = { Result: 'succeeded', Removed, Missing, ...(Found && { Found }) } as const
+  if (missing.some((it) => it.MissingSinceMs === undefined)) {
+    const text = `the backup was stored, but the target lacks ${plan.missing.length} of the earlier ones`
+    return { ...result, Error: withRemedy(text, "check that the target's disk is mounted") }
+  }
   const [failed] = errors
   return failed ? withCleanupError(result, failed[1], failed[0]) : result
 }

@@ -449,6 +449,21 @@ describe('the pruning after a backup', () => {
     assert.deepEqual([idsOf(cluster), cluster.report('data').Status], [['new'], 'ok'])
   })
 
+  test('marks the backups that the target lacks, of which doctor warns until they return', () => {
+    const cluster = pruning()
+    const findingsAfter = (Missing: string[], ID: string): string[] => {
+      cluster.reportRun('data', { Result: 'succeeded', Missing })
+      const findings = findingsOf(cluster)
+      cluster.request('backup', 'data')
+      cluster.reportRun('data', { Result: 'stored', ID, AtMs: 0 })
+      return findings
+    }
+    assert.deepEqual(findingsAfter(idsOf(cluster).slice(1), 'second'), [
+      'warning: target offsite lacks 1 backup of data',
+    ])
+    assert.deepEqual([findingsAfter([], 'third'), idsOf(cluster).length], [[], 4])
+  })
+
   test('of an incomplete snapshot lists nothing, and the backup fails', () => {
     const cluster = pruning('a file is unreadable')
     cluster.reportRun('data')

@@ -107,12 +107,27 @@ describe('the pruning', () => {
   test('removes nothing unless the target has the snapshot of this run', () => {
     for (const last of [[], [snapshot('d', 0, 'cluster=us', 'run=earlier')]]) {
       const plan = planPruning(repository, [...stored.slice(0, 3), ...last], 'us')
-      assert.deepEqual(plan, { isConfirmed: false, forget: [], missing: ['dddddddd'] })
+      assert.deepEqual(plan, { isConfirmed: false, forget: [], missing: [], dropped: ['dddddddd'] })
     }
   })
 
   test('does not count a listed backup that the target lacks', () => {
     assert.equal(forgotten(stored.toSpliced(2, 1)), '')
+  })
+
+  test('keeps the backups that an empty target lacks listed for 30 days', () => {
+    const planAfter = (days?: number) => {
+      const mark = days === undefined ? {} : { MissingSinceMs: (3 - days) * day }
+      const Backups = repository.Backups.map((it, at) => (at === 0 ? it : { ...it, ...mark }))
+      const { missing, dropped } = planPruning({ ...repository, Backups }, stored.slice(3), 'us')
+      return `${missing.length} ${dropped.length}`
+    }
+    assert.deepEqual([planAfter(), planAfter(30), planAfter(31)], ['3 0', '3 0', '0 3'])
+  })
+
+  test('unlists an expired backup that an interrupted pruning has removed', () => {
+    const { missing, dropped } = planPruning(repository, stored.slice(1), 'us')
+    assert.deepEqual([missing, dropped], [[], ['aaaaaaaa']])
   })
 
   test('removes only the snapshot of a run that is incomplete', () => {

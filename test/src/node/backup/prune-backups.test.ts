@@ -12,7 +12,7 @@ type FaultCode = 'backup/failed' | 'backup/locked' | 'backup/no-repository'
 const ids = { 'r.3': 'cccccccc', 'r.2': 'bbbbbbbb', r: 'aaaaaaaa' }
 
 /** @param faults - By `CALL FOLDER`. */
-async function prune(faults: Record<string, FaultCode>, last?: BackupOutcome['Result']) {
+async function run(faults: Record<string, FaultCode>, last?: BackupOutcome['Result']) {
   const item: RunItem = {
     Target: 't',
     Name: 'r',
@@ -44,7 +44,11 @@ async function prune(faults: Record<string, FaultCode>, last?: BackupOutcome['Re
     }
   }
   const context = { clusterId: 'us', open } as unknown as BackupContext
-  const { Removed = [], Error } = (await pruneBackups([item], context)).get(item) ?? assert.fail()
+  return { forgotten, ...((await pruneBackups([item], context)).get(item) ?? assert.fail()) }
+}
+
+async function prune(...args: Parameters<typeof run>) {
+  const { forgotten, Removed = [], Error } = await run(...args)
   return { forgotten, Removed, failed: /removed from (\S+): broken/.exec(Error ?? '')?.[1] }
 }
 
@@ -68,9 +72,10 @@ test('nothing is removed while the new backup cannot be confirmed', async () => 
   assert.deepEqual(await prune({ 'list r.3': 'backup/no-repository' }), expected)
 })
 
-test('the backups of a folder that the operator has deleted are unlisted', async () => {
-  const { Removed, failed } = await prune({ 'list r': 'backup/no-repository' })
-  assert.deepEqual([Removed, failed], [['bbbbbbbb', 'aaaaaaaa'], undefined])
+test('the backups of a folder that is gone stay listed, and the run reports them', async () => {
+  const { Removed, Missing, Error = '' } = await run({ 'list r': 'backup/no-repository' })
+  assert.deepEqual([Removed, Missing], [['bbbbbbbb'], ['aaaaaaaa']])
+  assert.match(Error, /the target lacks 1 of the earlier ones/)
 })
 
 test('a lock is an error, except right after a run that failed', async () => {

@@ -98,7 +98,11 @@ const columns: TableColumn<BackupReport>[] = [
   {
     title: 'Last verified',
     class: 'wide',
-    cell: ({ Backups }) => timeOf(Backups.find((it) => it.VerifiedAtMs !== undefined)?.AtMs),
+    cell: ({ Backups }) =>
+      timeOf(
+        Backups.find((it) => it.VerifiedAtMs !== undefined && it.MissingSinceMs === undefined)
+          ?.AtMs,
+      ),
   },
   { title: 'Size', class: 'number wide', cell: ({ Backups }) => formatSize(Backups[0]?.Bytes) },
   {
