@@ -82,14 +82,12 @@ const damagedIndex =
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
-const snapshotList = z.array(
-  z.object({
-    id: z.string().regex(/^[\da-f]{64}$/),
-    time: z.string(),
-    tags: z.array(z.string()).nullish(),
-    paths: z.array(z.string()),
-  }),
-)
+const snapshotEntry = z.object({
+  id: z.string().regex(/^[\da-f]{64}$/),
+  time: z.string(),
+  tags: z.array(z.string()).nullish(),
+  paths: z.array(z.string()),
+})
 
 const backupLine = z.discriminatedUnion('message_type', [
   z.object({
@@ -172,10 +170,11 @@ export class Restic {
     return this.#backup(['--stdin', '--stdin-filename', file], { tags }, { input })
   }
 
-  /** Lists the snapshots, oldest first. With `ids`, it reads only those. */
+  /** Lists the snapshots, oldest first, without invalid ones, which a worker can add. With `ids`, it reads only those. */
   async snapshots(...ids: string[]): Promise<ResticSnapshot[]> {
-    const list = await this.#query(['snapshots', ...ids], snapshotList.nullable())
+    const list = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable())
     return (list ?? [])
+      .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
       .map(({ id, time, tags, paths }) => ({
         id,
         timeMs: Date.parse(time),

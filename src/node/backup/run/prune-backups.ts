@@ -6,7 +6,7 @@ import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/bac
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /**
- * Prunes the folders of each repository. A folder that cannot be read or pruned keeps its backups, and
+ * Prunes the folders of each repository. An earlier folder that cannot be read or pruned keeps its backups, and
  * does not hold up the others.
  */
 export async function pruneBackups(
@@ -27,7 +27,7 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
       const listed = await context.open(item, folder).snapshots()
       for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
     } catch (error) {
-      if (folder === current) return withCleanupError({ Result: 'succeeded' }, error, folder)
+      if (folder === current) return unconfirmed(item, error)
       if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
     }
   }
@@ -65,6 +65,13 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   }
   const [failed] = errors
   return failed ? withCleanupError(result, failed[1], failed[0]) : result
+}
+
+/** Unlists the reported backup. If its snapshot exists, the next run removes that as a leftover. */
+function unconfirmed({ Run, Backups }: RunItem, error: unknown): RunResult {
+  const added = Run.Pruning?.Error === undefined ? Backups.slice(0, 1) : []
+  const Error = `the reported snapshot cannot be confirmed: ${describeFault(error)}`
+  return { Result: 'failed', Error, Removed: added.map(({ ID }) => ID) }
 }
 
 const withCleanupError = (result: RunResult, error: unknown, folder: string): RunResult => ({

@@ -67,9 +67,9 @@ test('a folder that fails keeps its backups listed, and does not hold up the oth
   }
 })
 
-test('nothing is removed while the new backup cannot be confirmed', async () => {
-  const expected = { forgotten: [], Removed: [], failed: 'r.3' }
-  assert.deepEqual(await prune({ 'list r.3': 'backup/no-repository' }), expected)
+test('a backup that cannot be confirmed fails, is unlisted, and displaces nothing', async () => {
+  const { forgotten, Result, Removed } = await run({ 'list r.3': 'backup/no-repository' })
+  assert.deepEqual([forgotten, Result, Removed], [[], 'failed', ['cccccccc']])
 })
 
 test('the backups of a folder that is gone stay listed, and the run reports them', async () => {

@@ -105,3 +105,10 @@ test('a run that does not end is interrupted', async (t) => {
   fakeRestic(t, 'exec /bin/sleep 600')
   await assert.rejects(resticOf(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
 })
+
+test('an invalid snapshot does not hide the others', async (t) => {
+  const valid = { id: 'a'.repeat(64), time: '2026-01-02T03:04:05Z', paths: ['/a'] }
+  fakeRestic(t, `echo '${JSON.stringify([{ id: 'b'.repeat(64) }, valid])}'`)
+  const ids = (await resticOf(repository).snapshots()).map(({ id }) => id)
+  assert.deepEqual(ids, [valid.id])
+})
