@@ -64,6 +64,8 @@ export interface ResticOptions {
 interface ResticCall {
   readonly movesData?: boolean
   readonly cwd?: string
+  /** Default: no cache. One would hide damage from a trial restore. */
+  readonly cacheDir?: string | undefined
   /** The files of a task that it reads or writes. Default: none. */
   readonly files?: Pick<ProgramJob, 'access' | 'read' | 'write'>
   readonly input?: readonly Uint8Array[]
@@ -224,11 +226,14 @@ export class Restic {
     })
     const forget = ['forget', '--prune', ...ids]
     const silent = { movesData: true, output: () => {} }
-    await this.#run([...forget, '--dry-run', '--verbose'], { movesData: true, output })
+    // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
+    await using cache = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-cache-'))
+    const cached = { ...silent, cacheDir: cache.path }
+    await this.#run([...forget, '--dry-run', '--verbose'], { ...cached, output })
     if (!counted.has('used') || counted.has('duplicates')) {
       await this.#run(['check', '--read-data'], silent)
     }
-    await this.#run(forget, silent)
+    await this.#run(forget, cached)
   }
 
   /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */
@@ -267,7 +272,12 @@ export class Restic {
     const output = split(lineLimits).on('data', onLine)
     const flags = ['--json', ...hostArgs, ...tags.map((tag) => `--tag=${tag}`)]
     try {
-      await this.#run(['backup', ...flags, ...args], { ...call, movesData: true, output })
+      await this.#run(['backup', ...flags, ...args], {
+        ...call,
+        movesData: true,
+        output,
+        cacheDir: this.#options.cacheDir,
+      })
     } catch (error) {
       if (summaries[0] === undefined) throw error
       return { ...summaries[0], error: describeFault(error) }
@@ -287,18 +297,18 @@ export class Restic {
   }
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
-    const { cacheDir, signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
+    const { signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
     const {
       output,
       cwd,
+      cacheDir,
       input,
       files = { access: 'list' },
       maxOutputBytes = defaultOutputBytes,
     } = call
     const isBackup = args[0] === 'backup'
     await using access = await prepareRestic(this.#repository, isBackup ? 'add' : 'read', signal)
-    // A cache would hide damage from a trial restore, and let a worker's data fill a manager's disk.
-    const caches = isBackup && cacheDir !== undefined ? [cacheDir] : []
+    const caches = cacheDir === undefined ? [] : [cacheDir]
     const cache = caches.length > 0 ? ['--cache-dir', ...caches] : ['--no-cache']
     // Without the folder, restic goes on without a cache.
     for (const path of caches) await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {})

@@ -1,7 +1,7 @@
 // The driver against a script in the place of restic. test/long/backup runs the real program.
 
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -111,4 +111,11 @@ test('an invalid snapshot does not hide the others', async (t) => {
   fakeRestic(t, `echo '${JSON.stringify([{ id: 'b'.repeat(64) }, valid])}'`)
   const ids = (await resticOf(repository).snapshots()).map(({ id }) => id)
   assert.deepEqual(ids, [valid.id])
+})
+
+test('both passes of a prune share one cache, which is then removed', async (t) => {
+  const calls = fakeRestic(t, 'echo "used: 3 blobs"')
+  await resticOf(repository).forget(['0123abcd'])
+  const [first = '', ...others] = calls().match(/(?<=--cache-dir )\S+/g) ?? []
+  assert.deepEqual([others, existsSync(first)], [[first], false])
 })
