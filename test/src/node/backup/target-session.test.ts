@@ -1,0 +1,9 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { lastErrorOf } from '#node/backup/target-session.ts'
+
+test('an rclone that cannot pin a host key is reported with the version to install', () => {
+  const error = lastErrorOf('Error: unknown flag: --sftp-known-hosts-file\nUsage:\n')
+  assert.match(splitRemedy(error)[1], /install rclone 1\.54 or later/)
+})
