@@ -154,6 +154,15 @@ export class Restic {
     await this.#run(['rebuild-index'], { movesData: true, output: () => {} })
   }
 
+  /**
+   * Repairs the index before a restore, because a worker's index files may name packs that do not exist.
+   * It ignores a failure, so that neither a lock nor read-only credentials prevent the restore.
+   */
+  async prepareRestore(): Promise<void> {
+    if (this.#repository.isReadOnly) return
+    await this.repairIndex().catch(() => this.#options.signal?.throwIfAborted())
+  }
+
   /** Takes a snapshot. */
   backup(source: ResticSource): Promise<ResticSummary> {
     const { timeMs, isForced, paths, cwd } = source
@@ -210,28 +219,37 @@ export class Restic {
 
   /** Writes one file of a snapshot to `output`, which it does not end. */
   async copyFile(id: string, file: string, output: Writable): Promise<void> {
+    await this.prepareRestore()
     await this.#run(['dump', '--no-lock', id, file], { movesData: true, output })
   }
 
   /**
    * Removes snapshots, and the data that only they use. Of a blob that is stored twice, restic keeps one
-   * copy without reading it, and a worker may have added that one. So all data is checked first if the
-   * dry run does not rule out duplicates.
+   * copy without reading it, and a worker may have added that one. So unless a dry run rules out
+   * duplicates, the index is repaired first, and all data is checked if they remain.
    */
   async forget(ids: readonly string[]): Promise<void> {
     if (ids.length === 0) return
-    const counted = new Set<string>()
-    const output = split(lineLimits).on('data', (line: string) => {
-      counted.add(/^(used|duplicates): +\d+ blobs/.exec(line)?.[1] ?? '')
-    })
     const forget = ['forget', '--prune', ...ids]
     const silent = { movesData: true, output: () => {} }
     // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
     await using cache = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-cache-'))
     const cached = { ...silent, cacheDir: cache.path }
-    await this.#run([...forget, '--dry-run', '--verbose'], { ...cached, output })
-    if (!counted.has('used') || counted.has('duplicates')) {
-      await this.#run(['check', '--read-data'], silent)
+    const hasNoDuplicates = async (): Promise<boolean> => {
+      const counted = new Set<string>()
+      const output = split(lineLimits).on('data', (line: string) => {
+        counted.add(/^(used|duplicates): +\d+ blobs/.exec(line)?.[1] ?? '')
+      })
+      await this.#run([...forget, '--dry-run', '--verbose'], { ...cached, output })
+      return counted.has('used') && !counted.has('duplicates')
+    }
+    const isSound = await hasNoDuplicates().catch((error: unknown) => {
+      if (!isFault(error, 'backup/failed')) throw error
+      return false
+    })
+    if (!isSound) {
+      await this.repairIndex()
+      if (!(await hasNoDuplicates())) await this.#run(['check', '--read-data'], silent)
     }
     await this.#run(forget, cached)
   }

@@ -36,6 +36,7 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
     throw failure('the backup is from an engine that maps other user ids (userns-remap)')
   }
+  await restic.prepareRestore()
   const bytes = await restic.sizeOf(snapshot.id)
   const usable = await usableBytes(folder)
   if (bytes > usable) {

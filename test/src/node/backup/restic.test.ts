@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { PassThrough } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { repositoryPassword, type Repository } from '#node/backup/repository.ts'
 import { Restic, type ResticOptions } from '#node/backup/restic.ts'
@@ -118,4 +119,21 @@ test('both passes of a prune share one cache, which is then removed', async (t) 
   await resticOf(repository).forget(['0123abcd'])
   const [first = '', ...others] = calls().match(/(?<=--cache-dir )\S+/g) ?? []
   assert.deepEqual([others, existsSync(first)], [[first], false])
+})
+
+test('a restore first tries to repair the index, but not on a read-only target', async (t) => {
+  const calls = fakeRestic(t, '[ "$2" != rebuild-index ]')
+  for (const isReadOnly of [true, false])
+    await resticOf({ ...repository, isReadOnly }).copyFile('a', 'file', new PassThrough())
+  assert.deepEqual(calls().match(/dump|rebuild-index/g), ['dump', 'rebuild-index', 'dump'])
+})
+
+test('a prune whose dry run fails repairs the index, and tries again', async (t) => {
+  const calls = fakeRestic(
+    t,
+    'case $2 in unlock) : >"$0.ok";; esac; [ -e "$0.ok" ] && echo "used: 3 blobs"',
+  )
+  await resticOf(repository).forget(['0123abcd'])
+  const commands = calls().match(/forget|rebuild-index|check/g)
+  assert.deepEqual(commands, ['forget', 'rebuild-index', 'forget', 'forget'])
 })

@@ -17,10 +17,12 @@ async function isRestored(name: string, type: keyof typeof create): Promise<bool
   await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-restore-'))
   const folder = join(root.path, 'incoming')
   await mkdir(folder)
+  let isPrepared = false
   const restic = {
+    prepareRestore: async () => void (isPrepared = true),
     snapshots: async () => [{ id: 'a', tags: [] }],
     sizeOf: async () => 0,
-    restore: () => create[type](join(folder, name)),
+    restore: () => (assert.ok(isPrepared), create[type](join(folder, name))),
   }
   const { signal } = new AbortController()
   const request = { snapshot: 'a', folder, idRange: '', signal, onProgress: () => {} }
