@@ -224,12 +224,16 @@ interface RcloneRemote {
   readonly read?: readonly string[]
 }
 
-/** restic asks the server for the region, and rclone does not. Most providers have it in the host name. */
+/** Returns the region in the host name of a known provider. restic asks the server for it, and rclone does not. */
+export const regionOf = (hostname: string): string | undefined =>
+  /^s3[.-](?:dualstack\.)?([a-z]+-[a-z\d-]+)\.(?:(?:amazonaws|backblazeb2|wasabisys|ionoscloud)\.com(?:\.cn)?|scw\.cloud|io\.cloud\.ovh\.(?:net|us))$/.exec(
+    hostname,
+  )?.[1]
+
 function s3Remote({ url }: S3Address, { name, secret }: Repository): RcloneRemote {
   const { origin, hostname, pathname } = new URL(url)
   const env = s3VariablesOf(secret)
-  const named = /^s3[.-](?:dualstack\.)?([a-z]+-[a-z\d-]+)\.[^.]+\./.exec(hostname)?.[1]
-  const region = env['AWS_DEFAULT_REGION'] ?? named
+  const region = env['AWS_DEFAULT_REGION'] ?? regionOf(hostname)
   // Without an endpoint, rclone follows Amazon's redirect to the region of the bucket.
   const server =
     origin === 'https://s3.amazonaws.com'
