@@ -1,7 +1,7 @@
 // The server of a `node:` target. It keeps each repository in a folder, and holds no password. It serves
 // only managers, which open it only on a node that the operator has named as a target.
 
-import { mkdir } from 'node:fs/promises'
+import { mkdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Duplex } from 'node:stream'
 import type { Clock } from '#mesh/base/clock.ts'
@@ -43,11 +43,15 @@ const roleTimeoutMs = 3000
 const storeId = 61_100
 
 /** Serves repositories to managers. */
-export const serveBackupStore = (deps: BackupStoreDeps): Disposable =>
-  deps.streams.serve(storeService, (request) => admit(deps, request))
+export function serveBackupStore(deps: BackupStoreDeps): Disposable {
+  const taken = new Set<string>()
+  return deps.streams.serve(storeService, (request) => admit(deps, taken, request))
+}
 
+/** @param taken - The folders whose files this daemon has given to the store's user. */
 async function admit(
   deps: BackupStoreDeps,
+  taken: Set<string>,
   { peer, params, signal }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
   const { view, dataDir, clock, log } = deps
@@ -67,7 +71,9 @@ async function admit(
   if (await isFull()) throw new Error(`the disk of ${root} is nearly full`)
   const folder = join(root, repository)
   await mkdir(folder, { recursive: true, mode: 0o700 })
-  await takeFromRoot(folder, signal)
+  // A folder that was created again belongs to root.
+  if (!taken.has(folder) || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
+  taken.add(folder)
   return (stream) => {
     const stopIfFull = async (): Promise<void> => {
       if (await isFull().catch(() => false)) stream.destroy()

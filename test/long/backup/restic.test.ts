@@ -213,6 +213,8 @@ for (const source of ['Debian', 'conda-forge']) {
       for (const type of ['data', 'index']) {
         await cp(join(dir, 'copy', type), join(dir, folder, type), { recursive: true })
       }
+      // The store then gives the copied files to its user.
+      await chown(join(dir, folder), 0, 0)
       const packs = await readdir(join(dir, 'copy/data'), { recursive: true })
       const sizes = await Promise.all(packs.map((it) => stat(join(dir, 'copy/data', it))))
       const pack = join(dir, folder, 'data', packs[sizes.findIndex((it) => it.size > 10_000)] ?? '')
