@@ -55,12 +55,21 @@ export const listing = (folder: string): ProgramJob => ({ access: 'list', read: 
 export const syncFileSystem = (path: string, signal: AbortSignal): Promise<void> =>
   runCopyProgram('sync', ['--file-system', path], { signal, job: null })
 
-/** The bytes that a tree takes on its disk. Holes and further hard links do not count. */
-export async function diskUsage(path: string, signal: AbortSignal): Promise<number> {
+/**
+ * Returns the bytes that a tree takes on its disk. Holes and further hard links do not count.
+ *
+ * @param flags - Further options of `du`.
+ * @throws MeshError `volume/copy-failed`.
+ */
+export async function diskUsage(
+  path: string,
+  signal: AbortSignal,
+  flags: readonly string[] = [],
+): Promise<number> {
   let output = ''
   const onOutput = (text: string): void => void (output += text)
   // It exits with 1 if a file disappears meanwhile.
-  await runCopyProgram('du', ['-s', '-B1', path], {
+  await runCopyProgram('du', ['-s', '-B1', ...flags, path], {
     signal,
     job: listing(path),
     onOutput,

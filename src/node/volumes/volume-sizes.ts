@@ -4,7 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
-import { listing, runCopyProgram } from '../copy/programs.ts'
+import { diskUsage } from '../copy/programs.ts'
 import { volumePaths } from './volume-files.ts'
 
 /** What `VolumeSizes` measures with, and where it publishes. */
@@ -123,9 +123,9 @@ function roundToThreeDigits(bytes: number): number {
 /**
  * Returns the bytes that a volume's data takes on disk, without other file systems below it.
  *
- * @throws MeshError `volume/copy-failed` if `du` fails, or Error if it prints no size.
+ * @throws MeshError `volume/copy-failed` if `du` fails.
  */
-export async function measureVolume(
+export function measureVolume(
   dataRoot: string,
   name: string,
   { device = '' }: VolumeRecord,
@@ -133,16 +133,5 @@ export async function measureVolume(
 ): Promise<number> {
   const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
   const path = isDirectory ? device : volumePaths(dataRoot, name).data
-  let output = ''
-  const onOutput = (text: string): void => void (output += text)
-  // It exits with 1 if a file disappears meanwhile.
-  await runCopyProgram('du', ['-sxD', '-B1', path], {
-    signal,
-    job: listing(path),
-    onOutput,
-    allowedCodes: [1],
-  })
-  const bytes = Number.parseInt(output, 10)
-  if (Number.isNaN(bytes)) throw new Error(`cannot read ${path}`)
-  return bytes
+  return diskUsage(path, signal, ['-xD'])
 }
