@@ -19,6 +19,7 @@ import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
 import { groupOf, startTransfer, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { deviceOf } from '#model/volumes/users.ts'
 import {
+  isOnSharedStorage,
   buildVolumeView,
   createVolume,
   deviceAtHome,
@@ -295,7 +296,8 @@ function scopeOfFailover(
 
 function requireReplaceable(view: ClusterView, volume: VolumeView): VolumeView {
   const { name, body } = volume
-  if (body.IsShared) throw conflict(`volume ${name} is on shared storage`, undefined, 'add --as')
+  if (isOnSharedStorage(body))
+    throw conflict(`volume ${name} is on shared storage`, undefined, 'add --as')
   if (body.Transfer === undefined) return volume
   const what = `volume ${name} is already being copied to ${nameOfNode(view, body.Transfer.To)}`
   throw conflict(

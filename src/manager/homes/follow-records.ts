@@ -1,5 +1,6 @@
 // Brings the volumes of the catalog in line with what nodes report and what specs say.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { confirmsShared } from '#model/volumes/claims.ts'
 import { deviceInSpecs } from '#model/volumes/users.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { claimsOf, volumeRecordOf, type HomeReader } from './home-store.ts'
@@ -45,7 +46,13 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
   } else if (!record.exists) {
     if (record.isOpaque === true) reader.volumes.replace(volume, { ...body, Setup: 'as-is' })
   } else if (record.isShared === true) {
-    reader.volumes.replace(volume, { ...body, Home: null, IsShared: true })
+    const sharing = reader.nodes().filter((it) => volumeRecordOf(reader, it.id, name)?.isShared)
+    reader.volumes.replace(
+      volume,
+      confirmsShared(sharing)
+        ? { ...body, Home: null, IsShared: true }
+        : { ...body, SharedInEpoch: epoch },
+    )
   } else if (isMarked || (record.isOpaque === true && Setup === 'as-is')) {
     reader.volumes.replace(volume, keyed)
   }

@@ -10,6 +10,7 @@ import { classifyMounts } from './mounts.ts'
 import type { Transfer, TransferSource } from './transfer.ts'
 import { deviceOf } from './users.ts'
 import {
+  isOnSharedStorage,
   deviceAtHome,
   volumeById,
   volumesNamed,
@@ -92,7 +93,7 @@ function findUse(
 /** Returns why a volume cannot be the subject of a transfer, or null. */
 export function findImmovable(observed: Observed, volume: VolumeView): string | null {
   const { name, body } = volume
-  if (body.IsShared === true) return `volume ${name} is on shared storage`
+  if (isOnSharedStorage(body)) return `volume ${name} is on shared storage`
   const device = deviceAtHome(observed, volume)
   return device === undefined ? null : `volume ${name} is tied to ${device} on its node`
 }

@@ -42,6 +42,8 @@ export interface Volume extends TransferFields {
   readonly FormerHost?: string
   /** It lies on a shared file system, or has another driver. It has no home. */
   readonly IsShared?: true
+  /** In this epoch only the home, a worker, has called it shared. It stays the home, and has no marker. */
+  readonly SharedInEpoch?: number
   /**
    * The home has yet to write the marker of this epoch, and no new task starts before that. With
    * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
@@ -136,12 +138,17 @@ export interface DataFault {
 export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFault | null {
   const { id, name, epoch } = volume
   const { marker, exists, isOpaque } = record
+  if (exists && record.isShared === true && isOnSharedStorage(volume.body)) return null
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
   const hint = `meshctl volume restore ${name}; meshctl volume adopt ${name} takes another copy, or --empty`
   if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
   return { kind: 'deleted', text, hint }
 }
+
+/** Whether meshd leaves a volume's data alone: it neither moves, backs up nor restores it. */
+export const isOnSharedStorage = ({ IsShared, SharedInEpoch, Epoch }: Volume): boolean =>
+  IsShared === true || SharedInEpoch === Epoch
 
 /** Builds the change that replaces a volume's body. It applies only to the version that was read. */
 export function updateVolume({ id, version }: VolumeView, body: Volume): Change {

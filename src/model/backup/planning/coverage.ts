@@ -6,7 +6,12 @@ import { jsonEqual } from '../../json-equal.ts'
 import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
 import type { BackupSettings } from '../../labels/backup-labels.ts'
 import { usesByName, usesOfHome, type VolumeUse } from '../../volumes/users.ts'
-import { volumesNamed, volumesOf, type VolumeView } from '../../volumes/volume.ts'
+import {
+  isOnSharedStorage,
+  volumesNamed,
+  volumesOf,
+  type VolumeView,
+} from '../../volumes/volume.ts'
 import { epochFolder, repositoryId, repositoryKind, stateRepositoryName } from '../repository.ts'
 import { volumeRepositoryName, type BackupRepository } from '../repository.ts'
 import { backupTargetsOf, type BackupTarget } from '../target.ts'
@@ -36,7 +41,7 @@ const noLabels: Labels = {}
 
 /** Lists the volumes that have a home, and so can be backed up. */
 export const keptVolumesOf = (catalog: CatalogReader): VolumeView[] =>
-  volumesOf(catalog).filter(({ home }) => home !== null)
+  volumesOf(catalog).filter(({ home, body }) => home !== null && !isOnSharedStorage(body))
 
 /** Lists, for each target, the cluster's state and then every kept volume. */
 export function backupSubjectsOf(

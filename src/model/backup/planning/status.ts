@@ -6,7 +6,7 @@ import { nodeById } from '../../node.ts'
 import type { BackupOverview, BackupReport, SkippedMount } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
 import { classifyMounts, type ClassifiedMount, type MountClass } from '../../volumes/mounts.ts'
-import { volumesNamed } from '../../volumes/volume.ts'
+import { isOnSharedStorage, volumesNamed } from '../../volumes/volume.ts'
 import { backupSubjectsOf, keptVolumesOf, nextBackupMs, type BackupSubject } from './coverage.ts'
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
@@ -147,7 +147,7 @@ function explainSkip(
     return 'only the copy of the first replica is backed up'
   }
   if (mount.class !== 'kept') return skipReasons[mount.class]
-  if (volumes.some(({ body }) => body.IsShared)) return skipReasons.shared
+  if (volumes.some(({ body }) => isOnSharedStorage(body))) return skipReasons.shared
   const { isOff, dump } = backupSettingsOf(service.labels)
   if (isOff) return `it has the label ${backupLabel}=off`
   // The dump of a database is unlikely to contain a second volume, such as one with uploads.

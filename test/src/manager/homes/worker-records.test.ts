@@ -138,7 +138,7 @@ describe('the first survey', () => {
   test('lets one worker with a shared volume have the task, but not keep it from others', () => {
     assert.equal(
       placeAfter(() => {}),
-      'c shared',
+      'c',
     )
     assert.equal(
       placeAfter(() => {}, { on: 'a' }),
@@ -152,6 +152,17 @@ describe('the first survey', () => {
       placeAfter((cluster) => cluster.setRecord('b', 'data', filled)),
       'b',
     )
+  })
+
+  test('keeps the only worker with a shared volume as its home, also after a drain', () => {
+    const cluster = new HomeCluster()
+    cluster.setRecord('c', 'data', { ...filled, isShared: true })
+    cluster.deploy('db')
+    assert.deepEqual([cluster.running.length, cluster.volume.body.Setup], [1, undefined])
+    cluster.setRecord('b', 'data', filled)
+    cluster.setAvailability('c', 'drain')
+    cluster.wait(60_000)
+    assert.deepEqual([cluster.homes, cluster.running], [['data@c'], []])
   })
 
   test('waits 30 s for a worker that has not reported the volume, and as long again after an election', () => {
