@@ -40,9 +40,9 @@ const systemPaths = [
 /** So many stacks mount these that a warning would hide the others. */
 const commonPaths = new Set(['/run/docker.sock', '/etc/localtime', '/etc/timezone'])
 
-/** Disks and memory. */
+/** Disks and memory, or all devices. */
 const rawDevice =
-  /^\/dev\/(?:k?mem|port|disk\/|block\/|mapper\/|dm-|md|(?:[shv]|xv)d[a-z]|nvme|mmcblk)/
+  /^\/dev$|^\/dev\/(?:k?mem|port|disk\/|block\/|mapper\/|dm-|md|(?:[shv]|xv)d[a-z]|nvme|mmcblk)/
 
 /** The capabilities that lead out of a container, or change the whole node. */
 const hostCapabilities =
@@ -97,7 +97,7 @@ export function warnOfHostAccess(
     ),
     ...label('devices')
       .split(',')
-      .filter((device) => rawDevice.test(cleanPath(device.trim())))
+      .filter((device) => rawDevice.test(cleanPath(device.trim().split(':')[0] ?? '')))
       .map((device) => `the device ${device}`),
     ...(label('security-opt').includes('systempaths') ? ['unmasked system paths'] : []),
     ...(label('privileged') === 'true' ? ['privileged mode'] : []),

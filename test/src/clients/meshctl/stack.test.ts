@@ -351,6 +351,7 @@ test('warns of system folders, also behind a volume, and of privileges over the 
     b: {
       image: 'i',
       cap_add: ['cap_sys_admin'],
+      devices: ['/dev:/dev', '/dev/fuse'],
       deploy: { labels: { 'mesh.container.privileged': 'true' } },
     },
     c: {
@@ -368,7 +369,7 @@ test('warns of system folders, also behind a volume, and of privileges over the 
       'read and change /var/spool/cron/crontabs of its node',
       'read and change / of its node',
       'read /etc of its node',
-      'control its node with the capability SYS_ADMIN and privileged mode',
+      'control its node with the capability SYS_ADMIN and the device /dev:/dev:rwm and privileged mode',
     ],
     err,
   )
