@@ -7,12 +7,7 @@ import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, serviceById, serviceByName } from '#model/service.ts'
-import type {
-  ApiService,
-  CreateResult,
-  EmptyResult,
-  WriteResult,
-} from '#model/responses/objects.ts'
+import type { ApiService, CreateResult, WriteResult } from '#model/responses/objects.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
@@ -244,7 +239,9 @@ export async function renewRegistryAuth(
     const object = { kind: 'service', id, claims, body: toJson(renewed) }
     await context.write([{ kind: 'update', object, ifVersion: version }])
   }
-  sendJson<EmptyResult>(request, 200, {})
+  const isCleared = auth === null && !jsonEqual(renewed, body)
+  const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
+  sendJson<WriteResult>(request, 200, { Warnings: isCleared ? [warning] : null })
 }
 
 /** The body of a rollback request is ignored, since clients send the current spec in it. */

@@ -299,8 +299,15 @@ export class MeshClient implements Disposable {
   }
 
   /** Replaces a service's registry credentials without updating the service. */
-  async renewRegistryAuth(id: string, registryAuth: string): Promise<void> {
-    await this.#http.call({ method: 'POST', path: `/services/${id}/registry-auth`, registryAuth })
+  async renewRegistryAuth(id: string, registryAuth: string): Promise<WriteResult> {
+    const path = `/services/${id}/registry-auth`
+    // Version 0.6 answers with an empty object.
+    const result = await this.#http.call<Partial<WriteResult>>({
+      method: 'POST',
+      path,
+      registryAuth,
+    })
+    return { Warnings: result.Warnings ?? null }
   }
 
   /** Starts a run of a job without changing its spec. */

@@ -188,7 +188,7 @@ class Rollout {
     if (action === 'keep') {
       // Credentials expire, and deploying again is the usual way to renew them.
       if (registryAuth !== null)
-        await retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
+        return retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
       return { Warnings: null }
     }
     if (action === 'create') {

@@ -76,6 +76,7 @@ test('a login that cannot be read leaves the stored credentials alone', async (t
     const { code, err } = await deploy(server, file, ['-d', '--with-registry-auth'], { env })
     assert.equal(code, 0, err)
     assert.doesNotMatch(err, /password/)
+    assert.equal(err.includes('credentials of s_a were removed'), config.includes('empty'), err)
     const stored = servicesOf(server)[0]?.Spec.TaskTemplate.ContainerSpec.PullOptions
     return [stored !== undefined, err.includes('cannot be read')]
   }
