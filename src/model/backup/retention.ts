@@ -107,16 +107,21 @@ export function planPruning(
   const present = listed.filter((it) => find(it) !== undefined)
   const { keep } = backupSettingsOf(Labels)
   const expired = expiredBackups(added, present, keep)
-  const absent = listed.filter((it) => !present.includes(it))
-  const due = expiredBackups(added, listed, keep)
-  // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
-  const isDropped = (it: Backup): boolean =>
-    it.MissingSinceMs === undefined
-      ? due.includes(it) && present.some(({ Folder }) => Folder === it.Folder)
-      : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   const others = snapshots.filter(
     (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
   )
+  const usedFolders = new Set([
+    ...present.map((it) => folderOf(repository, it)),
+    ...others.map((it) => it.folder),
+  ])
+  const absent = listed.filter((it) => !present.includes(it))
+  // A lost cluster has gone on pruning after it saved its list.
+  const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep)
+  // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
+  const isDropped = (it: Backup): boolean =>
+    it.MissingSinceMs === undefined
+      ? due.includes(it) && usedFolders.has(folderOf(repository, it))
+      : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   return {
     isConfirmed: true,
     forget: [...expired.flatMap((it) => find(it) ?? []).filter(isOurs), ...leftovers].slice(

@@ -115,19 +115,26 @@ describe('the pruning', () => {
     assert.equal(forgotten(stored.toSpliced(2, 1)), '')
   })
 
+  const planAfter = (days?: number) => {
+    const mark = days === undefined ? {} : { MissingSinceMs: (3 - days) * day }
+    const Backups = repository.Backups.map((it, at) => (at === 0 ? it : { ...it, ...mark }))
+    const { missing, dropped } = planPruning({ ...repository, Backups }, stored.slice(3), 'us')
+    return `${missing.length} ${dropped.length}`
+  }
+
   test('keeps the backups that an empty target lacks listed for 30 days', () => {
-    const planAfter = (days?: number) => {
-      const mark = days === undefined ? {} : { MissingSinceMs: (3 - days) * day }
-      const Backups = repository.Backups.map((it, at) => (at === 0 ? it : { ...it, ...mark }))
-      const { missing, dropped } = planPruning({ ...repository, Backups }, stored.slice(3), 'us')
-      return `${missing.length} ${dropped.length}`
-    }
     assert.deepEqual([planAfter(), planAfter(30), planAfter(31)], ['3 0', '3 0', '0 3'])
   })
 
   test('unlists an expired backup that an interrupted pruning has removed', () => {
     const { missing, dropped } = planPruning(repository, stored.slice(1), 'us')
     assert.deepEqual([missing, dropped], [[], ['aaaaaaaa']])
+  })
+
+  test('unlists the backups that a lost cluster has removed after it saved its list', () => {
+    const snapshots = [snapshot('1', day), ...stored.slice(3)]
+    const plan = planPruning({ ...repository, RecoveredFolders: ['r'] }, snapshots, 'us')
+    assert.deepEqual([plan.missing.length, plan.dropped.length], [0, 3])
   })
 
   test('removes only the snapshot of a run that is incomplete', () => {
