@@ -15,6 +15,8 @@ const kept = (fields: Partial<Task> = {}): Partial<Task> =>
   writer({ KeptVolumes: ['v1'], ...fields })
 const volume: Volume = { Name: 'data', Home: nodeId('n1'), Epoch: 2, Services: ['web'] }
 const marker = { id: 'v1', epoch: 2 }
+/** What the fake disk derives from the first secret that a home adds to a marker. */
+const proof = { key: '1'.padStart(43, '0'), signature: '' }
 
 async function atHome(data = 'rows'): Promise<AgentFixture> {
   const fixture = await startAgent()
@@ -35,7 +37,12 @@ test('a new home creates and marks the volume, and starts the task once the lead
   const fixture = await startAgent()
   await fixture.setVolume('v1', { ...volume, Setup: 'as-is' })
   await fixture.assign('t1', kept())
-  assert.deepEqual(fixture.records.get('volume/data'), { exists: true, hasData: false, marker })
+  assert.deepEqual(fixture.records.get('volume/data'), {
+    exists: true,
+    hasData: false,
+    marker,
+    proof,
+  })
   assert.deepEqual(verbs(fixture), [])
   await fixture.setVolume('v1', volume)
   assert.equal(fixture.task('t1')?.state, 'running')
@@ -136,7 +143,7 @@ test('a node that sees another home stops its task, and keeps its copy', async (
   await fixture.setVolume('v1', { ...volume, Home: nodeId('n2'), Epoch: 3 })
   await finishDrains(fixture)
   assert.equal(fixture.task('t1')?.state, 'shutdown')
-  assert.deepEqual(fixture.engine.disk.volumes.get('data'), { data: 'rows', marker })
+  assert.deepEqual(fixture.engine.disk.volumes.get('data'), { data: 'rows', marker, proof })
 })
 
 test('an empty start sets the data aside once, when no container uses it', async () => {
