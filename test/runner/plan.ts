@@ -57,8 +57,8 @@ const testTimeoutMs: Partial<Record<Kind, number>> = {
 /** A long test that hangs in CI must be reported before CI itself is stopped. */
 const rotationTestTimeoutMs = 400_000
 
-/** A file of the rotation that starts later could take CI beyond its 30 minutes. */
-const rotationLatestStartSeconds = 21 * 60
+/** The rotation starts near minute 10. A run that is this late needs the rest of CI's 30 minutes for the other tests. */
+const rotationLatestStartSeconds = 15 * 60
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
@@ -168,7 +168,7 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
  */
 export const slowTests: readonly string[] = Object.entries({
   fuzz: ['http2', 'storage'],
-  sim: ['control', 'jobs', 'membership', 'traffic/'],
+  sim: ['control', 'hostile', 'jobs', 'membership', 'traffic/'],
   'mesh/node/consensus': ['disk-quota', 'removed-check'],
   'src/api': [
     'auth/roles',
@@ -195,6 +195,7 @@ export const slowTests: readonly string[] = Object.entries({
   'src/ingress/http': [
     'access-log',
     'chaos',
+    'client-affinity',
     'failing-tasks',
     'h1/conformance',
     'h2/',
@@ -202,10 +203,16 @@ export const slowTests: readonly string[] = Object.entries({
     'two-nodes',
   ],
   'src/ingress/router': ['dynamic-file', 'open-connection'],
-  'src/manager': ['acme/certificate-manager', 'notify/', 'orchestrator/reconcile'],
+  'src/manager': [
+    'acme/certificate-manager',
+    'notify/',
+    'orchestrator/reconcile',
+    'traffic/rebalance',
+  ],
   'src/model/edge': ['label-cases'],
   'src/node': ['images/', 'state/incremental'],
   'src/platform/io': ['chaos'],
+  support: ['linearizability/'],
   'tools/packaging': ['bundle'],
 }).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
 
@@ -315,7 +322,7 @@ export function ciPlan(isSelected: Filter, rotation: number | null): Plan {
     ],
     [
       { jobs: [...slowestFirst(others), ...shorter('unit')], concurrency: 2 },
-      { jobs: [...slowestFirst(shorter('integration')), ...long], concurrency: 1 },
+      { jobs: [...long, ...slowestFirst(shorter('integration'))], concurrency: 1 },
     ],
   ]
 }
