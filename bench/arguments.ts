@@ -34,8 +34,8 @@ const positiveInteger = (max: number) => z.coerce.number().int().min(1).max(max)
 const options = z
   .strictObject({
     rounds: positiveInteger(100),
-    seconds: positiveInteger(60),
-    'warm-seconds': positiveInteger(60),
+    seconds: positiveInteger(600),
+    'warm-seconds': positiveInteger(600),
     services: positiveInteger(20_000),
     megabytes: positiveInteger(100_000),
     threads: positiveInteger(64),

@@ -30,7 +30,7 @@ type BenchOptions = Omit<BenchArguments, 'names'>
 
 const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Result[]>>> = {
   proposals: measureProposals,
-  idle: measureIdle,
+  idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
   footprint: (options) =>
     measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
   failover: measureFailover,

@@ -40,7 +40,7 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
     const role = at === 0 ? 'manager' : 'worker'
     await cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })
   }
-  await formSwarm(engines)
+  await formSwarm(engines, 'worker')
   const [engine] = engines
   const [daemon] = cluster.daemons
   assert.ok(engine && daemon)
@@ -104,10 +104,14 @@ const addressFlags = ({ address }: SwarmEngine) => [
   address,
 ]
 
-async function formSwarm([first, ...others]: readonly SwarmEngine[]): Promise<void> {
+/** Makes the first engine a manager, and joins the others in `role`. */
+export async function formSwarm(
+  [first, ...others]: readonly SwarmEngine[],
+  role: 'manager' | 'worker',
+): Promise<void> {
   assert.ok(first)
   await first.docker('swarm', 'init', ...addressFlags(first))
-  const token = await first.docker('swarm', 'join-token', '-q', 'worker')
+  const token = await first.docker('swarm', 'join-token', '-q', role)
   for (const engine of others)
     await engine.docker('swarm', 'join', ...addressFlags(engine), '--token', token, first.address)
 }

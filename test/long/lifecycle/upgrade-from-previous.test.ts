@@ -1,33 +1,22 @@
-// Upgrades clusters of the previous release on real engines. That release is built from the git
-// history, with its own dependencies, and is kept in the user's cache directory.
+// Upgrades clusters of the previous release on real engines.
 
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
-import { homedir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { runProgram, waitUntilUp } from '#test/support/daemon.ts'
-import { inRunnerNetwork } from '#test/support/namespaces.ts'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { buildPreviousRelease, previousRelease } from '#test/support/package/previous-release.ts'
 
-const commit = '6e58498e'
 const previousVersion = '0.6.0'
-const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
-const checkout = join(cacheDir, 'meshd-test', commit)
-const oldDaemon = join(checkout, 'release/bin/meshd')
+const oldDaemon = join(previousRelease, 'bin/meshd')
 const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
-
-const buildScript = `set -e
-  git -C "$1" archive ${commit} | tar -x -C "$2"
-  cd "$2" && rm -rf release && bin/install
-  bin/node -e "await (await import('./tools/packaging/release.ts')).buildRelease({ directory: '$2/release' })"
-  touch built`
 
 /** `store` writes a random value to its volume once. `web` serves it, followed by the secret. */
 const stackFile = `
@@ -96,7 +85,7 @@ async function deploy(fixture: EngineFixture): Promise<void> {
     ['stack', 'deploy', '-c', file, 's'],
   ]) {
     const { code, stderr } = await runProgram(
-      join(checkout, 'release/bin/meshctl'),
+      join(previousRelease, 'bin/meshctl'),
       ['-H', host, ...args],
       { timeoutMs },
     )
@@ -129,16 +118,8 @@ async function replaceTasks(machine: Machine): Promise<void> {
   await Promise.all(['s_store', 's_web'].map((name) => ok(machine, ...update, name)))
 }
 
-async function buildPrevious(): Promise<void> {
-  if (existsSync(join(checkout, 'built'))) return
-  mkdirSync(checkout, { recursive: true })
-  const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
-  const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
-  assert.equal(code, 0, stderr)
-}
-
 const skip = enginesUnavailable()
-if (!skip) await buildPrevious()
+if (!skip) await buildPreviousRelease()
 
 // The upgrade under load, which CI runs between two copies of this version.
 process.env['UPGRADE_FROM'] = oldDaemon

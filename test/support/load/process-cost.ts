@@ -8,8 +8,8 @@ const ticksPerSecond = 100
 /** Seconds of CPU, in user and kernel mode, that a process has used so far. */
 export const cpuSeconds = (pid: number): number => statSeconds(pid, 11)
 
-/** The CPU seconds of all child processes of this process that have exited. */
-export const exitedChildrenSeconds = (): number => statSeconds(process.pid, 13)
+/** The CPU seconds of all child processes of a process that have exited. */
+export const exitedChildrenSeconds = (pid: number = process.pid): number => statSeconds(pid, 13)
 
 function statSeconds(pid: number, field: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -18,11 +18,13 @@ function statSeconds(pid: number, field: number): number {
   return (Number(fields[field]) + Number(fields[field + 1])) / ticksPerSecond
 }
 
-/** The CPU seconds of each thread with that name, oldest first, at nanosecond resolution. */
-export function threadSeconds(pid: number, name: string): number[] {
+/** The CPU seconds of each thread with that name, or of all, oldest first, at nanosecond resolution. */
+export function threadSeconds(pid: number, name?: string): number[] {
   const folders = readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}`)
   return folders
-    .filter((folder) => readFileSync(`${folder}/comm`, 'utf8').trim() === name)
+    .filter(
+      (folder) => name === undefined || readFileSync(`${folder}/comm`, 'utf8').trim() === name,
+    )
     .map((folder) => Number(readFileSync(`${folder}/schedstat`, 'utf8').split(' ')[0]) / 1e9)
 }
 
@@ -35,9 +37,14 @@ export function countWakeUps(pid: number): number {
   return counts.reduce((sum, count) => sum + count, 0)
 }
 
-export function residentBytes(pid: number): number {
-  const match = /^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
-  return Number(match?.[1]) * 1024
+export const residentBytes = (pid: number): number => statusBytes(pid, 'VmRSS')
+
+/** The resident memory that no file backs. */
+export const anonymousBytes = (pid: number): number => statusBytes(pid, 'RssAnon')
+
+function statusBytes(pid: number, field: string): number {
+  const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+  return Number(new RegExp(`^${field}:\\s+(\\d+) kB`, 'm').exec(status)?.[1]) * 1024
 }
 
 /** The memory that only this process maps (its unique set size). */

@@ -1,0 +1,31 @@
+// The previous release, built from the git history with its own dependencies. It is kept in the
+// user's cache directory.
+
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { join } from 'node:path'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { runProgram } from '../daemon.ts'
+import { inRunnerNetwork } from '../namespaces.ts'
+
+export const previousCommit = '6e58498e'
+const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
+const checkout = join(cacheDir, 'meshd-test', previousCommit)
+/** The folder with `bin/meshd` and `bin/meshctl`. */
+export const previousRelease: string = join(checkout, 'release')
+
+const buildScript = `set -e
+  git -C "$1" archive ${previousCommit} | tar -x -C "$2"
+  cd "$2" && rm -rf release && bin/install
+  bin/node -e "await (await import('./tools/packaging/release.ts')).buildRelease({ directory: '$2/release' })"
+  touch built`
+
+/** Builds `previousRelease`, unless it exists. The first time, that needs the npm registry. */
+export async function buildPreviousRelease(): Promise<void> {
+  if (existsSync(join(checkout, 'built'))) return
+  mkdirSync(checkout, { recursive: true })
+  const args = inRunnerNetwork('sh', '-c', buildScript, 'sh', productRoot, checkout)
+  const { code, stderr } = await runProgram('env', args, { timeoutMs: 600_000 })
+  assert.equal(code, 0, stderr)
+}
