@@ -28,6 +28,7 @@ import { systemRandom } from '#platform/runtime/system-random.ts'
 import { decodeActivation } from '#wire/ingress-handover.ts'
 import { descriptorChannelFd } from '#wire/ingress-launch.ts'
 import { controlSocketName } from '#wire/ingress-message.ts'
+import { hostEvents } from '#platform/runtime/host-watch.ts'
 import { localAddresses } from './listener/bind-address.ts'
 import { createBindProbe } from './listener/bind-probe.ts'
 import { ControlServer } from './process/control-server.ts'
@@ -126,6 +127,7 @@ const ingress = new IngressMain(
     inherited,
     sockets: () => [...threads.sockets, ...dns.sockets],
     localAddresses,
+    addressEvents: hostEvents('addresses'),
     clock: systemClock,
     log,
     takeLogLines: () => unsentLog.take(),

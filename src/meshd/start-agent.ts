@@ -30,7 +30,7 @@ import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
-import { measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
+import { measureFileSystemOf, measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
@@ -95,6 +95,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const sizes = new VolumeSizes({
     measure: async (volume, record, signal) =>
       measureVolume((await engine.volumes?.dataRoot()) ?? '', volume, record, signal),
+    measureFileSystem: async (volume, record) =>
+      measureFileSystemOf((await engine.volumes?.dataRoot()) ?? '', volume, record),
     publish: (key, value) => node.publish(key, value),
     onChange: (volume) => volumes?.refresh(volume),
     clock,

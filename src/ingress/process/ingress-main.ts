@@ -26,6 +26,7 @@ import {
   dataPathAddress,
   type BindAddress,
 } from '../listener/bind-address.ts'
+import { HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
 import { WildcardFallback } from '../listener/wildcard-fallback.ts'
 import type { ControlServer } from './control-server.ts'
@@ -59,6 +60,8 @@ export interface IngressMainDeps extends DriverDeps {
   readonly sockets: () => readonly BindAddress[]
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
+  /** Reports when those may have changed. */
+  readonly addressEvents: HostEvents
   /** Returns the lines that were logged since the last call, for the daemon to keep. */
   readonly takeLogLines?: () => readonly string[]
   /** Writes access log lines. It never rejects; lines that cannot be written are dropped. */
@@ -74,10 +77,7 @@ export interface IngressMainDeps extends DriverDeps {
 /** Without a daemon for this long, the ingress assumes that none will return, and shuts down. */
 export const orphanTimeoutMs = 600_000
 const countersPeriodMs = 1000
-/**
- * Addresses are polled: Node has no event for them, and UDP needs a socket on each, such as a
- * floating IP.
- */
+/** The least time between two checks of the addresses. UDP needs a socket on each, such as a floating IP. */
 const addressesPeriodMs = 1000
 /** The period of the check whether a successor has taken over. */
 const takeoverPeriodMs = 250
@@ -186,6 +186,9 @@ export class IngressMain {
     if (inherited !== null) this.#takeover = 'waiting'
     this.#deps.inherited.set(inherited ?? [])
     this.#control = control
+    const addresses = new HostWatch(clock, this.#deps.addressEvents, addressesPeriodMs, () => {
+      if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#updateBinds()
+    })
     this.#updateBinds()
     // Every socket of the predecessor needs a worker, or the clients in its queue would be reset.
     const sockets = (inherited ?? []).map(({ fds }) => fds.length)
@@ -198,9 +201,7 @@ export class IngressMain {
         this.#send({ kind: 'counters', counts, ...(log.length > 0 && { log }) })
         this.#sendBindStates()
       }),
-      clock.every(addressesPeriodMs, () => {
-        if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#updateBinds()
-      }),
+      () => addresses[Symbol.dispose](),
     )
   }
 

@@ -10,6 +10,7 @@ import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { MemberAddress } from '#mesh/catalog/policy.ts'
 import { isLocalAddress, sourceAddressFor } from '#mesh/transport/local-address.ts'
+import { hostEvents, HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
 import type { Config } from './config.ts'
 
 /** This machine's addresses and routes, as an interface so that tests can fake them. */
@@ -20,6 +21,7 @@ export interface HostNetwork {
   sourceFor(target: string): Promise<string | null>
   /** IPv4 addresses of its interfaces, without loopback and the bridges of containers. */
   addresses(): readonly string[]
+  readonly events: HostEvents
 }
 
 /** The real network configuration of this machine. */
@@ -27,6 +29,7 @@ export const hostNetwork: HostNetwork = {
   has: isLocalAddress,
   sourceFor: sourceAddressFor,
   addresses: () => hostAddressesOf(networkInterfaces()).map(({ address }) => address),
+  events: hostEvents('addresses', 'routes'),
 }
 
 /** Lists the IPv4 addresses of the interfaces, without loopback and the bridges of containers. */
@@ -108,7 +111,7 @@ export interface AddressWatchDeps extends DriverDeps {
 }
 
 /**
- * Repeats the choice while the daemon runs, and reports another address once two checks in a row
+ * Repeats the choice after each change of the host's network, and reports another address once two checks in a row
  * agree on it. A configured address never changes; its loss is logged.
  *
  * @returns The function that stops the checks.
@@ -132,19 +135,21 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
     const chosen = await chooseAdvertiseAddress(inputs, network)
     if (chosen === candidate && chosen !== inputs.current && !isStopped) deps.onChange(chosen)
     candidate = chosen
+    if (chosen !== inputs.current) watch.request()
   }
-  const cancel = deps.clock.every(checkPeriodMs, () => {
+  const watch = new HostWatch(deps.clock, network.events, checkPeriodMs, () => {
     check().catch((error: unknown) =>
       log.warn({ err: error }, 'cannot check the advertise address'),
     )
   })
+  watch.request()
   return () => {
     isStopped = true
-    cancel()
+    watch[Symbol.dispose]()
   }
 }
 
-/** Tracks the address that a daemon advertises: chosen at start, then checked periodically. */
+/** Tracks the address that a daemon advertises: chosen at start, then checked after each change. */
 export class AdvertiseAddress {
   readonly #configured: string | null
   readonly #preferred: string

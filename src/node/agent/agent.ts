@@ -80,6 +80,7 @@ export class Agent {
         this.#stopProcessChecks?.()
         this.#stopProcessChecks = null
         void this.#checkSecretsDir()
+        for (const controller of this.#controllers.values()) void controller.refreshIfGone()
       },
       onUnhealthy: (reason) => {
         this.#status.setEngineDown(reason)
@@ -334,6 +335,7 @@ export class Agent {
   }
 
   #onEngineEvent(containerId: string): void {
+    this.#monitor.expectChanges()
     for (const controller of this.#controllers.values()) {
       if (controller.containerId === containerId) void controller.refresh()
     }

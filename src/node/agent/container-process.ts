@@ -1,10 +1,13 @@
 // Observes the main process of a container through proc(5), which needs no engine.
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 
 /** The main process of a container. */
 export interface ContainerProcess {
   /** Resolves with true only if the process has certainly ended. Never rejects. */
   hasExited(): Promise<boolean>
+  /** Whether no process has its id. It costs one system call, and misses a zombie and a reused id. */
+  isGone(): boolean
 }
 
 /** Indexes into the fields of `/proc/PID/stat` that follow the command name (proc_pid_stat(5)). */
@@ -30,6 +33,7 @@ export async function findContainerProcess(
   const cgroups = await read('cgroup').catch(() => '')
   if (startTime === undefined || !cgroups.includes(containerId)) return null
   return {
+    isGone: () => !existsSync(`${procDir}/${pid}`),
     async hasExited() {
       try {
         const stat = await readStat()

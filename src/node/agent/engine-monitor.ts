@@ -7,6 +7,7 @@ import type {
   EngineDescription,
 } from '../containers/container-engine.ts'
 import { isUnreachable, isRetryable } from '../containers/engine-fault.ts'
+import { ResyncTimer } from '#platform/runtime/resync-timer.ts'
 
 /** The engine to monitor, with a clock and a log. */
 export interface EngineMonitorDeps extends DriverDeps {
@@ -32,14 +33,18 @@ type CallResult<T> =
 const initialRetryMs = 250
 const maxRetryMs = 5_000
 const checkPeriodMs = 5_000
-/** Upper bound of the time for which a lost event leaves a task's state wrong. */
+/** The period of the listings while containers change. It grows while none does. */
 const listPeriodMs = 10_000
+const describePeriodMs = 300_000
 
 /**
  * Monitors the engine's health and lists its containers.
  *
- * Only `describe` decides about health. Any other request can block on one container, for example
+ * Only `describe` and `ping` decide about health. Any other request can block on one container, for example
  * on a volume that is slow to mount, so its failure merely brings the next health check forward.
+ *
+ * An idle engine gets only the `ping`. `describe` also reaches containerd, so it is the check while a
+ * request waits and after a failure.
  */
 export class EngineMonitor {
   readonly #deps: EngineMonitorDeps
@@ -51,7 +56,10 @@ export class EngineMonitor {
   #shouldListAgain = false
   #failures = 0
   #cancelCheck = (): void => {}
-  #cancelList = (): void => {}
+  #listTimer: ResyncTimer | null = null
+  #pendingCalls = 0
+  #description: EngineDescription | null = null
+  #describeDueMs = 0
 
   constructor(deps: EngineMonitorDeps, events: EngineMonitorEvents) {
     this.#deps = deps
@@ -70,11 +78,37 @@ export class EngineMonitor {
   close(): void {
     this.#isClosed = true
     this.#cancelCheck()
-    this.#cancelList()
+    this.#listTimer?.[Symbol.dispose]()
   }
 
   /** Runs a request and classifies its outcome. Never rejects. */
   async call<T>(action: (engine: ContainerEngine) => Promise<T>): Promise<CallResult<T>> {
+    this.#pendingCalls += 1
+    const result = await this.#attempt(action)
+    this.#pendingCalls -= 1
+    this.expectChanges()
+    return result
+  }
+
+  /** Lists the containers within 10 s, because some are changing and an event may get lost. */
+  expectChanges(): void {
+    this.#listTimer?.reset()
+  }
+
+  /** Checks the engine's health now instead of at the next period. */
+  checkNow(): void {
+    this.#describeDueMs = 0
+    if (this.isReady) void this.#check()
+  }
+
+  /** Lists the containers now, because events may have been missed. */
+  resync(): void {
+    this.#describeDueMs = 0
+    this.expectChanges()
+    void (this.isReady ? this.#list() : this.#check())
+  }
+
+  async #attempt<T>(action: (engine: ContainerEngine) => Promise<T>): Promise<CallResult<T>> {
     try {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
@@ -85,21 +119,23 @@ export class EngineMonitor {
     }
   }
 
-  /** Checks the engine's health now instead of at the next period. */
-  checkNow(): void {
-    if (this.isReady) void this.#check()
-  }
-
-  /** Lists the containers now, because events may have been missed. */
-  resync(): void {
-    void (this.isReady ? this.#list() : this.#check())
+  async #probe(engine: ContainerEngine): Promise<EngineDescription> {
+    const nowMs = this.#deps.clock.monotonicMs()
+    const isIdle = this.isReady && this.#pendingCalls === 0 && nowMs < this.#describeDueMs
+    if (isIdle && this.#description !== null && engine.ping !== undefined) {
+      await engine.ping()
+      return this.#description
+    }
+    this.#describeDueMs = nowMs + describePeriodMs
+    this.#description = await engine.describe()
+    return this.#description
   }
 
   async #check(): Promise<void> {
     if (this.#isClosed || this.#isChecking) return
     this.#cancelCheck()
     this.#isChecking = true
-    const result = await this.call((engine) => engine.describe())
+    const result = await this.#attempt((engine) => this.#probe(engine))
     this.#isChecking = false
     if (this.#isClosed) return
     if (result.kind !== 'done') return this.#markUnhealthy(result.reason)
@@ -110,6 +146,10 @@ export class EngineMonitor {
     this.#events.onHealthy(result.value)
     if (wasReady) return
     this.#deps.log.info({ version: result.value.version }, 'container engine is ready')
+    this.#listTimer ??= new ResyncTimer(this.#deps.clock, listPeriodMs, () => {
+      if (!this.#isListing) void this.#list()
+    })
+    this.expectChanges()
     await this.#list()
   }
 
@@ -123,19 +163,18 @@ export class EngineMonitor {
     this.#events.onUnhealthy(reason)
   }
 
-  /** Runs one listing at a time. The cycle ends while the engine is down; `#check` restarts it. */
+  /** Runs one listing at a time. There is none while the engine is down; `#check` resumes them. */
   async #list(): Promise<void> {
     if (this.#isClosed || !this.isReady) return
     this.#shouldListAgain = this.#isListing
     if (this.#isListing) return
-    this.#cancelList()
     this.#isListing = true
-    const result = await this.call((engine) => engine.list())
+    const result = await this.#attempt((engine) => engine.list())
     this.#isListing = false
     if (this.#isClosed) return
-    const delayMs = this.#shouldListAgain ? 0 : listPeriodMs
-    this.#cancelList = this.#deps.clock.after(delayMs, () => void this.#list())
+    if (result.kind !== 'done' || this.#deps.engine.ping === undefined) this.expectChanges()
     if (result.kind === 'done') this.#events.onListed(result.value)
     else this.#deps.log.warn({ reason: result.reason }, 'cannot list containers')
+    if (this.#shouldListAgain) void this.#list()
   }
 }

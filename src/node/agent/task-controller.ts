@@ -247,6 +247,11 @@ export class TaskController {
     this.#isRefreshing = false
   }
 
+  /** Inspects the container if its process is gone, in case the engine's event was lost. */
+  async refreshIfGone(): Promise<void> {
+    if ((await this.#process?.found)?.isGone() === true) await this.refresh()
+  }
+
   /** Takes the task out of service if its process has ended. It needs no engine. */
   async checkProcess(): Promise<void> {
     const watched = this.#process

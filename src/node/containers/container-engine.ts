@@ -22,6 +22,11 @@ export interface ContainerEngine {
   /** Returns the engine's version and resources. The agent also uses it as a health check. */
   describe(): Promise<EngineDescription>
   /**
+   * The health check of an idle engine. Absent if `describe` and `list` cost nothing, and can therefore
+   * be called at a fixed period.
+   */
+  ping?(): Promise<void>
+  /**
    * Creates a task's container without starting it. Idempotent per task id. An image tag is pulled
    * every time, and a digest only if it is missing.
    */
@@ -54,7 +59,8 @@ export interface ContainerEngine {
    * Subscribes to the engine's events, which are hints and can be lost.
    *
    * @param onEvent - Called with the id of a container that may have changed.
-   * @param onReconnect - Called when the event stream (re)connects: any container may have changed.
+   * @param onReconnect - Called when the event stream (re)connects or the engine is reconfigured: its
+   *   description and any container may have changed.
    * @returns A function that ends the subscription.
    */
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void

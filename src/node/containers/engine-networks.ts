@@ -45,6 +45,9 @@ export interface EngineNetworks {
   remove(id: string, options: { readonly shouldDisconnect: boolean }): Promise<boolean>
   /** Lists the containers on those of `networks` that stand for overlays, in a stable order. */
   members(networks: readonly EngineNetwork[]): Promise<readonly BridgeMember[]>
-  /** Calls `onChange` when a network is removed or events may have been missed, until unsubscribed. */
-  watch(onChange: () => void): () => void
+  /**
+   * Calls `onChange` when a network or its members change, until unsubscribed. It is urgent if a network
+   * was removed, or events may have been missed.
+   */
+  watch(onChange: (isUrgent: boolean) => void): () => void
 }

@@ -13,7 +13,7 @@ import type { ObservedParts } from './node-parts.ts'
 export async function probeRouting(parts: ObservedParts): Promise<RoutingFault[]> {
   const networks = parts.networks()?.networks ?? []
   if (networks.length === 0) return []
-  const needed = [...hostAddresses(await readHostRoutes()), ...(await readNameServers())]
+  const needed = [...hostAddresses(await readHostRoutes()), ...readNameServers()]
   const links = Object.entries(networkInterfaces()).flatMap(([device, addresses = []]) =>
     device.startsWith('mb-') ? [] : addresses.flatMap(({ cidr }) => cidr ?? []),
   )

@@ -52,7 +52,8 @@ const killTimeoutMs = 5000
 /**
  * Equal to the period of the event-loop delay timer, so that an idle process wakes once for both.
  */
-const watchdogTickMs = 100
+/** With the default timeout, the watchdog shares the wake-up of the daemon's other timers. */
+const ticksPerTimeout = 10
 /** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
 const highWaterBytes = 1024 * 1024
 /** Keeps a message below `maxIngressMessageBytes`, even with chains of 64 KiB. */
@@ -298,7 +299,7 @@ export class IngressLink {
 }
 
 /**
- * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` after all of it, once
+ * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` at the latest after all of it, once
  * each. Time in which this process was blocked or suspended does not count.
  */
 export function watchForHang(
@@ -306,10 +307,12 @@ export function watchForHang(
   timeoutMs: number,
   events: { onSuspect(): void; onHung(): void },
 ): Watchdog {
-  const watchdog = new Watchdog(clock, watchdogTickMs, (silentMs) => {
-    const hasJustReached = (ms: number): boolean => silentMs >= ms && silentMs - watchdogTickMs < ms
-    if (hasJustReached(timeoutMs)) events.onHung()
-    else if (hasJustReached(timeoutMs / 2)) events.onSuspect()
+  const tickMs = timeoutMs / ticksPerTimeout
+  const watchdog = new Watchdog(clock, tickMs, (silentMs) => {
+    // The silence began during the tick before those that the watchdog counts.
+    const ticks = Math.round(silentMs / tickMs) + 1
+    if (ticks === ticksPerTimeout) events.onHung()
+    else if (ticks === ticksPerTimeout / 2 + 1) events.onSuspect()
   })
   watchdog.feed()
   return watchdog

@@ -26,14 +26,24 @@ export function planDnsAccess(listing: string, isNeeded: boolean): string[] {
   return mayDrop ? rules.filter((rule) => !present.includes(rule)).map((rule) => `-I ${rule}`) : []
 }
 
-/** Adds or removes the exception. On a host without iptables, it does nothing. */
-export async function syncDnsAccess(isNeeded: boolean, run: RunCommand, log: Log): Promise<void> {
-  const { output } = await run('iptables', ['-w', '1', '-S', 'INPUT'])
-  for (const change of planDnsAccess(output, isNeeded)) {
+/**
+ * Adds or removes the exception. On a host without iptables, it does nothing.
+ *
+ * @returns False if it has tried a change, or another program held the lock of iptables.
+ */
+export async function syncDnsAccess(
+  isNeeded: boolean,
+  run: RunCommand,
+  log: Log,
+): Promise<boolean> {
+  const listing = await run('iptables', ['-w', '1', '-S', 'INPUT'])
+  const changes = planDnsAccess(listing.output, isNeeded)
+  for (const change of changes) {
     const { error } = await run('iptables', ['-w', '1', ...change.split(' ')])
     if (error === null) log.info({ change }, 'changed an iptables rule for the DNS of containers')
     else log.warn({ change, reason: error }, 'cannot change an iptables rule')
   }
+  return changes.length === 0 && !/xtables lock|temporarily unavailable/.test(listing.error ?? '')
 }
 
 /** Warns if a native nftables firewall drops incoming packets by default. That one is not changed. */

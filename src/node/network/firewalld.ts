@@ -125,6 +125,7 @@ export class FirewalldBridges {
   readonly #clock: Clock
   #chainsMissingSinceMs: number | null = null
   #lastError: string | null = null
+  #isPending = false
 
   constructor({
     self,
@@ -138,13 +139,24 @@ export class FirewalldBridges {
     clock: Clock
   }) {
     this.#self = self
-    this.#run = run
+    this.#run = async (...command) => {
+      const result = await run(...command)
+      // firewalld does not respond while it loads its rules.
+      this.#isPending ||= /timed out|xtables lock/.test(result.error ?? '')
+      return result
+    }
     this.#log = log
     this.#clock = clock
   }
 
+  /** Whether the last `sync` has left something to do that no event will announce. */
+  get isPending(): boolean {
+    return this.#isPending
+  }
+
   /** @param networks - All networks of the engine; none if the node leaves. */
   async sync(networks: readonly EngineNetwork[]): Promise<void> {
+    this.#isPending = false
     const zones = await readActiveZones(this.#run)
     if (zones === null) return
     if (networks.length === 0) await this.#removeForwardChain()
@@ -179,6 +191,7 @@ export class FirewalldBridges {
       this.#log.warn({ method, zone, entry, reason: error }, 'cannot change a zone of firewalld')
     }
     this.#lastError = error
+    this.#isPending ||= error !== null
   }
 
   /** Without the engine's rules, only firewalld keeps the containers on the task bridge apart. */
@@ -203,6 +216,7 @@ export class FirewalldBridges {
     const nowMs = this.#clock.monotonicMs()
     this.#chainsMissingSinceMs = isMissing ? (this.#chainsMissingSinceMs ?? nowMs) : null
     if (this.#chainsMissingSinceMs === null) return
+    this.#isPending = true
     if (mayBeAware && nowMs - this.#chainsMissingSinceMs < engineReloadMs) return
     await this.#removeForwardChain()
     for (const command of [

@@ -2,15 +2,16 @@ import { isIPv4, type Server } from 'node:net'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
-import { bridgeNameOf } from '../containers/docker/container-state.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
+import { hostEvents, HostWatch } from '#platform/runtime/host-watch.ts'
 import { readNameServers } from '#platform/runtime/name-servers.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import {
@@ -35,7 +36,7 @@ import {
   lockOverlays,
 } from './host-support.ts'
 import type { TapOwner } from './link-plan.ts'
-import { syncLinks } from './links.ts'
+import { syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
@@ -54,9 +55,8 @@ export interface HostNetworksDeps extends DriverDeps {
   readonly onApplied: (table: NetworkTable) => void
 }
 
+/** The least time between two checks that events cause, and the period of `#poll`. */
 const checkPeriodMs = 4000
-/** The period of the check of the rules on a node that has never had a task. */
-const idleVerifyPeriodMs = 120_000
 /** Each pass may run programs, which takes about 15 ms of CPU time. */
 const minPassIntervalMs = 100
 
@@ -66,6 +66,9 @@ const minPassIntervalMs = 100
  * It has three level-triggered loops, so that a slow engine does not delay a change of a VIP: for
  * the engine's bridge networks, for rules and devices, and for the `ReturnPath`. None changes
  * anything before the first table, and what they set up outlives the daemon.
+ *
+ * A check compares everything with the host, which takes about eight programs. It follows the events
+ * of the kernel and the engine, and is repeated while a step fails.
  */
 export class HostNetworks implements Disposable {
   readonly #deps: HostNetworksDeps
@@ -103,7 +106,14 @@ export class HostNetworks implements Disposable {
   #hasPorts: boolean | null = null
   #returnError: string | null = null
   #isCheckDue = false
-  #verifiedAtMs = -Infinity
+  #watch: HostWatch | null = null
+  #cancelRelist = (): void => {}
+  /** The networks of the last pass over the kernel. */
+  #bridged: readonly OverlayNetwork[] = []
+  /** Of iptables' legacy back end, at the start of the last check. */
+  #legacyChecksum: number | null = null
+  #isDnsAccessSettled = true
+  #hasRemovalFailed = false
   #isLeaving = false
   #isClosed = false
 
@@ -116,9 +126,14 @@ export class HostNetworks implements Disposable {
       deps.run,
       isMarkPrivileged() ? deps.ingressUser?.uid : undefined,
     )
-    this.#returnLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#returnPass())
-    this.#engineLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#enginePass())
-    this.#kernelLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#kernelPass())
+    const loopOf = (pass: () => Promise<void>): SerialLoop =>
+      new SerialLoop(deps.clock, minPassIntervalMs, async () => {
+        await pass()
+        if (this.#isUnsettled) this.#watch?.request()
+      })
+    this.#returnLoop = loopOf(() => this.#returnPass())
+    this.#engineLoop = loopOf(() => this.#enginePass())
+    this.#kernelLoop = loopOf(() => this.#kernelPass())
   }
 
   /** The latest table, or null before the first. */
@@ -126,17 +141,16 @@ export class HostNetworks implements Disposable {
     return this.#table
   }
 
-  /** Begins the periodic checks. */
+  /** Checks the host, and begins to follow its changes. */
   start(): void {
     const { clock, engine } = this.#deps
-    const check = (): void => {
-      this.#isCheckDue = true
-      void this.#engineLoop.run()
-      void this.#kernelLoop.run()
-    }
-    this.#stops.push(clock.every(checkPeriodMs, check), engine.watch(check))
-    this.#stops.push(clock.every(checkPeriodMs, () => void this.#returnLoop.run()))
-    check()
+    const events = hostEvents('addresses', 'routes', 'nftables')
+    this.#watch = new HostWatch(clock, events, checkPeriodMs, () => this.#check())
+    this.#stops.push(
+      engine.watch((isUrgent) => (isUrgent ? this.#check() : this.#onEngineEvent())),
+      clock.every(checkPeriodMs, () => void this.#poll()),
+    )
+    this.#check()
   }
 
   setTable(table: NetworkTable): void {
@@ -191,8 +205,51 @@ export class HostNetworks implements Disposable {
   [Symbol.dispose](): void {
     this.#isClosed = true
     for (const stop of this.#stops.splice(0)) stop()
+    this.#watch?.[Symbol.dispose]()
+    this.#cancelRelist()
     this.#lock?.close()
     this.#lock = null
+  }
+
+  #check(): void {
+    this.#isCheckDue = true
+    this.#legacyChecksum = legacyFilterChecksum()
+    void this.#engineLoop.run()
+    void this.#kernelLoop.run()
+    void this.#returnLoop.run()
+  }
+
+  /** The engine reports a connection before its listing shows the container, so it is listed again. */
+  #onEngineEvent(): void {
+    this.#watch?.request()
+    this.#cancelRelist()
+    this.#cancelRelist = this.#deps.clock.after(checkPeriodMs, () => void this.#engineLoop.run())
+  }
+
+  /** Looks at what changes without an event. It runs no program, and asks the engine nothing. */
+  async #poll(): Promise<void> {
+    if (this.#lock === null) return
+    const checksum = legacyFilterChecksum()
+    const hasChanged =
+      checksum === null ||
+      checksum !== this.#legacyChecksum ||
+      wrongSysctls(this.#bridged).length > 0 ||
+      !jsonEqual(readNameServers(), this.#nameServers) ||
+      (await isDnsPortTaken()) !== this.#faults.isDnsPortTaken
+    if (hasChanged && !this.#isClosed) this.#check()
+  }
+
+  /** Whether a step has failed whose cause can end without an event. */
+  get #isUnsettled(): boolean {
+    const errors = [this.#supportError, this.#engineFailure, this.#kernelError, this.#returnError]
+    return (
+      errors.some((error) => error !== null) ||
+      [...this.#failures.values()].some(({ isTransient }) => isTransient) ||
+      this.#faults.refusedNetwork !== null ||
+      this.#hasRemovalFailed ||
+      this.#firewalld.isPending ||
+      !this.#isDnsAccessSettled
+    )
   }
 
   async #enginePass(): Promise<void> {
@@ -201,7 +258,7 @@ export class HostNetworks implements Disposable {
     try {
       const existing = await engine.list()
       const routes = await readHostRoutes()
-      this.#nameServers = await readNameServers()
+      this.#nameServers = readNameServers()
       this.#supportError = await this.#checkSupport(existing, routes)
       this.#faults.isDnsPortTaken = this.#lock !== null && (await isDnsPortTaken())
       const others = [...this.#nameServers, ...(await readPolicyRoutes(overlayRoutingTable))]
@@ -233,7 +290,10 @@ export class HostNetworks implements Disposable {
       if (this.#isLeaving) await this.#returnPath.remove()
       // After a restart, the first route table must not turn client addresses off.
       else if (this.#hasPorts ?? (await this.#returnPath.exists())) await this.#returnPath.ensure()
-      else return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
+      else {
+        this.#returnError = null
+        return this.#setStatus({ ...this.#status, keepsClientAddresses: false })
+      }
     } catch (error) {
       reason = describeFault(error)
     }
@@ -294,6 +354,7 @@ export class HostNetworks implements Disposable {
   async #syncEngine(table: NetworkTable, listed: readonly EngineNetwork[]): Promise<void> {
     const { engine, log } = this.#deps
     let existing = listed
+    this.#hasRemovalFailed = false
     const needed = neededNetworks(table)
     const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
     for (const network of keepsBridges ? [] : outdatedNetworks(table, listed)) {
@@ -340,6 +401,7 @@ export class HostNetworks implements Disposable {
       return isGone
     } catch (error) {
       if (isUnreachable(error)) throw error
+      this.#hasRemovalFailed = true
       const facts = { network: name, reason: describeFault(error) }
       log[this.#isLeaving ? 'warn' : 'debug'](
         facts,
@@ -371,6 +433,7 @@ export class HostNetworks implements Disposable {
     if (this.#lock === null || table === null || existing === null) return
     const { log } = this.#deps
     const networks = bridgedNetworks(table, existing)
+    this.#bridged = networks
     const isDue = this.#isCheckDue
     const isCheck = isDue && networks.length > 0
     this.#isCheckDue = false
@@ -378,11 +441,13 @@ export class HostNetworks implements Disposable {
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = describeFault(error))
     await this.#syncLinks(networks, existing, isCheck).catch(onError)
-    if (isDue) await this.#verifyRules(existing).catch(onError)
+    if (isDue) await this.#verifyRules().catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
     if (reason !== null && reason !== this.#kernelError) {
       log.warn({ reason }, 'cannot set up overlay networks, retrying')
     }
+    // The bridges that were kept for a lasting fault can go now.
+    if (reason === null && this.#faults.hasKernelFault) this.#watch?.request()
     this.#kernelError = reason
     this.#faults.recordKernel(reason, this.#deps.clock.monotonicMs())
     this.#setStatus(this.#status)
@@ -411,14 +476,7 @@ export class HostNetworks implements Disposable {
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }
 
-  async #verifyRules(existing: readonly EngineNetwork[]): Promise<void> {
-    const { self, clock } = this.#deps
-    const prefix = bridgeNameOf({ node: self })
-    const hasOwnBridge = existing.some(
-      ({ name, overlay }) => overlay !== undefined || name.startsWith(prefix),
-    )
-    if (!hasOwnBridge && clock.monotonicMs() - this.#verifiedAtMs < idleVerifyPeriodMs) return
-    this.#verifiedAtMs = clock.monotonicMs()
+  async #verifyRules(): Promise<void> {
     if (await this.#firewall.verify()) return
     const message = 'another program changed the nftables rules of overlay networks; restoring them'
     this.#deps.log.warn({}, message)
@@ -449,7 +507,9 @@ export class HostNetworks implements Disposable {
     const hasNetworks = networks.length > 0
     const isNew = hasNetworks !== this.#hadNetworks
     this.#hadNetworks = hasNetworks
-    if (isNew || isCheck) await syncDnsAccess(hasNetworks, run, log)
+    if (isNew || isCheck || !this.#isDnsAccessSettled) {
+      this.#isDnsAccessSettled = await syncDnsAccess(hasNetworks, run, log)
+    }
     if (isNew && hasNetworks) void warnOfInputPolicy(run, log)
   }
 

@@ -1,6 +1,7 @@
-import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { bridgeDevice } from '#model/network.ts'
+import { readProcFile } from '#platform/kernel/syscalls.ts'
 import { TapQueue } from '#platform/kernel/tap.ts'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import type { RunCommand } from './host-command.ts'
@@ -64,17 +65,17 @@ async function readState(run: RunCommand): Promise<RoutingState> {
 }
 
 /**
- * Writes only values that differ, because a write flushes the route cache. udev and `sysctl --system`
- * may change them at any time. A missing file belongs to a device that does not exist yet, or to a
- * kernel without IPv6.
+ * Lists the sysctls of the networks' devices that have another value, as paths with the wanted values.
+ * udev and `sysctl --system` may change them at any time, and the kernel has no event for most of them.
+ * A missing file belongs to a device that does not exist yet, or to a kernel without IPv6.
  */
+export const wrongSysctls = (networks: readonly { readonly id: string }[]): [string, number][] =>
+  networks
+    .flatMap(({ id }) => Object.entries(sysctlsOf(id)))
+    .map(([name, value]): [string, number] => [`/proc/sys/net/${name}`, value])
+    .filter(([path, value]) => Number(readProcFile(path) ?? value) !== value)
+
+/** Writes only values that differ, because a write flushes the route cache. */
 async function setSysctls(networks: readonly WantedLinks[]): Promise<void> {
-  for (const [name, value] of networks.flatMap(({ id }) => Object.entries(sysctlsOf(id)))) {
-    const path = `/proc/sys/net/${name}`
-    try {
-      if (Number(readFileSync(path, 'latin1')) !== value) await writeFile(path, String(value))
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-    }
-  }
+  for (const [path, value] of wrongSysctls(networks)) await ifExists(writeFile(path, String(value)))
 }

@@ -34,8 +34,10 @@ export interface VolumeKeeperDeps extends DriverDeps {
 /** The record of a volume, or why it could not be read or set up. */
 type Inspection = { readonly record: VolumeRecord } | { readonly error: string }
 
-/** Upper bound of the time for which a lost event leaves a record wrong. */
+/** A volume's files and disk change without an event. */
 const scanPeriodMs = 30_000
+/** A node without volumes scans only for a lost event of the engine. */
+const emptyScanPeriodMs = 300_000
 const retryMs = 2_000
 /** A scan continues after this time without a volume whose disk does not respond. */
 const maxInspectionWaitMs = 2_000
@@ -57,6 +59,7 @@ export class VolumeKeeper implements TaskVolumes {
   /** Null until the catalog is current. A saved one could name a setup that has long ended. */
   #known: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
+  #isRetryDue = false
 
   constructor(deps: VolumeKeeperDeps) {
     this.#deps = deps
@@ -65,7 +68,6 @@ export class VolumeKeeper implements TaskVolumes {
   start(): void {
     this.#unwatch = this.#deps.volumes.watch((name) => this.refresh(name))
     void this.#scanRepeatedly()
-    void this.#retryRepeatedly()
   }
 
   close(): void {
@@ -125,10 +127,14 @@ export class VolumeKeeper implements TaskVolumes {
   async #scanRepeatedly(): Promise<void> {
     const { clock, log } = this.#deps
     const { signal } = this.#closed
+    let scannedAtMs = -Infinity
     while (!signal.aborted) {
       let pauseMs = scanPeriodMs
       try {
-        await this.#scan()
+        if (this.#published.size > 0 || clock.monotonicMs() - scannedAtMs >= emptyScanPeriodMs) {
+          await this.#scan()
+          scannedAtMs = clock.monotonicMs()
+        }
       } catch (error) {
         log.debug({ reason: describeFault(error) }, 'cannot list volumes')
         pauseMs = retryMs
@@ -153,12 +159,13 @@ export class VolumeKeeper implements TaskVolumes {
     }
   }
 
-  async #retryRepeatedly(): Promise<void> {
+  async #retryFailed(): Promise<void> {
+    if (this.#isRetryDue || this.#errors.size === 0) return
     const { signal } = this.#closed
-    while (!signal.aborted) {
-      for (const name of this.#errors.keys()) this.refresh(name)
-      await sleep(this.#deps.clock, retryMs, signal)
-    }
+    this.#isRetryDue = true
+    await sleep(this.#deps.clock, retryMs, signal)
+    this.#isRetryDue = false
+    if (!signal.aborted) for (const name of this.#errors.keys()) this.refresh(name)
   }
 
   /** @param mount - Allows the volume to be created, if its setup is pending. */
@@ -169,6 +176,7 @@ export class VolumeKeeper implements TaskVolumes {
       this.#queued.delete(name)
       const result = await this.#inspect(name, mount)
       if (this.#running.get(name) === inspection) this.#running.delete(name)
+      void this.#retryFailed()
       return result
     })
     this.#running.set(name, inspection)

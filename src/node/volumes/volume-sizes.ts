@@ -1,16 +1,19 @@
 // Measures this node's volumes in the background, and adds the sizes to their gossiped records.
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { diskUsage } from '../copy/programs.ts'
+import { measureDisk } from '../disk/data-disk.ts'
 import { volumePaths } from './volume-files.ts'
 
 /** What `VolumeSizes` measures with, and where it publishes. */
 export interface VolumeSizesDeps {
   /** Returns the bytes on disk. It may reject. */
   readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
+  /** Returns the used bytes of the file system that has the volume, or null. It may reject. */
+  readonly measureFileSystem: (name: string, record: VolumeRecord) => Promise<number | null>
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
   readonly publish: (key: RecordKey, value: Json | null) => string | null
   /** The size of a volume has changed, so the rest of its record may be out of date. */
@@ -24,10 +27,12 @@ interface Measured {
   dueMs: number
   /** Doubles while the size stays the same. */
   intervalMs: number
+  /** The last measurement: when it began, and how full the file system was. */
+  last?: { readonly atMs: number; readonly usedBytes: number }
 }
 
 const keyPrefix = 'volume/'
-const tickMs = 500
+const minPauseMs = 500
 const minIntervalMs = 4_000
 const maxIdleIntervalMs = 60_000
 /** A volume is left alone this many times as long as its measurement took. */
@@ -35,23 +40,30 @@ const restFactor = 200
 /** The start of a process on a busy machine, which does not count as the cost of a volume. */
 const startupMs = 250
 const maxRestMs = 6 * 3_600_000
+/** An idle volume is not measured while its file system changes by less than this, for at most that long. */
+const quiet = { bytes: 2 ** 20, maxMs: 30 * 60_000 }
 
 /** Stands between a `VolumeKeeper` and the gossip. It measures one volume at a time. */
 export class VolumeSizes {
   readonly #deps: VolumeSizesDeps
   readonly #volumes = new Map<RecordKey, Measured>()
   readonly #closed = new AbortController()
+  /** When the next measurement begins. It is in the past before `start` and during a measurement. */
+  #nextAtMs = -Infinity
+  #cancelNext = (): void => {}
 
   constructor(deps: VolumeSizesDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    void this.#run()
+    this.#nextAtMs = Infinity
+    this.#schedule()
   }
 
   close(): void {
     this.#closed.abort()
+    this.#cancelNext()
   }
 
   /** Publishes the record `volume/NAME` with the last known size. A changed one is measured soon. */
@@ -63,10 +75,14 @@ export class VolumeSizes {
     }
     const known = this.#volumes.get(key)
     const isSame = known !== undefined && jsonEqual(known.record.marker, record.marker)
-    if (isSame && known.record.hasData !== record.hasData) known.dueMs = -Infinity
+    if (isSame && known.record.hasData !== record.hasData) {
+      known.dueMs = -Infinity
+      delete known.last
+    }
     const fresh = { record, sizeBytes: null, dueMs: -Infinity, intervalMs: minIntervalMs }
     const volume = isSame ? Object.assign(known, { record }) : fresh
     this.#volumes.set(key, volume)
+    this.#schedule(volume.dueMs)
     return this.#send(key, volume)
   }
 
@@ -75,25 +91,51 @@ export class VolumeSizes {
     return this.#deps.publish(key, value as unknown as Json)
   }
 
-  async #run(): Promise<void> {
+  #schedule(dueMs = this.#first()?.[1].dueMs ?? Infinity): void {
     const { clock } = this.#deps
-    const { signal } = this.#closed
-    while (!signal.aborted) {
-      const [next] = [...this.#volumes]
-        .filter(([, { dueMs }]) => dueMs <= clock.monotonicMs())
-        .sort(
-          ([, left], [, right]) =>
-            Number(left.dueMs > right.dueMs) - Number(left.dueMs < right.dueMs),
-        )
-      if (next !== undefined) await this.#measure(...next)
-      await sleep(clock, tickMs, signal)
-    }
+    const atMs = Math.max(dueMs, clock.monotonicMs() + minPauseMs)
+    if (atMs >= this.#nextAtMs || this.#closed.signal.aborted) return
+    this.#nextAtMs = atMs
+    this.#cancelNext()
+    this.#cancelNext = clock.after(atMs - clock.monotonicMs(), () => void this.#measureNext())
+  }
+
+  /** Returns the volume that is due first. */
+  #first(): [RecordKey, Measured] | undefined {
+    let first: [RecordKey, Measured] | undefined
+    for (const entry of this.#volumes)
+      if (entry[1].dueMs < (first?.[1].dueMs ?? Infinity)) first = entry
+    return first
+  }
+
+  async #measureNext(): Promise<void> {
+    const next = this.#first()
+    if (next && next[1].dueMs <= this.#deps.clock.monotonicMs()) await this.#measure(...next)
+    this.#nextAtMs = Infinity
+    this.#schedule()
+  }
+
+  /** Whether `du` can be spared. Otherwise it notes the state of the file system for the next time. */
+  async #isQuiet(name: string, volume: Measured): Promise<boolean> {
+    const { measureFileSystem, clock } = this.#deps
+    const usedBytes = (await measureFileSystem(name, volume.record).catch(() => null)) ?? Number.NaN
+    const atMs = clock.monotonicMs()
+    const { last, intervalMs } = volume
+    const isQuiet =
+      last !== undefined &&
+      intervalMs === maxIdleIntervalMs &&
+      Math.abs(usedBytes - last.usedBytes) < quiet.bytes &&
+      atMs - last.atMs < quiet.maxMs
+    if (isQuiet) volume.dueMs = atMs + intervalMs
+    else volume.last = { atMs, usedBytes }
+    return isQuiet
   }
 
   async #measure(key: RecordKey, volume: Measured): Promise<void> {
     const { measure, clock } = this.#deps
     const { signal } = this.#closed
     const name = key.slice(keyPrefix.length)
+    if (await this.#isQuiet(name, volume)) return
     const startedMs = clock.monotonicMs()
     // Three digits are enough to read, and spare the gossip a record for every write.
     const sizeBytes = await measure(name, volume.record, signal).then(
@@ -125,13 +167,22 @@ function roundToThreeDigits(bytes: number): number {
  *
  * @throws MeshError `volume/copy-failed` if `du` fails.
  */
-export function measureVolume(
+export const measureVolume = (
   dataRoot: string,
   name: string,
-  { device = '' }: VolumeRecord,
+  record: VolumeRecord,
   signal: AbortSignal,
-): Promise<number> {
+): Promise<number> => diskUsage(folderOf(dataRoot, name, record), signal, ['-xD'])
+
+/** Returns the used bytes of the file system with a volume's data, or null if it cannot be seen. */
+export const measureFileSystemOf = async (
+  dataRoot: string,
+  name: string,
+  record: VolumeRecord,
+): Promise<number | null> =>
+  (await measureDisk(folderOf(dataRoot, name, record)))?.space.used ?? null
+
+function folderOf(dataRoot: string, name: string, { device = '' }: VolumeRecord): string {
   const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
-  const path = isDirectory ? device : volumePaths(dataRoot, name).data
-  return diskUsage(path, signal, ['-xD'])
+  return isDirectory ? device : volumePaths(dataRoot, name).data
 }

@@ -1,9 +1,9 @@
 // The host's name servers, from resolv.conf(5).
-import { readFileSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { existsSync, readFileSync } from 'node:fs'
 import { isIP, isIPv4 } from 'node:net'
 import type { Clock } from '#mesh/base/clock.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { readablePathOf } from './name-lookup.ts'
 
 const rereadMs = 1000
@@ -30,10 +30,12 @@ export function watchNameServers(path: string, clock: Clock): () => readonly str
 }
 
 /** Returns the host's IPv4 name servers that a container can reach. */
-export async function readNameServers(): Promise<string[]> {
+export function readNameServers(): string[] {
   // Behind systemd-resolved's loopback address, the engine uses the servers of the second file.
   const paths = ['/etc/resolv.conf', '/run/systemd/resolve/resolv.conf']
-  const files = await Promise.all(paths.map((path) => readFile(path, 'utf8').catch(() => '')))
+  const files = paths
+    .filter(existsSync)
+    .flatMap((path) => orNull(() => readFileSync(path, 'utf8')) ?? [])
   const servers = files.flatMap(parseNameServers).filter((ip) => isIPv4(ip) && !isLoopbackIp(ip))
   return [...new Set(servers)]
 }

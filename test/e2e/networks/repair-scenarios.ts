@@ -98,6 +98,26 @@ export const repairScenarios: readonly Scenario[] = [
     },
   },
   {
+    name: 'a deleted route or policy rule and a changed sysctl are repaired',
+    longReason: 'variant-in-ci',
+    async run(fixture) {
+      const [, second] = fixture.machines
+      await using pair = await startPair(fixture, 'drift')
+      const marks = '/proc/sys/net/ipv4/conf/mb-*/src_valid_mark'
+      const state = () => onHost(second, `ip rule; ip route show table 7947; cat ${marks}`)
+      const before = await state()
+      for (const change of [
+        'ip route flush table 7947',
+        'ip rule delete pref 80',
+        `echo 0 | tee ${marks}`,
+      ]) {
+        await onHost(second, change)
+        await waitFor(`${change} is undone`, async () => (await state()) === before)
+      }
+      await pair.waitForCall()
+    },
+  },
+  {
     name: 'a pruned network is created again, with the address range of its node',
     longReason: 'variant-in-ci',
     async run(fixture) {

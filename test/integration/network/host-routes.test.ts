@@ -33,3 +33,12 @@ test(
     assert.equal(output.trim(), 'no fault; the lock is free')
   },
 )
+
+test(
+  'changes of the host and a loss of events are reported, and a renewed lease is not',
+  { skip: namespacesUnavailable('nft', 'iptables-nft', 'iptables-legacy', 'busybox') ?? false },
+  async () => {
+    const program = join(import.meta.dirname, 'host-events.ts')
+    await outputOf(runProgram('unshare', ['--net', process.execPath, program]))
+  },
+)

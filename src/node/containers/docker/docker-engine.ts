@@ -85,7 +85,7 @@ const stopMarginMs = 15_000
 const mountTimeoutMs = 600_000
 /** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
 const lastLineTimeoutMs = 3_000
-/** Short, because `describe` is the health check: this bounds the time to detect a hung engine. */
+/** Short, because `describe` and `ping` are the health check: this bounds the time to detect a hung engine. */
 const describeTimeoutMs = 5_000
 /** More than one line is read, because Docker may interleave stdout and stderr out of order. */
 const lastLinesQuery: LogQuery = {
@@ -169,7 +169,7 @@ export class DockerEngine implements ContainerEngine {
       clock,
       inspect: (id) => this.#findOwned(id),
       access: (info) => this.#accessOf(info),
-      onPassed: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
+      onPassed: (id) => this.#report(id),
     })
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({
@@ -177,21 +177,31 @@ export class DockerEngine implements ContainerEngine {
         filters,
         clock,
         log,
-        onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
-        onNetworkRemoved: () => this.networks.notify(),
+        onEvent: (id) => this.#report(id),
+        onNetwork: (action) => this.networks.notify(action === 'destroy'),
+        onSettings: () => this.#watchers.forEach(({ onReconnect }) => onReconnect?.()),
         onVolume: (name) => this.volumes.notify(name),
         onConnect: () => {
           this.#logRotation.reset()
           this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
-          this.networks.notify()
+          this.networks.notify(true)
         },
       })
     // Events of networks and volumes carry no labels, so they need a separate stream.
     this.#events = [
       follow({ type: ['container'], label: ownerFilter(this.#owner) }),
       follow({
-        type: ['network', 'volume'],
-        event: ['disconnect', 'destroy', 'create', 'unmount'],
+        type: ['network', 'volume', 'daemon', 'plugin'],
+        event: [
+          'connect',
+          'disconnect',
+          'destroy',
+          'create',
+          'unmount',
+          'reload',
+          'enable',
+          'disable',
+        ],
       }),
     ]
   }
@@ -217,6 +227,12 @@ export class DockerEngine implements ContainerEngine {
       ...(info.Plugins && { plugins: pluginsOf(info.Plugins) }),
       ...idOffsetsOf(info),
     }
+  }
+
+  /** For `GET /info`, the engine starts `runc` and `docker-init`. This request starts nothing. */
+  async ping(): Promise<void> {
+    await this.#calls.run((signal) => this.#requireAccepting(signal), describeTimeoutMs)
+    for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
   }
 
   async create(request: ContainerRequest, observer = noObserver): Promise<ContainerHandle> {
@@ -317,8 +333,7 @@ export class DockerEngine implements ContainerEngine {
     const addresses = live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? [])
     for (const bridge of this.#bridges) await bridge.observe(addresses)
     this.#hasListed = true
-    for (const id of (await this.#relay?.observe(live)) ?? [])
-      this.#watchers.forEach(({ onEvent }) => onEvent(id))
+    for (const id of (await this.#relay?.observe(live)) ?? []) this.#report(id)
     return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
   }
 
@@ -374,6 +389,10 @@ export class DockerEngine implements ContainerEngine {
     this.#startChecks.close()
     for (const events of this.#events) events.close()
     return Promise.resolve()
+  }
+
+  #report(id: string): void {
+    for (const { onEvent } of this.#watchers) onEvent(id)
   }
 
   async #accessOf(info: ContainerInspectInfo): Promise<TaskAccess> {

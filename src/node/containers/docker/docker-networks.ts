@@ -19,7 +19,7 @@ export class DockerNetworks implements EngineNetworks {
   readonly #owner: ContainerOwner
   readonly #docker: Docker
   readonly #calls: DockerCalls
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Set<(isUrgent: boolean) => void>()
   /** The engine's `--ip` applies only to its default bridge; tasks keep it. */
   #hostBinding: string | undefined
 
@@ -101,14 +101,14 @@ export class DockerNetworks implements EngineNetworks {
     })
   }
 
-  watch(onChange: () => void): () => void {
+  watch(onChange: (isUrgent: boolean) => void): () => void {
     this.#listeners.add(onChange)
     return () => void this.#listeners.delete(onChange)
   }
 
   /** Calls the listeners of `watch`. */
-  notify(): void {
-    for (const listener of this.#listeners) listener()
+  notify(isUrgent: boolean): void {
+    for (const listener of this.#listeners) listener(isUrgent)
   }
 
   async #containersOn(id: string): Promise<string[]> {

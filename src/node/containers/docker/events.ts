@@ -8,12 +8,14 @@ import { readJsonLines } from './calls.ts'
 /** Selects the events of a `DockerEvents` stream, and receives them. */
 export interface DockerEventsOptions extends DriverDeps {
   readonly client: DockerClient
-  /** Docker's event filters, for events of type `container`, `network` or `volume`. */
+  /** Docker's event filters, for events of type `container`, `network`, `volume`, `daemon` or `plugin`. */
   readonly filters: Readonly<Record<string, string[]>>
   /** Called with the id of the container that an event concerns. */
   readonly onEvent: (id: string) => void
-  /** Called when a network is removed, if the filters select that event. */
-  readonly onNetworkRemoved?: () => void
+  /** Called with the action of an event of a network, such as `destroy`. */
+  readonly onNetwork?: (action: unknown) => void
+  /** Called when the engine has reloaded its configuration, or a plugin has changed. */
+  readonly onSettings?: () => void
   /** Called with the name of the volume that an event concerns. */
   readonly onVolume?: (name: string) => void
   /** Called whenever the stream opens. Events before that may have been missed. */
@@ -65,14 +67,18 @@ export class DockerEvents {
   }
 
   async #follow(): Promise<void> {
-    const { client, filters, onEvent, onNetworkRemoved, onVolume, onConnect } = this.#options
+    const { client, filters, onEvent, onNetwork, onSettings, onVolume, onConnect } = this.#options
     const stream = await client.docker.getEvents({ filters, abortSignal: this.#controller.signal })
     this.#failures = 0
     onConnect()
     for await (const event of readJsonLines(stream)) {
       // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
       const { Type, Actor, Action } = event as EngineEvent
-      if (Type === 'network' && Action === 'destroy') onNetworkRemoved?.()
+      if (Type === 'daemon' || Type === 'plugin') {
+        onSettings?.()
+        continue
+      }
+      if (Type === 'network') onNetwork?.(Action)
       const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
       // Each health check emits three `exec_*` events. A change of health is a separate event.
       const isExec = typeof Action === 'string' && Action.startsWith('exec_')

@@ -2,7 +2,7 @@
 // that it listens.
 
 import { once } from 'node:events'
-import { statSync } from 'node:fs'
+import { statSync, watch } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { listenOnPath } from '#platform/runtime/unix-socket.ts'
@@ -11,7 +11,8 @@ const maxConnections = 4096
 const retryMs = 200
 /** A request waits 10 s for the daemon, which covers a restart. */
 const maxAttempts = 50
-const fileCheckPeriodMs = 1000
+/** How often the socket's file is checked: with inotify, and without. */
+const fileCheckPeriodMs = { watched: 300_000, polled: 1000 }
 
 const [listenPath = '', daemonPath = ''] = process.argv.slice(2)
 process.title = 'meshd-socket-relay'
@@ -29,7 +30,13 @@ if (!(await listenOnPath(server, listenPath))) process.exit(1)
 server.on('error', () => {})
 
 const inode = inodeOfSocket()
-setInterval(() => inodeOfSocket() === inode || process.exit(0), fileCheckPeriodMs)
+const exitIfReplaced = (): void => void (inodeOfSocket() === inode || process.exit(0))
+try {
+  watch(listenPath, exitIfReplaced).on('error', exitIfReplaced)
+  setInterval(exitIfReplaced, fileCheckPeriodMs.watched)
+} catch {
+  setInterval(exitIfReplaced, fileCheckPeriodMs.polled)
+}
 process.stdout.on('error', () => {}).write('listening\n')
 
 function inodeOfSocket(): number | undefined {

@@ -37,6 +37,8 @@ export class SocketRelay {
   /** A symbolic link to the daemon's socket, whose path may change while the relay runs. */
   readonly #daemonLink: string
   #lastUsedMs = -lingerMs
+  /** The containers of the last listing that use the relay. */
+  #users: readonly { Id: string; Labels: Labels }[] = []
   /** Starts and stops run one at a time. */
   readonly #queue = new SerialQueue()
 
@@ -91,6 +93,7 @@ export class SocketRelay {
    */
   observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
     const users = containers.filter(({ Labels }) => identityLabel in Labels)
+    this.#users = users
     return this.#queue.run(async () => {
       if (users.length === 0) {
         if (this.#clock.monotonicMs() - this.#lastUsedMs >= lingerMs) await this.#removeFiles()
@@ -101,6 +104,11 @@ export class SocketRelay {
       const identity = await this.#identity()
       return users.filter(({ Labels }) => Labels[identityLabel] !== identity).map(({ Id }) => Id)
     })
+  }
+
+  /** Repeats `observe` with the last listing. It does nothing unless a container uses the relay. */
+  findLost(): Promise<string[]> {
+    return this.#users.length === 0 ? Promise.resolve([]) : this.observe(this.#users)
   }
 
   /** Makes the relay exit. */

@@ -9,6 +9,7 @@ import type { RecordKey } from '#mesh/discovery/types.ts'
 import { networksOf, overlayLabel } from '#model/network.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ClusterView, ContainerRecord } from '#model/observed.ts'
+import { ResyncTimer } from '#platform/runtime/resync-timer.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { DockerCalls } from '../docker/calls.ts'
 import { hasTaskName } from '../docker/container-state.ts'
@@ -41,7 +42,7 @@ interface Tracked {
   hasRecord: boolean
 }
 
-/** Upper bound of the time for which a lost event leaves a record wrong. */
+/** The period of the listings while containers change or one has no record. It grows otherwise. */
 const listPeriodMs = 10_000
 /** Minimum time between two listings, because every task causes events too. */
 const minIntervalMs = 25
@@ -70,7 +71,7 @@ export class StandaloneContainers implements Disposable {
   readonly #client: DockerClient
   readonly #calls: DockerCalls
   readonly #events: DockerEvents
-  readonly #cancelPeriod: () => void
+  readonly #resync: ResyncTimer
   readonly #tracked = new Map<string, Tracked>()
   #cancelRecheck = (): void => {}
   #dataRoot: string | null = null
@@ -97,24 +98,26 @@ export class StandaloneContainers implements Disposable {
       clock,
       log,
       onEvent: () => {
+        this.#resync.reset()
         syncIfNeeded()
         this.#cancelRecheck()
         this.#cancelRecheck = clock.after(recheckDelayMs, syncIfNeeded)
       },
       // Does not wait for the catalog: the former daemon's records expire within seconds.
       onConnect: () => {
+        this.#resync.reset()
         this.#dataRoot = null
         void deps.dockerd.read()
         void loop.run()
       },
     })
-    this.#cancelPeriod = clock.every(listPeriodMs, syncIfNeeded)
+    this.#resync = new ResyncTimer(clock, listPeriodMs, syncIfNeeded)
   }
 
   /** Stops watching. The records stay, because the containers keep running. */
   [Symbol.dispose](): void {
     this.#isClosed = true
-    this.#cancelPeriod()
+    this.#resync[Symbol.dispose]()
     this.#cancelRecheck()
     this.#events.close()
     for (const { resolverFile } of this.#tracked.values()) resolverFile.unfollow()
@@ -124,6 +127,7 @@ export class StandaloneContainers implements Disposable {
     if (this.#isClosed) return
     await this.#syncOnce().catch((error: unknown) => {
       this.#deps.log.debug({ reason: describeFault(error) }, 'cannot list stand-alone containers')
+      this.#resync.reset()
     })
   }
 
@@ -140,6 +144,8 @@ export class StandaloneContainers implements Disposable {
     const changed = containers.filter(
       (each) => this.#tracked.get(each.Id)?.revision !== revisionOf(each),
     )
+    // An update can fail, and is then repeated.
+    if (changed.length > 0) this.#resync.reset()
     for (let at = 0; at < changed.length; at += maxConcurrentInspections) {
       const batch = changed.slice(at, at + maxConcurrentInspections)
       await Promise.allSettled(batch.map((container) => this.#update(container, bridges)))

@@ -114,7 +114,7 @@ export class Ring {
     const scratch = mapAnonymous(calls, 4096)
     this.#registerBuffers(this.#smallBuffers, scratch)
     this.#registerBuffers(this.#largeBuffers, scratch)
-    this.#waker = new EventfdWaker(calls, scratch, () => events.onWake())
+    this.#waker = new EventfdWaker(calls, () => events.onWake())
     new Int32Array(scratch.buffer, 0, 1)[0] = this.#waker.fd
     this.#register(IORING_REGISTER_EVENTFD, scratch.address)
     this.#waitPolicy = new WaitPolicy(calls)

@@ -101,6 +101,7 @@ function create(publishAddr: string): void {
       inherited: new InheritedSockets(),
       sockets: () => [],
       localAddresses: () => local,
+      addressEvents: () => null,
       clock,
       log: {
         ...silentLog,

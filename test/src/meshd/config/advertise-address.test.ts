@@ -27,6 +27,7 @@ const fakeNetwork = (addresses: readonly string[]): HostNetwork => ({
         (addresses.includes(outer) ? outer : null),
     ),
   addresses: () => addresses,
+  events: () => null,
 })
 
 const fresh: AddressInputs = { configured: null, preferred: null, current: null, peers: [] }

@@ -58,7 +58,10 @@ export class AgentFixture {
         drain: (taskId, deadlineMs) =>
           new Promise((resolve) => this.drains.push({ taskId, deadlineMs, resolve })),
         findProcess: (_pid, id) =>
-          Promise.resolve({ hasExited: () => Promise.resolve(this.exited.has(id)) }),
+          Promise.resolve({
+            hasExited: () => Promise.resolve(this.exited.has(id)),
+            isGone: () => this.exited.has(id),
+          }),
         probe: (address) => {
           this.probes.push(address)
           return Promise.resolve(this.isAccepting)

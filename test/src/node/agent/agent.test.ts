@@ -251,6 +251,16 @@ for (const [name, [change, expected]] of Object.entries(unreportedChanges)) {
   })
 }
 
+test('a process that has ended without an event is found by the next health check', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.isDroppingEvents = true
+  fixture.engine.exit('c1', 1)
+  fixture.exited.add('c1')
+  await fixture.clock.run(5000)
+  assert.equal(fixture.task('t1')?.state, 'failed')
+})
+
 test('a reconnected event stream causes a listing, and only changed containers are inspected', async () => {
   const fixture = await startAgent()
   for (const Slot of [1, 2, 3]) await fixture.assign(`t${Slot}`, { Slot })

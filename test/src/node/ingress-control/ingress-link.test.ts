@@ -37,7 +37,7 @@ beforeEach(() => {
 })
 
 /** Runs the timer after `ms`. As in the event loop, pending messages are read only afterwards. */
-function tick(ms = 100): void {
+function tick(ms = 1000): void {
   nowMs += ms
   onTick()
 }
@@ -50,7 +50,7 @@ test('never suspects an ingress that reports every second, however long the daem
       const pauseMs = random.below(20) === 0 ? random.below(60_000) : 0
       const isMachinePaused = random.below(2) === 0
       if (isMachinePaused) nextMessageAtMs += pauseMs
-      tick(pauseMs + 80 + random.below(60))
+      tick(pauseMs + 980 + random.below(60))
       if (nowMs < nextMessageAtMs) continue
       watchdog.feed()
       nextMessageAtMs = nowMs + 1000
@@ -60,22 +60,24 @@ test('never suspects an ingress that reports every second, however long the daem
 })
 
 test('reports a silent ingress as suspect and then as hung, once each', () => {
-  for (let ticks = 0; ticks < 49; ticks++) tick()
+  for (let ticks = 0; ticks < 4; ticks++) tick()
   tick(60_000)
   assert.deepEqual(events, [])
   tick()
   assert.deepEqual(events, ['suspect'])
-  for (let ticks = 0; ticks < 49; ticks++) tick()
+  for (let ticks = 0; ticks < 3; ticks++) tick()
   assert.deepEqual(events, ['suspect'])
-  for (let ticks = 0; ticks < 500; ticks++) tick()
+  tick()
+  assert.deepEqual(events, ['suspect', 'hung'])
+  for (let ticks = 0; ticks < 50; ticks++) tick()
   assert.deepEqual(events, ['suspect', 'hung'])
 })
 
 test('does not kill an ingress that was blocked by the same full log pipe as the daemon', () => {
   logBlocksMs = 60_000
-  for (let ticks = 0; ticks < 60; ticks++) tick()
+  for (let ticks = 0; ticks < 6; ticks++) tick()
   assert.deepEqual(events, ['suspect'])
   watchdog.feed()
-  for (let ticks = 0; ticks < 20; ticks++) tick()
+  for (let ticks = 0; ticks < 5; ticks++) tick()
   assert.deepEqual(events, ['suspect'])
 })

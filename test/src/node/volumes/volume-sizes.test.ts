@@ -19,6 +19,7 @@ function start(bytes: Record<string, number>) {
     clock,
     publish: (key, value) => (published.push([key, value]), null),
     onChange: () => {},
+    measureFileSystem: () => Promise.resolve(Object.values(bytes).reduce((sum, it) => sum + it)),
     async measure(name) {
       measured.push(name)
       if (name === 'slow') await sleep(clock, 10_000)
@@ -51,8 +52,23 @@ test('a slow volume is measured rarely, a shared one never, and a failure harms 
   await clock.run(600_000)
   const counts = Object.groupBy(measured, (name) => name)
   assert.deepEqual([counts['slow']?.length, counts['nfs']], [1, undefined])
-  assert.ok((counts['small']?.length ?? 0) > 5)
+  assert.ok((counts['small']?.length ?? 0) >= 4)
   assert.deepEqual(published.at(-1), ['volume/small', { ...filled, sizeBytes: 2 }])
+})
+
+test('an idle volume is measured again only when its file system changes, or after half an hour', async () => {
+  const bytes = { a: 2 ** 30, other: 0 }
+  const { clock, sizes, measured } = start(bytes)
+  sizes.publish('volume/a', filled)
+  await clock.run(180_000)
+  measured.length = 0
+  await clock.run(600_000)
+  assert.deepEqual(measured, [])
+  bytes.other = 2 ** 21
+  await clock.run(61_000)
+  assert.deepEqual(measured, ['a'])
+  await clock.run(31 * 60_000)
+  assert.deepEqual(measured, ['a', 'a'])
 })
 
 test('a volume that is removed during its measurement is not published again', async () => {

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { readFileSync, readlinkSync, writeSync } from 'node:fs'
 import { test } from 'node:test'
-import { mapAnonymous } from '#platform/kernel/mapping.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { EventfdWaker } from '#platform/kernel/uring/eventfd-waker.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -13,7 +12,7 @@ const skip = calls === null
 test("wakes Node's event loop on each signal and finds its epoll instance", { skip }, async (t) => {
   assert.ok(calls !== null)
   let wakes = 0
-  const waker = new EventfdWaker(calls, mapAnonymous(calls, 4096), () => (wakes += 1))
+  const waker = new EventfdWaker(calls, () => (wakes += 1))
   t.after(() => waker.destroy())
   assert.equal(readlinkSync(`/proc/self/fd/${waker.fd}`), 'anon_inode:[eventfd]')
   for (const expected of [1, 2]) {

@@ -1,0 +1,90 @@
+// Netlink sockets and the framing of their messages (netlink(7)). Every supported CPU is little-endian.
+
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { readInEventLoop } from './readable-descriptor.ts'
+import { getSyscalls, O_NONBLOCK_CLOEXEC } from './syscalls.ts'
+
+const AF_NETLINK = 16
+const SOCK_RAW = 3
+const protocols = { route: 0, netfilter: 12 } as const
+/** The sizes of `struct sockaddr_nl`, `struct nlmsghdr` and `struct nlattr`. */
+const addressBytes = 12
+const messageHeaderBytes = 16
+const attributeHeaderBytes = 4
+/** Without the flags `NLA_F_NESTED` and `NLA_F_NET_BYTEORDER`. */
+const attributeTypeMask = 0x3fff
+/** The kernel fills a datagram up to this size. */
+const maxDatagramBytes = 32 * 1024
+
+/** One message. `payload` follows the header, and is valid only during the call that delivers it. */
+export interface NetlinkMessage {
+  readonly type: number
+  readonly payload: Buffer
+}
+
+/** The socket to open, and the handlers of its events. */
+export interface NetlinkOptions {
+  readonly protocol: keyof typeof protocols
+  /** The multicast groups to join, by their numbers from 1 to 32. */
+  readonly groups: readonly number[]
+  readonly onMessage: (message: NetlinkMessage) => void
+  /** The socket has failed and is closed. Usually the kernel had to drop messages (`ENOBUFS`). */
+  readonly onLost: () => void
+}
+
+/**
+ * Opens a socket in the calling thread's network namespace. It does not keep the process alive.
+ *
+ * @returns Null without `node:ffi`, or if the kernel refuses the protocol or a group.
+ */
+export function openNetlink(options: NetlinkOptions): Disposable | null {
+  const calls = process.platform === 'linux' ? getSyscalls() : null
+  if (calls === null) return null
+  const fd = calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols[options.protocol])
+  if (fd < 0) return null
+  const address = Buffer.alloc(addressBytes)
+  address.writeUInt16LE(AF_NETLINK)
+  address.writeInt32LE(
+    options.groups.reduce((mask, group) => mask | (1 << (group - 1)), 0),
+    8,
+  )
+  if (calls.bind(fd, address, addressBytes) < 0) {
+    calls.close(fd)
+    return null
+  }
+  const buffer = Buffer.allocUnsafeSlow(maxDatagramBytes)
+  const callback = (length: number): boolean => {
+    for (const message of parseMessages(buffer.subarray(0, length))) {
+      if (socket?.destroyed === false) options.onMessage(message)
+    }
+    return true
+  }
+  const socket = orNull(() => readInEventLoop(calls, fd, { buffer, callback }))?.socket
+  if (socket === undefined) return null
+  socket.unref().on('error', options.onLost)
+  return { [Symbol.dispose]: () => void socket.destroy() }
+}
+
+const aligned = (length: number): number => Math.ceil(length / 4) * 4
+
+/** Splits a datagram. The payload of a truncated message is cut off. */
+function* parseMessages(bytes: Buffer): Generator<NetlinkMessage> {
+  for (let at = 0; at + messageHeaderBytes <= bytes.length;) {
+    const length = Math.max(messageHeaderBytes, bytes.readUInt32LE(at))
+    const payload = bytes.subarray(at + messageHeaderBytes, at + length)
+    yield { type: bytes.readUInt16LE(at + 4), payload }
+    at += aligned(length)
+  }
+}
+
+/** Returns the value of the first attribute of a type, or null. `bytes` begins with an attribute. */
+export function findAttribute(bytes: Buffer, type: number): Buffer | null {
+  for (let at = 0; at + attributeHeaderBytes <= bytes.length;) {
+    const length = Math.max(attributeHeaderBytes, bytes.readUInt16LE(at))
+    if ((bytes.readUInt16LE(at + 2) & attributeTypeMask) === type) {
+      return bytes.subarray(at + attributeHeaderBytes, at + length)
+    }
+    at += aligned(length)
+  }
+  return null
+}
