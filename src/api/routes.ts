@@ -3,8 +3,8 @@ import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
-import { listBackups, requestRun } from './backup/backups.ts'
-import { addTarget, listTargets, removeTarget } from './backup/targets.ts'
+import { listBackups, listGaps, requestRun } from './backup/backups.ts'
+import { addTarget, listTargets, removeTarget, updateTarget } from './backup/targets.ts'
 import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
   addCertificate,
@@ -47,6 +47,7 @@ import { addReceiver, listNotifications, removeReceiver, testReceiver } from './
 import { sendDump } from './recovery/dump.ts'
 import { listPasswords } from './recovery/passwords.ts'
 import { recoverCluster } from './recovery/recover-cluster.ts'
+import { restoreMount } from './recovery/restore-mount.ts'
 import { restoreVolume } from './recovery/restore-volume.ts'
 import {
   createData,
@@ -175,8 +176,11 @@ const table: readonly Row[] = [
   ['POST', '/mesh/volumes/{}/import', 'deployer', 'audit', importVolume],
   ['GET', '/mesh/backup-targets', 'reader', 'no-audit', listTargets],
   ['POST', '/mesh/backup-targets', 'admin', 'audit', addTarget],
+  ['POST', '/mesh/backup-targets/{}/update', 'admin', 'audit', updateTarget],
   ['DELETE', '/mesh/backup-targets/{}', 'admin', 'audit', removeTarget],
   ['GET', '/mesh/backups', 'reader', 'no-audit', listBackups],
+  ['GET', '/mesh/backups/gaps', 'reader', 'no-audit', listGaps],
+  ['POST', '/mesh/backups/restore', 'deployer', 'audit', restoreMount],
   ['GET', '/mesh/backups/passwords', 'admin', 'audit', listPasswords],
   ['POST', '/mesh/recovery', 'admin', 'audit', recoverCluster],
   ['POST', '/mesh/volumes/{}/restore', 'deployer', 'audit', restoreVolume.bind(null, 'restore')],

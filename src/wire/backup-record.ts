@@ -29,6 +29,7 @@ export const runRecordSchema: z.ZodType<RunRecord> = z.union([
   z.object({
     Result: z.enum(['succeeded', 'failed', 'empty']),
     Error: error,
+    Upload: z.enum(['full', 'failed']).exactOptional(),
     IsVerified: z.literal(true).exactOptional(),
     Removed: z.array(id).max(maxRemovedBackups).exactOptional(),
     Missing: z.array(id).max(maxMissingBackups).exactOptional(),

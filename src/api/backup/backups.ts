@@ -6,12 +6,13 @@ import {
   putRepository,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
+import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
 import { obstacleOf, withRequest } from '#model/backup/planning/plan.ts'
 import { stateRepositoryName, type BackupAction } from '#model/backup/repository.ts'
 import { backupReportsOf, reportOf } from '#model/backup/planning/status.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
-import type { BackupReport } from '#model/responses/backups.ts'
+import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
@@ -24,8 +25,14 @@ export async function listBackups(context: ApiContext, request: RequestContext):
   sendJson<BackupReport[]>(request, 200, selectReports(reports, request.query, catalog))
 }
 
+/** `GET /mesh/backups/gaps`: the writable mounts that no backup holds. */
+export async function listGaps(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.requestedView(request)
+  sendJson<SkippedMount[]>(request, 200, skippedMountsOf(catalog))
+}
+
 /**
- * Applies the parameters `target` and `name`. A name is that of a service, a volume or the state.
+ * Applies the parameters `target` and `name`. A name is that of a service, a volume, an included mount or the state.
  *
  * @throws ApiError 404 for a name that nothing has.
  */
@@ -43,7 +50,9 @@ export function selectReports(
   // A volume also remembers the services that were removed.
   const ids = volumesOf(catalog).flatMap(({ id, body }) => (body.Services.includes(name) ? id : []))
   const matching = onTarget.filter(
-    ({ Name, Volume }) => Name === name || Volume?.Name === name || ids.includes(Volume?.ID ?? ''),
+    ({ Name, Volume, Mount, Services }) =>
+      [Name, Volume?.Name, Mount?.Source, ...Services].includes(name) ||
+      ids.includes(Volume?.ID ?? ''),
   )
   const exists = catalog.holder(nameClaim('service', name)) ?? volumesNamed(catalog, name)[0]
   if (matching.length > 0 || exists || name === stateRepositoryName) return matching
@@ -100,8 +109,9 @@ function choose(
   name: string,
 ): BackupSubject[] {
   if (matching.length === 0) {
-    const why = 'only named local volumes that have a home are backed up'
-    throw conflict(`${name} has no kept volume`, why, 'see `meshctl volume ls`')
+    const why =
+      'only named local volumes that have a home are backed up, and the mounts in mesh.backup.include once a task has run'
+    throw conflict(`${name} has no kept volume`, why, 'see `meshctl backup ls`')
   }
   const covered = matching.filter(({ isCovered }) => isCovered)
   if (covered.length === 0) {
@@ -118,7 +128,9 @@ function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
   const obstacle = obstacleOf(subject, catalog)
   if (obstacle === null) return
   throw conflict(
-    subject.volume ? `volume ${subject.volume.name} cannot be read now` : 'no run can start now',
+    subject.volume
+      ? `volume ${subject.body.Volume?.Name} cannot be read now`
+      : 'no run can start now',
     ...splitRemedy(obstacle, 'see `meshctl volume ls`'),
   )
 }

@@ -3,11 +3,13 @@ import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { parseTargetAddress, type TargetAddress } from '#model/backup/address.ts'
-import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
+import { parseTargetAddress } from '#model/backup/address.ts'
+import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
-import { reportOf, skippedMountsOf } from '#model/backup/planning/status.ts'
+import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
+import { withRequest } from '#model/backup/planning/plan.ts'
+import { reportOf } from '#model/backup/planning/status.ts'
 import { backupTargetByName, backupTargetsOf, targetKind } from '#model/backup/target.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
@@ -20,7 +22,7 @@ import type { AddedBackupTarget, ApiBackupTarget } from '#model/responses/backup
 import { dataByName, touchName } from '#model/secrets/data-object.ts'
 import { deadline, DeadlineError } from '#platform/runtime/deadline.ts'
 import { newTargetPassword, repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
@@ -30,50 +32,55 @@ const maxTargets = 8
 /** restic repeats a failed request for minutes. */
 const checkTimeoutMs = 60_000
 
-const likeLabel = (parser: ValueParser<string>, fallback: string) =>
-  z
-    .string()
-    .superRefine((value, context) => {
-      if (parser.parse(value) !== null) return
-      context.addIssue({ code: 'custom', message: explainMalformed(parser, value) })
-    })
-    .default(fallback)
+const likeLabel = (parser: ValueParser<string>) =>
+  z.string().superRefine((value, context) => {
+    if (parser.parse(value) !== null) return
+    context.addIssue({ code: 'custom', message: explainMalformed(parser, value) })
+  })
 
 const requestSchema = z.object({
   Name: z.string().regex(targetNamePattern, 'must be 1 to 64 letters, digits or ._-'),
   Address: z.string().max(1024),
   Secret: z.string().min(1).max(64).optional(),
-  Schedule: likeLabel(cronPattern, '@daily'),
-  TimeZone: likeLabel(timeZoneName, 'UTC'),
+  Schedule: likeLabel(cronPattern).default('@daily'),
+  TimeZone: likeLabel(timeZoneName).default('UTC'),
   Password: z.string().min(1).max(1024).optional(),
+})
+
+const updateSchema = z.strictObject({
+  Address: requestSchema.shape.Address.optional(),
+  Secret: z.string().max(64).optional(),
+  Schedule: likeLabel(cronPattern).optional(),
+  TimeZone: likeLabel(timeZoneName).optional(),
 })
 
 /** `GET /mesh/backup-targets`. */
 export async function listTargets(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.requestedView(request)
   const targets = backupTargetsOf(catalog).map(
-    ({ Password: _a, HostKeys: _b, SharedSecretID: _c, ...rest }) => rest,
+    ({ Password: _a, HostKeys: _b, SharedSecretID: _c, StoreRemovedAtMs: _d, ...rest }) => rest,
   )
   sendJson<ApiBackupTarget[]>(request, 200, targets)
 }
 
-/** The APIs that are checking a new target. */
-const adding = new WeakSet<ApiContext>()
+/** The APIs that are checking a target. */
+const checking = new WeakSet<ApiContext>()
+
+async function alone<T>(context: ApiContext, check: () => Promise<T>): Promise<T> {
+  if (checking.has(context)) {
+    throw conflict('another backup target is being checked', undefined, 'try again in a minute')
+  }
+  checking.add(context)
+  return await check().finally(() => checking.delete(context))
+}
 
 /** `POST /mesh/backup-targets`: checks a target, stores it, and responds with a new password. */
 export async function addTarget(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   if (context.forwardToLeader(request)) return
   const wanted = decode(requestSchema, await readJson(request.req), 'backup target')
-  if (adding.has(context)) {
-    throw conflict('another backup target is being added', undefined, 'try again in a minute')
-  }
-  adding.add(context)
-  try {
-    sendJson<AddedBackupTarget>(request, 201, await checkAndStore(context, wanted))
-  } finally {
-    adding.delete(context)
-  }
+  const added = await alone(context, () => checkAndStore(context, wanted))
+  sendJson<AddedBackupTarget>(request, 201, added)
 }
 
 async function checkAndStore(
@@ -81,31 +88,20 @@ async function checkAndStore(
   { Secret, Password, ...wanted }: z.infer<typeof requestSchema>,
 ): Promise<AddedBackupTarget> {
   const { catalog } = await context.linearizableView()
-  const address = parseTargetAddress(wanted.Address)
-  if ('problem' in address) throw badRequest('invalid backup target', address.problem)
-  requireNew(catalog, wanted.Name, address)
-  const secret = Secret === undefined ? undefined : dataByName(catalog, 'secret', Secret)
-  if (Secret !== undefined && secret === undefined) throw notFound('secret', Secret)
-  if (secret && address.kind === 'node') throw badRequest('a node: target needs no secret')
+  requireNew(catalog, wanted.Name)
+  const secret = findSecret(catalog, Secret, wanted.Address)
   const target: BackupTarget = {
     ...wanted,
-    ...(address.kind === 'node' && { StoreNode: findNode(catalog, address.node) }),
-    ...(address.kind === 'sftp' && {
-      HostKeys: (await checked(scanHostKeys(address), wanted)).join('\n'),
-    }),
+    ...(await placeOf(catalog, wanted.Name, wanted.Address)),
     ...(secret && { Secret: secret.name, SharedSecretID: '' }),
     Password: Password ?? newTargetPassword(),
   }
-  const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
-  using limit = deadline(context.deps.clock, checkTimeoutMs)
-  const restic = context.deps.openRepository(access, limit.signal)
-  const hadBackups = await checked(restic.exists(), wanted)
-  if (!hadBackups) await checked(restic.ensure(), wanted)
+  const hadBackups = await openState(context, catalog, target)
   const object = { kind: targetKind, id: target.Name, claims: [], body: toJson(target) }
   await context.write([{ kind: 'create', object }, ...(secret ? [touchName(secret)] : [])])
   const subjects = backupSubjectsOf(catalog, [target])
-  const atRisk = subjects.flatMap(({ volume, isCovered }) =>
-    volume && isCovered && volume.home === target.StoreNode ? volume.name : [],
+  const atRisk = subjects.flatMap(({ volume, isCovered, body }) =>
+    volume && isCovered && volume.home === target.StoreNode ? (body.Volume?.Name ?? []) : [],
   )
   const Warnings = [
     Password !== undefined && !hadBackups && `${target.Address} had no backups yet`,
@@ -117,18 +113,120 @@ async function checkAndStore(
     Repositories: subjects
       .filter(({ isCovered }) => isCovered)
       .map((it) => reportOf(it, context.localView().catalog, context.deps.clock.nowMs())),
-    Skipped: skippedMountsOf(catalog),
+    Skipped: skippedMountsOf(catalog, true),
     Warnings,
   }
 }
 
-function requireNew(catalog: CatalogReader, name: string, address: TargetAddress): void {
-  const targets = backupTargetsOf(catalog)
-  if (targets.some(({ Name }) => Name === name))
-    throw conflict(`backup target ${name} already exists`)
-  const duplicate = targets.find(({ Address }) => jsonEqual(parseTargetAddress(Address), address))
+/** `POST /mesh/backup-targets/{name}/update`. A new address or secret is checked first. The password stays. */
+export async function updateTarget(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  if (context.forwardToLeader(request)) return
+  const wanted = decode(updateSchema, await readJson(request.req), 'backup target')
+  const Warnings = await alone(context, () => checkAndUpdate(context, request.reference, wanted))
+  sendJson<{ Warnings: string[] }>(request, 200, { Warnings })
+}
+
+/** @returns The warnings. */
+async function checkAndUpdate(
+  context: ApiContext,
+  name: string,
+  wanted: z.infer<typeof updateSchema>,
+): Promise<string[]> {
+  const { catalog } = await context.linearizableView()
+  const former = backupTargetByName(catalog, name)
+  if (former === undefined) throw notFound('backup target', name)
+  const {
+    Address = former.Address,
+    Schedule = former.Schedule,
+    TimeZone = former.TimeZone,
+  } = wanted
+  const isMoved = wanted.Address !== undefined
+  const inherited = Address.startsWith('node:') ? '' : former.Secret
+  const secret = findSecret(catalog, (wanted.Secret ?? inherited) || undefined, Address)
+  const { StoreNode: _a, StoreRemovedAtMs: _b, HostKeys: _c, ...unplaced } = former
+  const placed = isMoved ? { ...unplaced, ...(await placeOf(catalog, name, Address)) } : former
+  const { Secret: _d, SharedSecretID = '', ...rest } = placed
+  const target = {
+    ...rest,
+    Schedule,
+    TimeZone,
+    ...(secret && { Secret: secret.name, SharedSecretID }),
+  }
+  const isChecked = isMoved || wanted.Secret !== undefined
+  const hadBackups = !isChecked || (await openState(context, catalog, target))
+  const object = { kind: targetKind, id: name, claims: [], body: toJson(target) }
+  const ifVersion = catalog.get(targetKind, name)?.version ?? null
+  await context.write([
+    { kind: 'update', object, ifVersion },
+    ...(secret ? [touchName(secret)] : []),
+  ])
+  if (hadBackups) return []
+  for (const { id } of backupSubjectsOf(catalog, [target])) {
+    await retryOnContention(context, async (view) => {
+      const subject = backupSubjectsOf(view.catalog).find((it) => it.id === id && it.isCovered)
+      const changes = subject ? putRepository(subject, withRequest(subject.body, 'backup')) : []
+      if (changes.length > 0) await context.write(changes)
+    })
+  }
+  return [
+    `${Address} has none of the earlier backups, so they will be listed as missing, and new ones start now; to keep them, copy the folders of ${former.Address} to another address first, and name that one`,
+  ]
+}
+
+function findSecret(catalog: CatalogReader, name: string | undefined, address: string) {
+  if (name === undefined) return undefined
+  const secret = dataByName(catalog, 'secret', name)
+  if (secret === undefined) throw notFound('secret', name)
+  if (address.startsWith('node:')) throw badRequest('a node: target needs no secret')
+  return secret
+}
+
+/** Resolves the address of the target `name`: its node, or the keys of its SSH server. */
+async function placeOf(
+  catalog: CatalogReader,
+  name: string,
+  Address: string,
+): Promise<Pick<BackupTarget, 'Address' | 'StoreNode' | 'HostKeys'>> {
+  const address = parseTargetAddress(Address)
+  if ('problem' in address) throw badRequest('invalid backup target', address.problem)
+  const duplicate = backupTargetsOf(catalog).find(
+    (it) => it.Name !== name && jsonEqual(parseTargetAddress(it.Address), address),
+  )
   if (duplicate !== undefined)
     throw conflict(`backup target ${duplicate.Name} already has this address`)
+  return {
+    Address,
+    ...(address.kind === 'node' && { StoreNode: findNode(catalog, address.node) }),
+    ...(address.kind === 'sftp' && {
+      HostKeys: (await checked(scanHostKeys(address), { Address })).join('\n'),
+    }),
+  }
+}
+
+/** Opens or creates the repository of the state, and returns whether it existed. */
+async function openState(
+  context: ApiContext,
+  catalog: CatalogReader,
+  target: BackupTarget,
+): Promise<boolean> {
+  const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
+  using limit = deadline(context.deps.clock, checkTimeoutMs)
+  const restic = context.deps.openRepository(access, limit.signal)
+  const exists = await checked(restic.exists(), target)
+  if (!exists && !target.IsReadOnly) await checked(restic.ensure(), target)
+  return exists
+}
+
+function requireNew(catalog: CatalogReader, name: string): void {
+  const targets = backupTargetsOf(catalog)
+  if (targets.some(({ Name }) => Name === name)) {
+    throw conflict(
+      `backup target ${name} already exists`,
+      undefined,
+      'change it with `meshctl backup target update`',
+    )
+  }
   if (targets.length >= maxTargets)
     throw conflict(`a cluster can have at most ${maxTargets} backup targets`)
 }
@@ -158,7 +256,9 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
     throw badRequest(
       `cannot use ${Address} for backups`,
       isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : describeFault(error),
-      'check the address and the secret, and that the leader can reach the server',
+      describeFault(error).includes('unknown authority')
+        ? "append the certificate of the server's CA to the secret, in PEM format"
+        : 'check the address and the secret, and that the leader can reach the server',
     )
   }
 }

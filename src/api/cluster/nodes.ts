@@ -1,6 +1,7 @@
 // Handlers for `/nodes`.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
+import { storeRemovalWarnings } from '#model/backup/store-node.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { findNameHolder } from '#model/cluster/node-names.ts'
 import { listOf } from '#model/diagnosis/report.ts'
@@ -117,6 +118,7 @@ function rejectTakenName(id: string, name: string, { catalog }: ClusterView): vo
 /** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */
 export async function removeNode(context: ApiContext, request: RequestContext): Promise<void> {
   const isForced = queryFlag(request.query, 'force')
+  let Warnings: string[] = []
   await retryOnConflict(async () => {
     const view = await context.linearizableView()
     const node = findNode(view, request.reference, context.deps.node.self)
@@ -129,7 +131,12 @@ export async function removeNode(context: ApiContext, request: RequestContext): 
     // The removed node knows the gossip key, which is all that 7946/udp requires.
     const changes = gossipKeyRotationChanges(view, context, true)
     await context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes])
+    Warnings = storeRemovalWarnings(view.catalog, node.id)
   })
+  // Docker's clients ignore the body.
+  for (const reason of Warnings)
+    context.deps.log.warn({ reason }, 'removed a node that holds backups')
+  if (Warnings.length > 0) return sendJson<{ Warnings: string[] }>(request, 200, { Warnings })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 

@@ -1,24 +1,32 @@
 // `GET /mesh/volumes/{reference}/dump`: the stored output of `mesh.backup.dump`.
 import * as z from 'zod'
 import { accessTo } from '#model/backup/planning/grants.ts'
+import { repositoriesOf } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
-import { chooseBackup, timeOrId } from './choose-backup.ts'
+import { chooseBackup, timeOrId, type BackupOwner } from './choose-backup.ts'
 
 const querySchema = z.object({ at: timeOrId.optional(), target: z.string().optional() })
+
+function ownerOf(view: ClusterView, name: string): BackupOwner {
+  const isMount = repositoriesOf(view.catalog).some((it) => it.Mount && it.Volume?.Name === name)
+  if (isMount) return { id: null, name }
+  const selection = selectVolumes(view, name)
+  return { id: onlyHome(view, selection)?.id ?? null, name: selection.name }
+}
 
 /** Streams the newest matching dump. A failure in the middle resets the connection. */
 export async function sendDump(context: ApiContext, request: RequestContext): Promise<void> {
   const { res, reference } = request
   const { at: At, target: Target } = decode(querySchema, Object.fromEntries(request.query), 'query')
   const view = await context.linearizableView()
-  const selection = selectVolumes(view, reference)
-  const owner = { id: onlyHome(view, selection)?.id ?? null, name: selection.name }
+  const owner = ownerOf(view, reference)
   const { backup } = await chooseBackup(context, view, owner, { At, Target, isDump: true })
   const target = backupTargetByName(view.catalog, backup.Target)
   if (target === undefined) throw notFound('backup target', backup.Target)

@@ -1,6 +1,6 @@
 // Adapts the backup of a lost cluster's state to the new cluster that is to continue it.
 import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
-import { parseS3Credentials } from '#model/backup/address.ts'
+import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
 import { epochFolder, foldersOf, repositoryKind } from '#model/backup/repository.ts'
 import {
   backupTargetByName,
@@ -80,7 +80,7 @@ export function hasState(
 /** Equal for secrets that differ only in their format. */
 function meaningOf(text: string): unknown {
   const parsed = parseS3Credentials(text)
-  return 'variables' in parsed ? parsed.variables : text.trim()
+  return 'variables' in parsed ? [parsed.variables, certificatesIn(text)] : text.trim()
 }
 
 /** Returns the snapshot without its backup objects, and with the credentials that are known to work. */
@@ -119,7 +119,11 @@ export function planTargets(
     }))
   const targets = objectsOf(snapshot, targetKind).map((stored): Change => {
     const existing = catalog.get(targetKind, stored.id)
-    const { IsReadOnly: _before, ...target } = typedBody(targetKind, existing ?? stored)
+    const {
+      IsReadOnly: _before,
+      StoreRemovedAtMs: _removed,
+      ...target
+    } = typedBody(targetKind, existing ?? stored)
     const { StoreNode: _node, HostKeys: _keys, ...unplaced } = target
     const store = formerNodes.find(({ id }) => id === target.StoreNode)?.successor
     const other = { ...target, ...(store && { StoreNode: store.id }) }
@@ -130,7 +134,12 @@ export function planTargets(
   })
   const repositories = objectsOf(snapshot, repositoryKind).flatMap((stored): Change[] => {
     const existing = catalog.get(repositoryKind, stored.id)
-    const { Run: _run, Requested: _requested, ...saved } = typedBody(repositoryKind, stored)
+    const {
+      Run: _run,
+      Restore: _restore,
+      Requested: _requested,
+      ...saved
+    } = typedBody(repositoryKind, stored)
     const current = existing && typedBody(repositoryKind, existing)
     // The list is complete once this cluster has taken a backup of its own.
     const isReadOnly = backupTargetByName(catalog, saved.Target)?.IsReadOnly

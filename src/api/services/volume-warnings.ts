@@ -1,7 +1,7 @@
 // Warnings for a spec whose tasks would not all run alone on the data that the operator expects.
+import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { listOf } from '#model/diagnosis/report.ts'
-import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, type ServiceView } from '#model/service.ts'
@@ -34,11 +34,13 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
     )
   }
   const dumped = new Set(
-    mounts.filter((it) => it.isWritable && it.class === 'kept').map(({ source }) => source),
+    mounts
+      .filter((it) => it.isWritable && it.class === 'kept' && isDumped({ service, mount: it }))
+      .map(({ source }) => source),
   )
-  if (dumped.size > 1 && backupSettingsOf(service.labels).dump !== null) {
+  if (dumped.size > 1) {
     warnings.push(
-      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...dumped])}. If it does not contain them all, remove the label, so that the files are copied`,
+      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...dumped])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
     )
   }
   return [...new Set(warnings)]
@@ -68,7 +70,7 @@ function homeOf(view: ClusterView, service: ServiceView, name: string): KnownHom
 function replicaWarning(name: string, target: string, home: KnownHome | undefined): string {
   const data = home?.isOwn
     ? `replica 1 stays with its data on ${home.node.name}, and replicas on other nodes start empty`
-    : 'each node has a copy of its own, which starts empty and is neither moved nor backed up'
+    : 'each node has a copy of its own, which starts empty, is not moved, and is backed up only with mesh.backup.include'
   return `the replicas do not share volume ${name}: ${data}. Name it ${name}-{{.Task.Slot}} to keep one for each replica, or set the label mesh.volume.cache=${target} if its data may be lost`
 }
 

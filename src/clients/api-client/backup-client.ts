@@ -3,7 +3,9 @@ import type {
   AddedBackupTarget,
   ApiBackupTarget,
   BackupReport,
+  BackupTargetUpdate,
   NewBackupTarget,
+  SkippedMount,
 } from '#model/responses/backups.ts'
 import type { HttpClient } from './http-client.ts'
 
@@ -33,12 +35,22 @@ export class BackupClient {
     return this.#http.call({ method: 'POST', path: targetsPath, body, timeoutMs: 180_000 })
   }
 
+  /** Waits for the check of a new address or secret. */
+  updateTarget(name: string, body: BackupTargetUpdate): Promise<{ Warnings: string[] }> {
+    const path = `${targetsPath}/${encodeURIComponent(name)}/update`
+    return this.#http.call({ method: 'POST', path, body, timeoutMs: 180_000 })
+  }
+
   async removeTarget(name: string): Promise<void> {
     await this.#http.call({ method: 'DELETE', path: `${targetsPath}/${encodeURIComponent(name)}` })
   }
 
   list({ name, target }: BackupSelection = {}): Promise<BackupReport[]> {
     return this.#http.call({ method: 'GET', path: '/mesh/backups', query: { name, target } })
+  }
+
+  gaps(): Promise<SkippedMount[]> {
+    return this.#http.call({ method: 'GET', path: '/mesh/backups/gaps' })
   }
 
   /** Asks for runs. Returns the affected repositories as they were before. */

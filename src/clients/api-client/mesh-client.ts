@@ -131,9 +131,14 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'POST', path: `/nodes/${id}/update`, query, body: spec })
   }
 
-  async removeNode(reference: string, isForced: boolean): Promise<void> {
+  async removeNode(reference: string, isForced: boolean): Promise<WriteResult> {
     const path = `/nodes/${encodeURIComponent(reference)}`
-    await this.#http.call({ method: 'DELETE', path, query: { force: flag(isForced) } })
+    const query = { force: flag(isForced) }
+    return (
+      (await this.#http.call<WriteResult | null>({ method: 'DELETE', path, query })) ?? {
+        Warnings: [],
+      }
+    )
   }
 
   /** Removes unused images and the containers of ended tasks. A node may take 10 minutes. */

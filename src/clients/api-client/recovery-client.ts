@@ -1,5 +1,7 @@
 import type {
   BackupFilter,
+  MountRestorePlan,
+  MountRestoreRequest,
   RecoveryPlan,
   RecoveryRequest,
   RepositoryPassword,
@@ -27,6 +29,10 @@ export class RecoveryClient {
   ): Promise<VolumeRestorePlan> {
     const path = `/mesh/volumes/${encodeURIComponent(reference)}/${cause}`
     return this.#http.call({ method: 'POST', path, body, timeoutMs })
+  }
+
+  restoreMount(body: MountRestoreRequest): Promise<MountRestorePlan> {
+    return this.#http.call({ method: 'POST', path: '/mesh/backups/restore', body, timeoutMs })
   }
 
   recoverCluster(body: RecoveryRequest): Promise<RecoveryPlan> {

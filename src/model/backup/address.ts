@@ -89,15 +89,24 @@ const s3Variables: Readonly<Record<string, string>> = {
   defaultregion: 'AWS_DEFAULT_REGION',
 }
 
+const certificatePattern = /-----BEGIN CERTIFICATE-----[\s\w+/=]+-----END CERTIFICATE-----/g
+
+/** Returns the PEM certificates in the secret of an S3 target: the only CAs that it trusts. Empty without any. */
+export const certificatesIn = (secret: string): string =>
+  (secret.match(certificatePattern) ?? []).map((pem) => `${pem}\n`).join('')
+
 /**
  * Reads the secret of an S3 target: an env file, one profile of `~/.aws/credentials`, a JSON object,
- * or `ID:SECRET`. Other variables are ignored, so a secret cannot make restic run a command.
+ * or `ID:SECRET`. Other variables are ignored, so a secret cannot make restic run a command. A secret
+ * with nothing but certificates has no variables.
  */
 export function parseS3Credentials(
   text: string,
 ): { readonly variables: S3Credentials } | AddressProblem {
   const variables: Record<string, string> = {}
-  for (const [key, value] of entriesOf(text.trim())) {
+  const rest = text.replaceAll(certificatePattern, '').trim()
+  if (rest === '' && certificatesIn(text) !== '') return { variables }
+  for (const [key, value] of entriesOf(rest)) {
     const name = key.toLowerCase().replaceAll(/^aws|_/g, '')
     const variable = Object.hasOwn(s3Variables, name) ? s3Variables[name] : undefined
     if (variable !== undefined && /^[!-~]+$/.test(value)) variables[variable] ??= value

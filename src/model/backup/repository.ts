@@ -1,8 +1,8 @@
 // The `backup-repository` kind: the backups of one volume, or of the cluster's state, on one target,
 // and the run that a node is to perform on them. It holds no password.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, typedBody } from '../catalog-object.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { ContainerSettings } from '../container-spec.ts'
 import type { ResourceLimits } from '../task-spec.ts'
 
@@ -69,10 +69,30 @@ export interface Backup {
 /** `verify` is a trial restore of the newest backup. */
 export type BackupAction = 'backup' | 'verify'
 
-/** Work for one node. Volumes that share a task have runs with the same id, and are copied together. */
+/** Why a target has not taken a backup: it has said that it has no room, or for any other reason. */
+export type UploadFailure = 'full' | 'failed'
+
+/** A bind mount or a per-node volume on one node. It has no home, and no object in the catalog. */
+export interface NodeMount {
+  readonly Node: NodeId
+  /** An absolute path, or the name of a volume. It comes from a spec. */
+  readonly Source: string
+}
+
+/** The restore of a backup of a `NodeMount`. */
+export interface MountRestore extends BackupRun {
+  readonly Action: 'restore'
+  readonly Folder: string
+  readonly Snapshot: string
+  /** The path or the volume that receives the data. */
+  readonly Into: string
+}
+
+/** Work for one node. Volumes that share a task have runs with the same id on all targets, and are copied once. */
 export interface BackupRun {
   readonly ID: string
-  readonly Action: BackupAction
+  /** `restore` is only in `BackupRepository.Restore`. */
+  readonly Action: BackupAction | 'restore'
   readonly Node: NodeId
   readonly StartedAtMs: number
   /** The folder that the run writes or reads. A leader of 0.6 sets none. */
@@ -81,7 +101,15 @@ export interface BackupRun {
    * Present in the second step of a backup, whose `Node` is a manager. It confirms the newest backup
    * and removes expired ones. With `Error` the snapshot is incomplete, and only that is removed.
    */
-  readonly Pruning?: { readonly Error?: string }
+  readonly Pruning?: {
+    readonly Error?: string
+    /** No snapshot was stored. The step removes what has expired all the same, to make room. */
+    readonly Upload?: UploadFailure
+    /** A restore reads the repository, so the step only confirms. */
+    readonly IsReadOnly?: true
+  }
+  /** No backup has had data, so that an empty folder is stored like any other. */
+  readonly MayBeEmpty?: true
   /** A backup stores the output of this command, which runs in a task of that service. */
   readonly Dump?: { readonly ServiceID: string; readonly Command: string }
   readonly Checks?: readonly TrialCheck[]
@@ -137,8 +165,9 @@ export interface BackupOutcome {
 export interface BackupRepository {
   readonly Target: string
   readonly Name: string
-  /** Absent for the cluster's state. */
+  /** Absent for the cluster's state. With `Mount`, the name is `SOURCE@NODE`, and no volume has the id. */
   readonly Volume?: { readonly ID: string; readonly Name: string }
+  readonly Mount?: NodeMount
   /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
   readonly Labels?: Readonly<Record<string, string>>
   /** The good backups, the last one taken first. Only the leader adds one, and at most one for each run. */
@@ -150,7 +179,9 @@ export interface BackupRepository {
   /** The actions that an operator has asked for, and that have not started. */
   readonly Requested?: readonly BackupAction[]
   readonly Run?: BackupRun
-  readonly Outcomes: { readonly [Action in BackupAction]?: BackupOutcome }
+  /** It is apart from `Run`, because the node that had the mount may be gone. */
+  readonly Restore?: MountRestore
+  readonly Outcomes: { readonly [Action in BackupRun['Action']]?: BackupOutcome }
 }
 
 const bodiesOf = memoize((objects: readonly StoredObject[]): readonly BackupRepository[] =>
@@ -160,6 +191,13 @@ const bodiesOf = memoize((objects: readonly StoredObject[]): readonly BackupRepo
 /** Lists the repositories of all targets. A worker has only those on which it is to run. */
 export const repositoriesOf = (catalog: CatalogReader): readonly BackupRepository[] =>
   bodiesOf(catalog.list(repositoryKind))
+
+/** Builds the change that replaces a stored repository. It applies only to the version in `catalog`. */
+export function updateRepository(catalog: CatalogReader, body: BackupRepository): Change {
+  const id = repositoryId(body.Target, body.Name)
+  const object = { kind: repositoryKind, id, claims: [], body: toJson(body) }
+  return { kind: 'update', object, ifVersion: catalog.get(repositoryKind, id)?.version ?? null }
+}
 
 /** Lists a volume's repositories: one on each target that it is or was backed up to. */
 export const repositoriesOfVolume = (

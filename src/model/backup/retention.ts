@@ -94,7 +94,10 @@ export function planPruning(
   if (added === undefined || Run.Pruning?.Error !== undefined) {
     return {
       isConfirmed: false,
-      forget: leftovers.slice(0, maxRemovedBackups),
+      forget: [...removableWithoutBackup(repository, snapshots, clusterId), ...leftovers].slice(
+        0,
+        maxRemovedBackups,
+      ),
       missing: [],
       dropped: [],
     }
@@ -134,6 +137,41 @@ export function planPruning(
       found: unlistedBackups(repository, others).slice(0, maxFoundBackups),
     }),
   }
+}
+
+/** Whether the list has backups that no rule keeps, as after `mesh.backup.keep` was lowered. */
+export function hasExpiredBackups({
+  Backups: [newest, ...earlier],
+  Labels = {},
+}: BackupRepository): boolean {
+  return (
+    newest !== undefined &&
+    expiredBackups(newest, earlier, backupSettingsOf(Labels).keep).length > 0
+  )
+}
+
+/**
+ * Returns what is removed although an upload has failed: the backups that have expired already, and on a
+ * full target also those that the new one would displace. The newest one that the target has always stays.
+ */
+function removableWithoutBackup(
+  repository: BackupRepository & { readonly Run: BackupRun },
+  snapshots: readonly TargetSnapshot[],
+  clusterId: string,
+): TargetSnapshot[] {
+  const { Run, Backups, Labels = {} } = repository
+  const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
+  const present = Backups.filter((it) => find(it) !== undefined)
+  const [newest, ...earlier] = present
+  if (newest === undefined || Run.Pruning?.Upload === undefined) return []
+  const { keep } = backupSettingsOf(Labels)
+  const expired =
+    Run.Pruning.Upload === 'full'
+      ? expiredBackups({ ...newest, AtMs: Run.StartedAtMs }, present, keep)
+      : expiredBackups(newest, earlier, keep)
+  return expired
+    .flatMap((it) => (it === newest ? [] : (find(it) ?? [])))
+    .filter(({ tags }) => tags.includes(clusterTag(clusterId)))
 }
 
 const hourMs = 3_600_000

@@ -1,6 +1,12 @@
 // The gossiped record in which a node reports on one step of a run. It exists while the catalog has that step.
 import type { RecordKey } from '#mesh/discovery/types.ts'
-import type { Backup, BackupOutcome, BackupRepository, BackupRun } from './repository.ts'
+import type {
+  Backup,
+  BackupOutcome,
+  BackupRepository,
+  BackupRun,
+  UploadFailure,
+} from './repository.ts'
 
 /** The keys of these records begin with it. */
 export const runRecordPrefix = 'backup/'
@@ -20,13 +26,22 @@ export const maxMissingDays = 30
 export const maxRunErrorLength = 800
 
 /** The key of the record about one repository in the current step of a run. */
-export const runRecordKey = (run: BackupRun, { Volume }: BackupRepository): RecordKey<'backup/'> =>
-  `${runRecordPrefix}${run.ID}/${Volume?.ID ?? 'state'}${run.Pruning ? '/pruning' : ''}`
+export function runRecordKey(
+  { ID, Folder, Pruning }: BackupRun,
+  { Volume, Target }: BackupRepository,
+): RecordKey<'backup/'> {
+  // A leader of 0.6 sets no folder, and expects no target in the key.
+  const target = Folder === undefined ? '' : `/${Target}`
+  const step = Pruning === undefined ? '' : Pruning.IsReadOnly ? '/confirming' : '/pruning'
+  return `${runRecordPrefix}${ID}/${Volume?.ID ?? 'state'}${target}${step}`
+}
 
 /** How a run ended for one repository. */
 export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
   /** Of a trial restore: the newest backup has passed all its checks. */
   readonly IsVerified?: true
+  /** Of a backup: its data was ready, and the target has not taken it. */
+  readonly Upload?: UploadFailure
   /** Only from the manager that prunes: the ids of the backups that leave the list. */
   readonly Removed?: readonly string[]
   /** Only from the manager that prunes: the ids of those that stay listed, although the target lacks them. */

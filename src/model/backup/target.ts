@@ -17,8 +17,10 @@ export interface BackupTarget {
   readonly Name: string
   /** As the operator wrote it: `s3:HOST/BUCKET`, `sftp:USER@HOST:PATH` or `node:NAME`. */
   readonly Address: string
-  /** The node that a `node:` address named when the target was added. */
+  /** The node that a `node:` address names. It may have been removed. */
   readonly StoreNode?: NodeId
+  /** When the leader found that node removed, and no other of its name. */
+  readonly StoreRemovedAtMs?: number
   /** The name of the secret with the credentials. Its current version is used. */
   readonly Secret?: string
   /**

@@ -68,9 +68,10 @@ export function reduceAccess(object: StoredObject, { worker }: Viewer): StoredOb
   return withBody(object, { Nodes, Access: { Password: Access.Password } })
 }
 
-/** Only while the worker has a run to perform on the repository. */
+/** Only while the worker has a run or a restore to perform on the repository. */
 export function reduceRepository(object: StoredObject, viewer: Viewer): StoredObject | undefined {
-  return typedBody('backup-repository', object).Run?.Node === viewer.worker ? object : undefined
+  const { Run, Restore } = typedBody('backup-repository', object)
+  return (Run ?? Restore)?.Node === viewer.worker ? object : undefined
 }
 
 /** Only the destination of a transfer gets the credentials for its images. */

@@ -28,11 +28,21 @@ export const backupsCheck: DoctorCheck = {
   summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
 }
 
-function checkBackups({ reports, unserved, storedAtHome, toRotate }: BackupOverview): Finding[] {
+function checkBackups({
+  reports,
+  skipped,
+  unserved,
+  storedAtHome,
+  toRotate,
+}: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
     ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
+    // Without a target, the summary names them.
+    ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
+      warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
+    ),
     ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
       const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
       const Problem = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
@@ -50,7 +60,7 @@ function checkBackups({ reports, unserved, storedAtHome, toRotate }: BackupOverv
       `the mesh.backup labels of ${listOf(unserved)} have no effect`,
       reports.length === 0
         ? `add a target with ${addTarget}`
-        : 'only kept volumes are backed up; see `meshctl volume ls`',
+        : 'they apply only to kept volumes, and to the mounts that mesh.backup.include lists',
     ),
     ...warning(
       storedAtHome,
@@ -100,14 +110,23 @@ export function checkBackup(report: BackupReport): Finding[] {
   return [{ Severity: 'error', Nodes: Node === undefined ? [] : [Node], Problem, Remedy }]
 }
 
+const countVolumes = (some: BackupReport[]): number =>
+  new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size
+
 /** Counts what is backed up. A cluster without a target is not unhealthy, so it has no finding. */
-function summarize({ reports, keptVolumes }: BackupOverview): CheckSummary {
+function summarize({ reports, keptVolumes, skipped }: BackupOverview): CheckSummary {
   const targets = new Set(reports.map(({ Target }) => Target)).size
   if (targets === 0) {
-    const note = `; ${countOf(keptVolumes, 'kept volume')} without a backup, see \`meshctl backup target add\``
-    return { skipped: `no target${keptVolumes > 0 ? note : ''}` }
+    const mounts = skipped.map(({ Service, Mount }) => `${Mount} of ${Service}`)
+    const notes = [
+      ...(keptVolumes > 0 ? [`${countOf(keptVolumes, 'kept volume')} without a backup`] : []),
+      ...(mounts.length > 0 ? [`no backup holds ${mounts.join(', ')}`] : []),
+    ]
+    const note = `; ${notes.join('; ')}; see \`meshctl backup target add\``
+    return { skipped: `no target${notes.length > 0 ? note : ''}` }
   }
   const covered = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
-  const volumes = new Set(covered.flatMap(({ Volume }) => Volume?.ID ?? [])).size
-  return `the state and ${volumes} of ${countOf(keptVolumes, 'kept volume')}, on ${countOf(targets, 'target')}`
+  const mounts = countVolumes(covered.filter(({ Mount }) => Mount !== undefined))
+  const included = mounts > 0 ? `, ${countOf(mounts, 'included mount')}` : ''
+  return `the state${included} and ${countVolumes(covered) - mounts} of ${countOf(keptVolumes, 'kept volume')}, on ${countOf(targets, 'target')}`
 }

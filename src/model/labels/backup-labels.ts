@@ -1,5 +1,12 @@
-// The `mesh.backup` labels of a service, which apply to its kept volumes.
-import { oneOf, readerOf, type LabelRows, type LabelValues, type ValueParser } from './label-row.ts'
+// The `mesh.backup` labels of a service, which apply to its kept volumes and its included mounts.
+import {
+  oneOf,
+  parseList,
+  readerOf,
+  type LabelRows,
+  type LabelValues,
+  type ValueParser,
+} from './label-row.ts'
 import { cronPattern, timeZoneName } from './schedule-labels.ts'
 
 /** How the files of a volume are read while tasks use it. */
@@ -16,6 +23,8 @@ export interface BackupSettings {
   readonly pattern: string | null
   readonly timeZone: string | null
   readonly targets: readonly string[] | null
+  /** The targets of the mounts whose files are backed up, without a final slash. */
+  readonly include: 'all' | readonly string[]
   readonly keep: KeepPolicy
   readonly method: BackupMethod
   readonly dump: string | null
@@ -29,6 +38,9 @@ const defaultKeep: KeepPolicy = { last: 3, daily: 7, weekly: 4, monthly: 6 }
 
 /** The form of a target's name. */
 export const targetNamePattern: RegExp = /^[a-zA-Z0-9][\w.-]{0,63}$/
+
+/** Removes the final slashes of a path. */
+export const trimPath = (path: string): string => path.replace(/(?<=[^/])\/+$/, '')
 
 const section = 'Backups'
 const shellCommand: ValueParser<string> = {
@@ -56,6 +68,12 @@ const rows = {
       const names = text.split(/\s*,\s*/)
       return names.every((name) => targetNamePattern.test(name)) ? names : null
     },
+  },
+  'mesh.backup.include': {
+    section,
+    description: 'Also backs up these bind mounts and per-node volumes, on each node with a task.',
+    values: 'all, or mount targets such as /data,/uploads',
+    parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(trimPath) ?? null)),
   },
   'mesh.backup.keep': {
     section,
@@ -96,6 +114,7 @@ export function backupSettingsOf(labels: LabelValues): BackupSettings {
     pattern: pattern === 'off' ? null : pattern,
     timeZone: read(labels, 'mesh.backup.timezone'),
     targets: read(labels, 'mesh.backup.target'),
+    include: read(labels, 'mesh.backup.include') ?? [],
     keep: read(labels, 'mesh.backup.keep') ?? defaultKeep,
     method: read(labels, 'mesh.backup.method') ?? 'pause',
     dump: read(labels, 'mesh.backup.dump'),

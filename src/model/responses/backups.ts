@@ -1,10 +1,13 @@
 // The requests and responses of `/mesh/backups` and `/mesh/backup-targets`.
-import type { BackupAction, BackupRepository } from '../backup/repository.ts'
+import type { BackupRepository, BackupRun } from '../backup/repository.ts'
 import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
 /** A target without its password. */
-export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys' | 'SharedSecretID'>
+export type ApiBackupTarget = Omit<
+  BackupTarget,
+  'Password' | 'HostKeys' | 'SharedSecretID' | 'StoreRemovedAtMs'
+>
 
 /** The body of `POST /mesh/backup-targets`. */
 export interface NewBackupTarget {
@@ -17,12 +20,18 @@ export interface NewBackupTarget {
   readonly Password?: string | undefined
 }
 
-/** A mount with data that no backup will contain. */
+/** The body of `POST /mesh/backup-targets/{name}/update`. An absent field stays as it is, and an empty `Secret` is removed. */
+export type BackupTargetUpdate = {
+  readonly [Field in 'Address' | 'Secret' | 'Schedule' | 'TimeZone']?: string | undefined
+}
+
+/** One entry of `GET /mesh/backups/gaps`: a writable mount that no backup holds, and that no label excludes. */
 export interface SkippedMount {
   readonly Service: string
   /** The name of the volume or the path, or the mount's target if it has neither. */
   readonly Mount: string
   readonly Reason: string
+  readonly Remedy: string
 }
 
 /** The response to `POST /mesh/backup-targets`. */
@@ -37,7 +46,7 @@ export interface AddedBackupTarget {
 
 /**
  * - `pending`: the first backup has yet to end.
- * - `off`: a label excludes the volume from the target. `removed`: the volume no longer exists.
+ * - `off`: a label excludes the volume from the target, or no task uses the included mount. `removed`: the volume no longer exists.
  * - `unrestorable`: the last trial restore failed.
  */
 export type BackupStatus =
@@ -51,7 +60,7 @@ export type BackupStatus =
   | 'unrestorable'
 
 /** One entry of `GET /mesh/backups`: a repository. */
-export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
+export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' | 'Labels'> {
   /** The name of the volume's home. */
   readonly Node?: string
   readonly Services: readonly string[]
@@ -61,13 +70,14 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Labels'> {
   readonly Problem?: string
   /** Why no run starts, while the home has an earlier version. */
   readonly Waiting?: string
-  readonly Running?: { readonly ID: string; readonly Action: BackupAction }
+  readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
 }
 
 /** What `doctor` knows about backups. Volumes and services are given by name. */
 export interface BackupOverview {
   readonly reports: readonly BackupReport[]
   readonly keptVolumes: number
+  readonly skipped: readonly SkippedMount[]
   /** The services with backup labels that have no target, or no kept volume. */
   readonly unserved: readonly string[]
   /** The volumes whose only target is their own home. */

@@ -45,6 +45,32 @@ export interface VolumeRestorePlan {
   readonly TransferID?: string
 }
 
+/** The body of `POST /mesh/backups/restore`, which restores a bind mount or a per-node volume. */
+export interface MountRestoreRequest extends BackupFilter {
+  /** `SOURCE@NODE`. */
+  readonly Name: string
+  /** The name of a new volume that receives the data. */
+  readonly As?: string | undefined
+  /** Default: the node in `Name`. */
+  readonly Node?: string | undefined
+  /** Without it, nothing is changed. */
+  readonly IsConfirmed?: boolean
+}
+
+/** What the restore of an included mount will do, or has begun to do. */
+export interface MountRestorePlan {
+  readonly Backup: ChosenBackup
+  /** The name of the repository whose report has the outcome. */
+  readonly Repository: string
+  /** The path or the volume that receives the data. */
+  readonly Into: string
+  readonly Node: string
+  readonly NodeID: string
+  readonly Warnings: readonly string[]
+  /** The manager's time. */
+  readonly Now: string
+}
+
 /** The body of `POST /mesh/recovery`. */
 export interface RecoveryRequest {
   readonly Address: string

@@ -49,6 +49,8 @@ export interface Volume extends TransferFields {
    * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
    */
   readonly Setup?: 'as-is' | 'empty'
+  /** The home has reported data. */
+  readonly HasHadData?: true
   /** A backup with the method `stop` waits for the tasks to stop, or is copying. */
   readonly IsHeldForBackup?: true
 }

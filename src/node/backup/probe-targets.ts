@@ -5,6 +5,7 @@ import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
+import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { findProgram } from '#platform/runtime/run-program.ts'
@@ -35,6 +36,8 @@ export async function probeTargets(
     lacks('restic', 'backups cannot be started or pruned there'),
     needsRclone ? lacks('rclone', 'workers cannot reach a backup target through it') : [],
     ...targets.map(async (target) => {
+      // The status of each backup says that.
+      if (explainRemovedStore(catalog, target) !== null) return []
       const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
       try {
         if (await hasRepository(toRepository(access, streams), limit.signal)) return []

@@ -44,20 +44,26 @@ const batchBytes = 512 * 1024
 
 /** Serves a worker the folders of its current runs and restores. */
 export function serveBackupProxy(deps: BackupProxyDeps): Disposable {
-  const shared: SharedState = { added: new QuickLRU({ maxSize: 1024 }), preparing: new Set() }
+  const shared: SharedState = {
+    added: new QuickLRU({ maxSize: 1024 }),
+    filled: new QuickLRU({ maxSize: 1024 }),
+    preparing: new Set(),
+  }
   return deps.streams.serve(proxyService, (request) => admit(deps, shared, request))
 }
 
 interface SharedState {
   /** By run, folder and type: how many files the run has added through this manager. */
   readonly added: QuickLRU<string, number>
+  /** By run and target: the error of a server that has no room. The run's next stream is refused with it. */
+  readonly filled: QuickLRU<string, string>
   /** The folders on which this manager runs restic for a worker. Two `restic init` at once break one. */
   readonly preparing: Set<string>
 }
 
 async function admit(
   deps: BackupProxyDeps,
-  { added, preparing }: SharedState,
+  { added, filled, preparing }: SharedState,
   { peer, params, signal: closed }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
   const { node, streams, catalog, clock } = deps
@@ -70,6 +76,8 @@ async function admit(
   if (allowed === null || (use === 'add' && run === undefined)) {
     throw new Error('the calling node has no run or restore that uses this repository')
   }
+  const refusal = filled.get(`${run}/${target}`)
+  if (refusal !== undefined) throw new Error(refusal)
   const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
   const repository = toRepository(access, streams)
   using limit = deadline(clock, use === 'repair' ? repairTimeoutMs : admitTimeoutMs, closed)
@@ -83,15 +91,21 @@ async function admit(
   }
   if (use === 'repair') await runRestic('repairIndex')
   await using scope = new AsyncDisposableStack()
+  const onFull = (reason: string): void => {
+    if (run !== undefined) filled.set(`${run}/${target}`, reason)
+  }
   const upstream = scope.use(
-    await openTargetSession(repository, run ? 'add' : 'read', limit.signal),
+    await openTargetSession(repository, run ? 'add' : 'read', limit.signal, onFull),
   )
   // restic would report only a status, so the reason why a target is unusable is found here.
   const locks = await checkTarget(upstream, repository, 'locks', limit.signal)
   if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
     await runRestic('prepare')
   }
-  const isAllowed = (): boolean => (run ? currentUse()?.appendsTo?.Run?.ID === run : !!currentUse())
+  const isAllowed = (): boolean =>
+    run
+      ? currentUse()?.appendsTo?.Run?.ID === run && !filled.has(`${run}/${target}`)
+      : !!currentUse()
   const mayAdd = (type: AddedFileType, name: string): boolean => {
     const key = `${run}/${folder}/${type}`
     const count = (added.get(key) ?? 0) + 1
@@ -104,6 +118,7 @@ async function admit(
   scope.move()
   const session = new ProxySession(
     upstream,
+    (signal) => openTargetSession(repository, 'read', signal),
     { isAllowed, mayAdd: run ? mayAdd : () => false },
     deps,
   )
@@ -121,6 +136,7 @@ interface ProxyPermit {
 /** One stream of a worker. It owns the session with the target. */
 class ProxySession {
   readonly #upstream: TargetSession
+  readonly #reopen: (signal: AbortSignal) => Promise<TargetSession>
   readonly #permit: ProxyPermit
   readonly #deps: Pick<BackupProxyDeps, 'node' | 'clock' | 'log'>
   /** The files that each folder had before this session first added to it. */
@@ -130,10 +146,12 @@ class ProxySession {
 
   constructor(
     upstream: TargetSession,
+    reopen: (signal: AbortSignal) => Promise<TargetSession>,
     permit: ProxyPermit,
     deps: Pick<BackupProxyDeps, 'node' | 'clock' | 'log'>,
   ) {
     this.#upstream = upstream
+    this.#reopen = reopen
     this.#permit = permit
     this.#deps = deps
   }
@@ -207,8 +225,15 @@ class ProxySession {
 
   /** Removes the locks that the worker has left, because they would stop the pruning or a later backup. */
   async #close(): Promise<void> {
-    await withDeadline(this.#deps.clock, unlockTimeoutMs, async () => {
-      for (const name of this.#locks) await this.#upstream.statusOf('DELETE', `/locks/${name}`)
+    await withDeadline(this.#deps.clock, unlockTimeoutMs, async (signal) => {
+      for (const name of this.#locks) {
+        if ((await this.#upstream.statusOf('DELETE', `/locks/${name}`)) !== 0)
+          this.#locks.delete(name)
+      }
+      if (this.#locks.size === 0) return
+      // A store ends the session when its disk is full, which is when the pruning matters most.
+      await using second = await this.#reopen(signal)
+      for (const name of this.#locks) await second.statusOf('DELETE', `/locks/${name}`)
     }).catch(() => {})
     await this.#upstream[Symbol.asyncDispose]()
   }

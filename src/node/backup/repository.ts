@@ -12,6 +12,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
+  certificatesIn,
   parseS3Credentials,
   parseTargetAddress,
   repositoryUrl,
@@ -21,6 +22,7 @@ import {
 } from '#model/backup/address.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
+import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { storeService } from './store.ts'
 
@@ -108,6 +110,8 @@ export function throughManagers(
         const isRefusal = error instanceof StreamRefusedError
         refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
         hint ||= remedy
+        // Every manager reaches the same target.
+        if (isRefusal && findFullError(reason) !== null) throw failure(reason)
       }
     }
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
@@ -181,6 +185,9 @@ export async function prepareRestic(
   }
   if (address?.kind === 's3') {
     Object.assign(env, s3VariablesOf(secret))
+    const read = await caFilesOf(secret, files)
+    args.push(...read.flatMap((path) => ['--cacert', path]))
+    job = { ...job, read }
   } else if (address?.kind === 'sftp') {
     sshLog = await memoryFile('', files)
     const keys = await sshFilesOf(repository, 'target', files)
@@ -236,6 +243,15 @@ export function s3VariablesOf(secret: string | null): S3Credentials {
   const credentials = secret === null ? { variables: {} } : parseS3Credentials(secret)
   if ('problem' in credentials) throw failure(credentials.problem)
   return credentials.variables
+}
+
+/** Returns the path of a file with the certificates in the secret of an S3 target, if it has any. */
+export async function caFilesOf(
+  secret: string | null,
+  files: AsyncDisposableStack,
+): Promise<string[]> {
+  const certificates = certificatesIn(secret ?? '')
+  return certificates === '' ? [] : [await memoryFile(certificates, files)]
 }
 
 /**

@@ -147,6 +147,11 @@ export class Restic {
     })
   }
 
+  /** Asks a store or a manager whether it takes more data. It throws their reason for cutting a backup. */
+  async requireCapacity(): Promise<void> {
+    await this.#requestFromManager('add')
+  }
+
   /** Rebuilds the index from the packs, and removes the index files that cannot be read. */
   async repairIndex(): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('repair')
@@ -227,10 +232,12 @@ export class Restic {
    * Removes snapshots, and the data that only they use. Of a blob that is stored twice, restic keeps one
    * copy without reading it, and a worker may have added that one. So unless a dry run rules out
    * duplicates, the index is repaired first, and all data is checked if they remain.
+   *
+   * @param isFull - It first deletes what needs no new pack, also without `ids`.
    */
-  async forget(ids: readonly string[]): Promise<void> {
-    if (ids.length === 0) return
-    const forget = ['forget', '--prune', ...ids]
+  async forget(ids: readonly string[], isFull = false): Promise<void> {
+    if (ids.length === 0 && !isFull) return
+    const forget = ids.length === 0 ? ['prune'] : ['forget', '--prune', ...ids]
     const silent = { movesData: true, output: () => {} }
     // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
     await using cache = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-cache-'))
@@ -251,7 +258,14 @@ export class Restic {
       await this.repairIndex()
       if (!(await hasNoDuplicates())) await this.#run(['check', '--read-data'], silent)
     }
-    await this.#run(forget, cached)
+    if (!isFull) return void (await this.#run(forget, cached))
+    const inPlace = '--max-repack-size=0'
+    await this.#run([...forget, inPlace], cached)
+    if (ids.length === 0) return
+    // The room may now suffice to rewrite the packs that are partly used. If not, the attempt is removed.
+    await this.#run(['prune'], cached).catch(() =>
+      this.#run(['prune', inPlace], cached).catch(() => {}),
+    )
   }
 
   /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */

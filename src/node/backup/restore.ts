@@ -15,6 +15,8 @@ export interface RestoreRequest {
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
+  /** See `restoredEntryOf`. */
+  readonly isOfMount?: boolean
   readonly signal: AbortSignal
   readonly onProgress: (copiedBytes: number, totalBytes: number) => void
 }
@@ -47,7 +49,8 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
   await restic.restore(snapshot.id, folder).finally(stopWatching)
   onProgress(bytes, bytes)
-  if ((await restoredEntryOf(folder, request.snapshot)) === 'dump') return chmod(folder, 0o755)
+  if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump')
+    return chmod(folder, 0o755)
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
   await removeTree(outer, signal)
@@ -60,13 +63,22 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
  * Returns the only entry of a folder into which a snapshot was restored. Any home of the volume may
  * have written that snapshot, and a link in place of the entry would lead to the files of this node.
  *
+ * @param isOfMount - The live backup of a bind mount has the folder's own name. It is renamed to `_data`.
  * @throws MeshError `backup/failed` unless it is the folder `_data` or the regular file `dump`.
  */
-export async function restoredEntryOf(folder: string, snapshot: string): Promise<'_data' | 'dump'> {
+export async function restoredEntryOf(
+  folder: string,
+  snapshot: string,
+  isOfMount = false,
+): Promise<'_data' | 'dump'> {
   await using entries = await opendir(folder)
   const entry = await entries.read()
   const isAlone = (await entries.read()) === null
   if (isAlone && entry?.name === '_data' && entry.isDirectory()) return '_data'
+  if (isAlone && isOfMount && entry?.isDirectory()) {
+    await rename(join(folder, entry.name), join(folder, '_data'))
+    return '_data'
+  }
   if (isAlone && entry?.name === 'dump' && entry.isFile()) return 'dump'
   throw failure(`backup ${snapshot} is not that of a volume: it must hold one folder or one dump`)
 }

@@ -4,9 +4,11 @@
 import { mkdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Duplex } from 'node:stream'
+import QuickLRU from 'quick-lru'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { stateRepositoryName } from '#model/backup/repository.ts'
 import { nodeById } from '#model/node.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -14,6 +16,7 @@ import { usableBytes } from '../copy/programs.ts'
 import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
+import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 
 /** The name of the stream service. Its parameters are `repository`, and `adds` for a backup, which can delete nothing. */
@@ -38,6 +41,8 @@ export const serveArguments = (remote: string, isAppendOnly: boolean): string[] 
 ]
 
 const spaceCheckIntervalMs = 250
+/** restic gives up within this time after its stream has ended. */
+const filledMemoryMs = 20 * 60_000
 const roleTimeoutMs = 3000
 /** The user and group of a repository's files. Neither useradd nor systemd assigns this id. */
 const storeId = 61_100
@@ -45,13 +50,19 @@ const storeId = 61_100
 /** Serves repositories to managers. */
 export function serveBackupStore(deps: BackupStoreDeps): Disposable {
   const taken = new Set<string>()
-  return deps.streams.serve(storeService, (request) => admit(deps, taken, request))
+  const filled = new QuickLRU<string, true>({ maxSize: 1024, maxAge: filledMemoryMs })
+  return deps.streams.serve(storeService, (request) => admit(deps, taken, filled, request))
 }
 
-/** @param taken - The folders whose files this daemon has given to the store's user. */
+/**
+ * @param taken - The folders whose files this daemon has given to the store's user.
+ * @param filled - The repositories whose backup was cut for lack of space. A cut stream cannot carry a
+ *   reason, so the next one is refused with it.
+ */
 async function admit(
   deps: BackupStoreDeps,
   taken: Set<string>,
+  filled: QuickLRU<string, true>,
   { peer, params, signal }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
   const { view, dataDir, clock, log } = deps
@@ -66,25 +77,36 @@ async function admit(
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
   await mkdir(root, { recursive: true, mode: 0o700 })
-  // A full disk still allows restores, and the removal of old backups.
-  const isFull = async (): Promise<boolean> => adds !== undefined && (await usableBytes(root)) < 0
-  if (await isFull()) throw new Error(`the disk of ${root} is nearly full`)
+  // A full disk still allows restores, the removal of old backups, and the small backups of the state.
+  const isLimited = adds !== undefined && repository !== stateRepositoryName
+  const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
+  const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
+  if (wasCut || (await isFull())) throw new Error(`the disk of ${root} is nearly full`)
   const folder = join(root, repository)
   await mkdir(folder, { recursive: true, mode: 0o700 })
   // A folder that was created again belongs to root.
   if (!taken.has(folder) || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
   taken.add(folder)
   return (stream) => {
+    const cut = (): void => {
+      if (!stream.destroyed) filled.set(repository, true)
+      stream.destroy()
+    }
     const stopIfFull = async (): Promise<void> => {
-      if (await isFull().catch(() => false)) stream.destroy()
+      if (await isFull().catch(() => false)) cut()
+    }
+    const onErrors = (text: string): void => {
+      if (adds !== undefined && findFullError(text) !== null) cut()
     }
     const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
     const args = serveArguments(folder, adds !== undefined)
     const job = { access: 'owner', write: [folder] } as const
-    void serveProgram(stream, rclone, args, { env: { HOME: root }, job }).then((reason) => {
-      stopChecks()
-      if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
-    })
+    void serveProgram(stream, rclone, args, { env: { HOME: root }, job, onErrors }).then(
+      (reason) => {
+        stopChecks()
+        if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
+      },
+    )
   }
 }
 

@@ -10,9 +10,10 @@ import type { S3Address, SftpAddress } from '#model/backup/address.ts'
 import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
-import { sshFilesOf, type Repository } from './repository.ts'
+import { caFilesOf, sshFilesOf, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
 import { serveArguments } from './store.ts'
 
@@ -147,12 +148,14 @@ async function readNames(request: ClientHttp2Stream): Promise<FileNames> {
  * Opens a session that can delete nothing but locks.
  *
  * @param signal - Ends only the attempt.
+ * @param onFull - Gets the error of an S3 or SFTP server that has no room. rclone passes on only a status.
  * @throws MeshError `backup/program-missing` or `backup/failed`.
  */
 export async function openTargetSession(
   repository: Repository,
   use: 'read' | 'add',
   signal: AbortSignal,
+  onFull?: (reason: string) => void,
 ): Promise<TargetSession> {
   await using scope = new AsyncDisposableStack()
   const address = directAddressOf(repository)
@@ -167,7 +170,7 @@ export async function openTargetSession(
     env,
     read = [],
   } = address.kind === 's3'
-    ? s3Remote(address, repository)
+    ? await s3Remote(address, repository, scope)
     : await sftpRemote(address, repository, scope)
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
@@ -180,6 +183,10 @@ export async function openTargetSession(
     job: { access: 'none', hasNetwork: true, read },
     input,
     output: theirs,
+    onErrors(text) {
+      const line = findFullError(text)
+      if (line !== null) onFull?.(line.slice(-maxErrorLength))
+    },
     signal: stop.signal,
   })
   const errors = exit.then(({ errors }) => lastErrorOf(errors)).catch(() => '')
@@ -230,7 +237,12 @@ export const regionOf = (hostname: string): string | undefined =>
     hostname,
   )?.[1]
 
-function s3Remote({ url }: S3Address, { name, secret }: Repository): RcloneRemote {
+async function s3Remote(
+  { url }: S3Address,
+  { name, secret }: Repository,
+  files: AsyncDisposableStack,
+): Promise<RcloneRemote> {
+  const read = await caFilesOf(secret, files)
   const { origin, hostname, pathname } = new URL(url)
   const env = s3VariablesOf(secret)
   const region = env['AWS_DEFAULT_REGION'] ?? regionOf(hostname)
@@ -241,7 +253,13 @@ function s3Remote({ url }: S3Address, { name, secret }: Repository): RcloneRemot
       : ['--s3-provider=Other', `--s3-endpoint=${origin}`]
   return {
     remote: `:s3:${pathname.slice(1)}/${name}`,
-    flags: [...server, '--s3-env-auth', ...(region === undefined ? [] : [`--s3-region=${region}`])],
+    flags: [
+      ...server,
+      '--s3-env-auth',
+      ...(region === undefined ? [] : [`--s3-region=${region}`]),
+      ...read.map((path) => `--ca-cert=${path}`),
+    ],
+    read,
     env: { ...env, RCLONE_S3_NO_CHECK_BUCKET: 'true' },
   }
 }

@@ -37,7 +37,7 @@ export interface EngineVolumes {
   create(name: string, settings: NewVolumeSettings): Promise<void>
   /** The engine refuses while any container refers to the volume. A missing one is no error. */
   remove(name: string): Promise<void>
-  /** Lists the users of any of the volumes, also those that are not tasks. */
+  /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in or at it. */
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
   /** Calls `listener` when a volume may have been created or removed. Returns the way to stop. */
   watch(listener: (name: string) => void): () => void

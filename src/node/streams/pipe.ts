@@ -100,7 +100,7 @@ export async function serveProgram(
   stream: Duplex,
   program: string,
   args: readonly string[],
-  options: Pick<ProgramOptions, 'cwd' | 'env' | 'job'> = {},
+  options: Pick<ProgramOptions, 'cwd' | 'env' | 'job' | 'onErrors'> = {},
 ): Promise<string | null> {
   const closed = new AbortController()
   if (stream.destroyed) closed.abort()

@@ -19,6 +19,8 @@ export interface ProgramOptions {
   readonly input?: readonly (Uint8Array | string)[] | Readable | undefined
   /** Gets the standard output, which is then not collected. A stream is not ended. */
   readonly output?: ((chunk: Buffer) => void) | Writable | undefined
+  /** Also gets the error output, as it arrives. */
+  readonly onErrors?: (text: string) => void
   /** More collected output than this stops the program. Default: 16 MiB. */
   readonly maxOutputBytes?: number | undefined
   /**
@@ -147,7 +149,15 @@ function notStarted(cause: ProgramExit['cause'], errors: string): ProgramExit {
 /** Connects the input and output of a child, stops it at a limit, and waits for its end. */
 async function awaitExit(
   child: ChildProcessWithoutNullStreams,
-  { signal, timeoutMs, isBrief, input = [], output, maxOutputBytes = 16 << 20 }: ProgramOptions,
+  {
+    signal,
+    timeoutMs,
+    isBrief,
+    input = [],
+    output,
+    onErrors,
+    maxOutputBytes = 16 << 20,
+  }: ProgramOptions,
 ): Promise<ProgramExit> {
   using scope = new DisposableStack()
   let cause: ProgramExit['cause'] = null
@@ -165,6 +175,7 @@ async function awaitExit(
 
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
+    onErrors?.(text)
     const all = errors + text
     errors = all.slice(0, keptErrorLength) + all.slice(keptErrorLength).slice(-keptErrorLength)
   })

@@ -79,6 +79,7 @@ async function startHome(labels: Record<string, string> = {}) {
   const engine: VolumeEngine = {
     volumes: {
       dataRoot: async () => root,
+      create: async () => {},
       inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
       // A reader, and a container that is no task of this node, are neither paused nor awaited.
       usersOf: async () => [
@@ -110,6 +111,7 @@ async function startHome(labels: Record<string, string> = {}) {
     exitCode: async () => dump.exitCode,
   })
   const restic = new FakeRestic()
+  const spare = new FakeRestic()
   // The leader prunes.
   for (const self of [cluster.node(1), cluster.node(0)])
     scope.use(
@@ -119,8 +121,12 @@ async function startHome(labels: Record<string, string> = {}) {
         catalog: () => cluster.catalog,
         engine: self === cluster.node(1) ? engine : null,
         taskAccess: async () => ({ exec }) as unknown as TaskAccess,
-        openFolder: (_target, folder) =>
-          (folder === 'cluster' ? new FakeRestic() : restic) as unknown as Restic,
+        openFolder: (target, folder) =>
+          (folder === 'cluster'
+            ? new FakeRestic()
+            : target === 'spare'
+              ? spare
+              : restic) as unknown as Restic,
         state: {} as StateFile,
         clock: systemClock,
         log: silentLog,
@@ -145,7 +151,17 @@ async function startHome(labels: Record<string, string> = {}) {
     return cluster.repository('data').Outcomes[action] ?? assert.fail()
   }
   const contents = (): string[] => restic.stored.map(({ content }) => content)
-  return Object.assign(scope.move(), { cluster, paths, task, dump, restic, write, run, contents })
+  return Object.assign(scope.move(), {
+    cluster,
+    paths,
+    task,
+    dump,
+    restic,
+    spare,
+    write,
+    run,
+    contents,
+  })
 }
 
 test('a backup has what the task wrote until its pause, and none counts after an early thaw', async () => {
@@ -183,6 +199,27 @@ test('an emptied or replaced volume does not displace its backup', async () => {
   rmSync(home.paths.marker)
   assert.match((await home.run()).Error ?? '', /deleted or replaced/)
   assert.deepEqual(home.contents(), ['first'])
+})
+
+test('an empty volume is stored only while neither the catalog nor a backup knows of data', async () => {
+  await using home = await startHome()
+  home.restic.backup = async ({ tags = [] }) => ({ id: home.restic.add('', tags), bytes: 0 })
+  rmSync(join(home.paths.data, 'file'))
+  assert.equal((await home.run()).Result, 'succeeded')
+  home.cluster.changeVolume('data', { HasHadData: true })
+  assert.match((await home.run()).Error ?? '', /had data and is now empty/)
+  mkdirSync(join(home.paths.data, 'plugins'))
+  assert.equal((await home.run()).Result, 'succeeded')
+})
+
+test('a task is paused once for two targets, and a target that fails does not affect the other', async () => {
+  await using home = await startHome()
+  home.cluster.addTarget('spare')
+  await home.run()
+  assert.deepEqual([home.task.pauses, home.contents(), home.spare.stored.length], [1, ['first'], 1])
+  home.spare.prepare = () => Promise.reject(new Error('no route'))
+  assert.equal((await home.run()).Result, 'succeeded')
+  assert.match(home.cluster.repository('data', 'spare').Outcomes.backup?.Error ?? '', /no route/)
 })
 
 test('a failed or empty dump does not displace a good one', async () => {

@@ -16,6 +16,9 @@ import { createVolume, volumeById, type Volume } from '#model/volumes/volume.ts'
 import { FakeClock } from '../fakes/fake-clock.ts'
 import { FakeMesh } from '../fakes/fake-mesh.ts'
 
+const keyOf = ({ Volume, Mount, Name }: BackupRepository): string =>
+  (Mount ? Volume?.Name : Volume?.ID) ?? Name
+
 /** Nodes are given by index, 0 being the leader. Volumes and services have their name as their id. */
 export class BackupCluster {
   nowMs = Date.parse('2030-03-05T10:00:00Z')
@@ -82,6 +85,15 @@ export class BackupCluster {
     this.put('task', `${ServiceID}-task`, { ServiceID, NodeID, KeptVolumes: [volume], ...state })
   }
 
+  /** Adds or replaces a task of a service on a node. It has the spec of its service. */
+  putTask(ServiceID: string, at: number, State: 'running' | 'shutdown' = 'running'): void {
+    const Timestamp = new Date(this.nowMs).toISOString()
+    const Spec = getBody(this.catalog, 'service', ServiceID)?.Spec.TaskTemplate
+    const state = { DesiredState: State, Status: { State, Timestamp }, RunningAt: Timestamp }
+    const task = { ServiceID, NodeID: this.node(at), Slot: 1, Spec, Generation: 1, ...state }
+    this.put('task', `${ServiceID}-${at}`, task)
+  }
+
   setNodeState(at: number, State: 'ready' | 'down'): void {
     const { claims } = this.catalog.get('node', this.node(at)) ?? assert.fail()
     const body = getBody(this.catalog, 'node', this.node(at))
@@ -90,7 +102,7 @@ export class BackupCluster {
 
   /** As `meshctl backup run` or `verify` for one volume. */
   request(action: BackupAction, volume: string): void {
-    const subjects = backupSubjectsOf(this.catalog).filter((it) => it.volume?.name === volume)
+    const subjects = backupSubjectsOf(this.catalog).filter((it) => it.body.Volume?.Name === volume)
     this.#apply(subjects.flatMap((it) => putRepository(it, withRequest(it.body, action))))
     this.settle()
   }
@@ -119,14 +131,13 @@ export class BackupCluster {
 
   /** The repository of a volume, or with `cluster` that of the state. */
   repository(name: string, target = 'offsite'): BackupRepository {
-    const matches = (it: BackupRepository) =>
-      (it.Volume?.ID ?? it.Name) === name && it.Target === target
+    const matches = (it: BackupRepository) => keyOf(it) === name && it.Target === target
     return repositoriesOf(this.catalog).find(matches) ?? assert.fail(`${name} has no repository`)
   }
 
   report(name: string): BackupReport {
     const reports = backupReportsOf(this.catalog, this.nowMs)
-    return reports.find((it) => (it.Volume?.ID ?? it.Name) === name) ?? assert.fail()
+    return reports.find((it) => keyOf(it) === name) ?? assert.fail()
   }
 
   /** `ACTION VOLUME` for each run of a volume. */

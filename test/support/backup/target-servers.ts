@@ -26,6 +26,8 @@ export interface TargetServerOptions {
   readonly host?: string
   /** A command that the server is run under, such as `nsenter --net=…`. */
   readonly prefix?: readonly string[]
+  /** The S3 server uses TLS, and `secret` ends with the certificate of its CA. */
+  readonly hasTls?: boolean
 }
 
 /** Starts an S3 server with one bucket. It checks the signature of each request. */
@@ -42,10 +44,40 @@ export async function startS3Server(options: TargetServerOptions = {}): Promise<
     '--config',
     '/dev/null',
   ]
+  const ca = options.hasTls ? await createCertificate(root, host) : ''
+  if (options.hasTls)
+    flags.push('--cert', join(root, 'server.pem'), '--key', join(root, 'server.key'))
   const command = [...prefix, await condaProgram('rclone'), 'serve', 's3', root, ...flags]
-  const { match: url, stop } = await serve(command, /http:\/\/[\d.]+:\d+/, root)
-  const secret = 'AWS_ACCESS_KEY_ID=test-id\nAWS_SECRET_ACCESS_KEY=test-secret\n'
+  const { match: url, stop } = await serve(command, /https?:\/\/[\d.]+:\d+/, root)
+  const secret = `AWS_ACCESS_KEY_ID=test-id\nAWS_SECRET_ACCESS_KEY=test-secret\n${ca}`
   return { address: `s3:${url}/backups`, secret, dir, [Symbol.asyncDispose]: stop }
+}
+
+/** Writes `server.pem` and `server.key` for an IP address, and returns the certificate of their new CA. */
+async function createCertificate(dir: string, address: string): Promise<string> {
+  const signed = [
+    '-CA',
+    join(dir, 'ca.pem'),
+    '-CAkey',
+    join(dir, 'ca.key'),
+    '-addext',
+    `subjectAltName=IP:${address}`,
+  ]
+  for (const [name, flags] of Object.entries({ ca: [], server: signed })) {
+    const files = ['-keyout', join(dir, `${name}.key`), '-out', join(dir, `${name}.pem`)]
+    const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes']
+    const made = await runProgram('openssl', [
+      'req',
+      '-x509',
+      '-subj',
+      `/CN=${name}`,
+      ...key,
+      ...files,
+      ...flags,
+    ])
+    assert.equal(made.code, 0, made.stderr)
+  }
+  return readFile(join(dir, 'ca.pem'), 'utf8')
 }
 
 /** Starts an SSH server on the loopback address that accepts one new key for root. */

@@ -1,12 +1,13 @@
 // `meshctl backup ls`, `run` and `verify`.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { folderOf, lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
-import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
+import type { BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
+import { describeGaps } from './targets.ts'
 
 interface RunFlags {
   readonly target?: string
@@ -71,6 +72,14 @@ export async function listBackups(
         io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${Problem}\n`)
     }
   }
+  // A manager of 0.6 lacks the route.
+  const gaps = await client.backups.gaps().catch((error: unknown) => {
+    if (toCommandError(error).exitCode !== exitCodes.notFound) throw error
+    return []
+  })
+  const named = gaps.filter(({ Service, Mount }) => [undefined, Service, Mount].includes(name))
+  const isForScript = flags.quiet === true || flags.format !== undefined
+  for (const text of describeGaps(named)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
   if (reports.length === 0 && (await client.backups.targets()).length === 0) {
     io.err('Nothing is backed up. Add a target with: meshctl backup target add\n')
   }
@@ -91,7 +100,8 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
     backup ? `${humanDuration(nowMs - backup.AtMs)} ago` : 'never'
   const dueText = (dueMs: number): string =>
     dueMs > nowMs ? `in ${humanDuration(dueMs - nowMs)}` : 'due'
-  const runText = Running && (Running.Action === 'backup' ? 'running' : 'verifying')
+  const runText =
+    Running && { backup: 'running', verify: 'verifying', restore: 'restoring' }[Running.Action]
   const waitText = Waiting ? 'waiting' : undefined
   const fields = {
     ID: Name,
@@ -159,7 +169,7 @@ async function requestAndWait(
     if (outcome?.Result === 'succeeded') return printSuccess(session, report, subject, action)
     const cancelled =
       'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
-    const [why, hint] = splitRemedy(outcome?.Error ?? cancelled)
+    const [why, hint] = splitRemedy(outcome?.Error ?? report.Problem ?? cancelled)
     throw new CommandError(exitCodes.error, {
       what: `the ${run} ${report.Target} failed`,
       why,
@@ -183,10 +193,10 @@ function printSuccess(
 }
 
 /** Waits for the end of a run that began after the request. There is no outcome if it was cancelled. */
-async function waitForRun(
+export async function waitForRun(
   { client, io }: Session,
   before: BackupReport,
-  action: BackupAction,
+  action: BackupRun['Action'],
 ): Promise<readonly [BackupReport, BackupOutcome | undefined]> {
   const earlierRuns = [before.Outcomes[action]?.RunID, before.Running?.ID]
   for (let failures = 0; ; await io.sleep(failures > 0 ? 2000 : pollIntervalMs)) {
@@ -202,7 +212,7 @@ async function waitForRun(
     if (report === undefined) return [before, undefined]
     const outcome = report.Outcomes[action]
     if (outcome && !earlierRuns.includes(outcome.RunID)) return [report, outcome]
-    if (report.Running?.Action !== action && !report.Requested?.includes(action))
+    if (report.Running?.Action !== action && !report.Requested?.some((it) => it === action))
       return [report, undefined]
   }
 }

@@ -4,7 +4,9 @@ import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { listBackups, runBackups, verifyBackups } from './backups.ts'
 import { printDump, printPasswords } from './by-hand.ts'
-import { addTarget, listTargets, removeTargets } from './targets.ts'
+import { addTarget, listTargets, removeTargets, updateTarget } from './targets.ts'
+
+const secretHelp = 'The secret with the S3 credentials and any private CA, or the private SSH key'
 
 const targetExamples = `
 Examples:
@@ -19,12 +21,20 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
   target
     .command('add <name> <address>')
     .description("Back up every kept volume and the cluster's state to S3, SFTP or a node")
-    .option('--secret <name>', 'The secret with the S3 credentials or the private SSH key')
+    .option('--secret <name>', secretHelp)
     .option('--schedule <cron>', 'When to back up, as for mesh.schedule (default: @daily)')
     .option('--timezone <zone>', 'The time zone of the schedule (default: UTC)')
     .option('--password-file <file>', 'The password of existing backups; - reads standard input')
     .addHelpText('after', targetExamples)
     .action(withSession(addTarget))
+  target
+    .command('update <name>')
+    .description('Change a target, and keep its password and its list of backups')
+    .option('--address <address>', 'The new place; the same SFTP address accepts a new host key')
+    .option('--secret <name>', secretHelp)
+    .option('--schedule <cron>', 'When to back up, as for mesh.schedule')
+    .option('--timezone <zone>', 'The time zone of the schedule')
+    .action(withSession(updateTarget))
   target
     .command('ls')
     .description('List targets')

@@ -1,7 +1,7 @@
 // `meshctl backup target`.
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import type { AddedBackupTarget } from '#model/responses/backups.ts'
+import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { fileError, usageError } from '../session/command-error.ts'
@@ -29,6 +29,26 @@ export async function addTarget(
   printWarnings(session, added)
 }
 
+/** Changes the given settings of a target. */
+export async function updateTarget(
+  session: Session,
+  name: string,
+  flags: Omit<TargetFlags, 'passwordFile'> & { readonly address?: string },
+): Promise<void> {
+  const { address: Address, secret: Secret, schedule: Schedule, timezone: TimeZone } = flags
+  if ((Address ?? Secret ?? Schedule ?? TimeZone) === undefined) {
+    throw usageError('give --address, --secret, --schedule or --timezone')
+  }
+  const result = await session.client.backups.updateTarget(name, {
+    Address,
+    Secret,
+    Schedule,
+    TimeZone,
+  })
+  session.io.out(`${name}\n`)
+  printWarnings(session, result)
+}
+
 /** @throws CommandError (usage) if the file is unreadable or empty. `-` is standard input. */
 export async function readPassword({ io }: Session, file: string): Promise<string> {
   const read = file === '-' ? text(io.input()) : readFile(file, 'utf8')
@@ -42,6 +62,16 @@ export async function readPassword({ io }: Session, file: string): Promise<strin
 const section = (title: string, rows: readonly (readonly string[])[]): string[] =>
   rows.length === 0 ? [] : [`${title}\n${formatTable(rows).trimEnd().replaceAll(/^/gm, '  ')}`]
 
+/** Returns the paragraph about the mounts that no backup holds, or none. */
+export const describeGaps = (gaps: readonly SkippedMount[]): string[] =>
+  section(
+    'Not backed up:',
+    gaps.map(({ Service, Mount, Reason }) => [Service, Mount, Reason]),
+  ).map(
+    (table) =>
+      `${table}\nThe label mesh.backup.include adds a bind mount or a per-node volume. mesh.volume.cache\nexcludes one mount, and mesh.backup=off a service. meshctl doctor has the step for each.`,
+  )
+
 function describe({ Password, Repositories: covered, Skipped }: AddedBackupTarget): string[] {
   const using = (method: string): string[][] => {
     const services = covered.flatMap(({ Method, Services }) => (Method === method ? Services : []))
@@ -52,16 +82,13 @@ function describe({ Password, Repositories: covered, Skipped }: AddedBackupTarge
     ...(Password === undefined ? [] : [secret]),
     ...section(
       'Backed up, for the first time within a few minutes:',
-      covered.map(({ Volume, Node = '' }) =>
-        Volume ? [Volume.Name, `on ${Node}`] : ["the cluster's state"],
+      covered.map(({ Volume, Mount, Node = '' }) =>
+        Volume ? [Mount?.Source ?? Volume.Name, `on ${Node}`] : ["the cluster's state"],
       ),
     ),
     ...section('Paused for up to 10 s in each backup (see mesh.backup.method):', using('pause')),
     ...section('Stopped and started again in each backup:', using('stop')),
-    ...section(
-      'Not backed up:',
-      Skipped.map(({ Service, Mount, Reason }) => [Service, Mount, Reason]),
-    ),
+    ...describeGaps(Skipped),
   ]
 }
 

@@ -48,10 +48,24 @@ export async function recoverCluster(
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const done = await client.recovery.recoverCluster({ ...request, Confirmed: plan.Snapshot })
   if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
+  await warnOfMounts(session)
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
   // The id of a backup of the state says nothing about those of volumes.
   await restoreVolumes(session, lost, At?.includes(':') ? At : undefined)
   io.out('The cluster is recovered. Users of remote access must be added again.\n')
+}
+
+/** No task waits for an included mount, because it has no home. */
+async function warnOfMounts(session: Session): Promise<void> {
+  const reports = await session.client.backups.list()
+  const names = new Set(
+    reports.flatMap((it) => (it.Mount && it.Backups[0] && it.Volume?.Name) ?? []),
+  )
+  const Warnings = [...names].map(
+    (name) =>
+      `${name} is no kept volume, so it was not restored; stop its service, and run \`meshctl volume restore ${name}\``,
+  )
+  printWarnings(session, { Warnings })
 }
 
 function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {

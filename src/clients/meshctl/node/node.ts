@@ -17,6 +17,7 @@ import {
   inspectEach,
   nodeName,
   parseFilterFlags,
+  printWarnings,
   removeEach,
   type Session,
 } from '../session/session.ts'
@@ -205,5 +206,7 @@ export async function removeNodes(
   names: readonly string[],
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await removeEach(names, session, (name) => session.client.removeNode(name, flags.force === true))
+  await removeEach(names, session, async (name) =>
+    printWarnings(session, await session.client.removeNode(name, flags.force === true)),
+  )
 }

@@ -8,6 +8,7 @@ import type {
 import { humanDuration } from '#model/formats/units.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { restoreMount } from './restore-mount.ts'
 import { waitForTransfer } from './wait-transfer.ts'
 
 interface RestoreFlags {
@@ -19,11 +20,12 @@ interface RestoreFlags {
 }
 
 /** Replaces a volume's data with a backup, or restores that into a new volume. */
-export function restoreVolume(
+export async function restoreVolume(
   session: Session,
   reference: string,
   flags: RestoreFlags,
 ): Promise<void> {
+  if (await restoreMount(session, reference, flags, describeBackup)) return
   return run(session, 'restore', reference, flags)
 }
 

@@ -15,12 +15,18 @@ import {
 import { epochFolder, repositoryId, repositoryKind, stateRepositoryName } from '../repository.ts'
 import { volumeRepositoryName, type BackupRepository } from '../repository.ts'
 import { backupTargetsOf, type BackupTarget } from '../target.ts'
+import {
+  includedMountsIn,
+  isInUse,
+  mountRepositoryName,
+  type IncludedMount,
+} from './included-mounts.ts'
 
 /** One repository that the cluster has or is to get. */
 export interface BackupSubject {
   readonly id: string
   readonly target: BackupTarget
-  /** Null for the cluster's state. */
+  /** Null for the cluster's state. With `body.Mount`, it is not in the catalog; see `volumeOfMount`. */
   readonly volume: VolumeView | null
   readonly users: readonly VolumeUse[]
   readonly settings: BackupSettings
@@ -43,7 +49,7 @@ const noLabels: Labels = {}
 export const keptVolumesOf = (catalog: CatalogReader): VolumeView[] =>
   volumesOf(catalog).filter(({ home, body }) => home !== null && !isOnSharedStorage(body))
 
-/** Lists, for each target, the cluster's state and then every kept volume. */
+/** Lists, for each target, the cluster's state, every kept volume and the included mounts. */
 export function backupSubjectsOf(
   catalog: CatalogReader,
   targets: readonly BackupTarget[] = backupTargetsOf(catalog),
@@ -53,9 +59,14 @@ export function backupSubjectsOf(
   const volumes = keptVolumesOf(catalog).map(
     (it) => [it, usersOf(uses.get(it.name) ?? [], it, catalog)] as const,
   )
+  const mounts = includedMountsIn(catalog)
   return targets.flatMap((target) => [
     buildSubject(catalog, target, null, []),
     ...volumes.map(([volume, users]) => buildSubject(catalog, target, volume, users)),
+    ...mounts.flatMap((it) => {
+      const subject = buildSubject(catalog, target, it.volume, it.users, it)
+      return isInUse(it, subject.body) ? subject : []
+    }),
   ])
 }
 
@@ -64,16 +75,20 @@ function buildSubject(
   target: BackupTarget,
   volume: VolumeView | null,
   users: readonly VolumeUse[],
+  included?: IncludedMount,
 ): BackupSubject {
-  const Name = volume ? volumeRepositoryName(volume.name, volume.id) : stateRepositoryName
+  const ofVolume = volume ? volumeRepositoryName(volume.name, volume.id) : stateRepositoryName
+  const Name = included ? mountRepositoryName(included.volume) : ofVolume
   const id = repositoryId(target.Name, Name)
   const stored = catalog.get(repositoryKind, id)
-  const Volume = volume && { ID: volume.id, Name: volume.name }
+  const Volume = volume && { ID: volume.id, Name: included?.title ?? volume.name }
+  const owner = { ...(Volume && { Volume }), ...(included && { Mount: included.mount }) }
   const former: BackupRepository = stored
     ? typedBody(repositoryKind, stored)
-    : { Target: target.Name, Name, ...(Volume && { Volume }), Backups: [], Outcomes: {} }
+    : { Target: target.Name, Name, ...owner, Backups: [], Outcomes: {} }
   const Labels = users.length > 0 ? mergeLabels(users) : former.Labels
-  const body = Labels && !jsonEqual(Labels, former.Labels) ? { ...former, Labels } : former
+  const isCurrent = jsonEqual(Labels, former.Labels) && Volume?.Name === former.Volume?.Name
+  const body = isCurrent ? former : { ...former, ...owner, ...(Labels && { Labels }) }
   const settings = settingsOf(body.Labels ?? noLabels)
   const isCovered = !settings.isOff && (settings.targets?.includes(target.Name) ?? true)
   const folder = epochFolder(Name, volume?.epoch ?? 1)

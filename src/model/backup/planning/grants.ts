@@ -37,13 +37,18 @@ export function accessTo(
 type Grant = readonly [target: BackupTarget, folder: string, node: NodeId]
 
 /** Lists the destinations of the restores that are under way. */
-export const restoreGrantsOf = (catalog: CatalogReader): Grant[] =>
-  volumesOf(catalog).flatMap(({ body: { Transfer } }): Grant[] => {
+export const restoreGrantsOf = (catalog: CatalogReader): Grant[] => [
+  ...volumesOf(catalog).flatMap(({ body: { Transfer } }): Grant[] => {
     if (Transfer?.Source.Kind !== 'backup') return []
     const { Target, Repository } = Transfer.Source
     const target = backupTargetByName(catalog, Target)
     return target && Repository !== stateRepositoryName ? [[target, Repository, Transfer.To]] : []
-  })
+  }),
+  ...repositoriesOf(catalog).flatMap(({ Target, Restore }): Grant[] => {
+    const target = Restore && backupTargetByName(catalog, Target)
+    return Restore && target ? [[target, Restore.Folder, Restore.Node]] : []
+  }),
+]
 
 /** A home writes to the folder of its epoch, and verifies the newest backup, which may be in an earlier one. */
 function grantsOf(catalog: CatalogReader): Grant[] {
@@ -72,12 +77,12 @@ export function allowedUse(
   const target = backupTargetByName(catalog, targetName)
   if (target === undefined) return null
   const running = repositoriesOf(catalog).find(
-    ({ Target, Volume, Run }) =>
+    ({ Target, Volume, Mount, Run }) =>
       Target === targetName &&
       Run?.Node === node &&
       Run.Folder === folder &&
       Run.Pruning === undefined &&
-      volumeById(catalog, Volume?.ID ?? '')?.home === node,
+      (Mount?.Node ?? volumeById(catalog, Volume?.ID ?? '')?.home) === node,
   )
   if (running?.Run?.Action === 'backup' && !target.IsReadOnly) return { target, appendsTo: running }
   const isRestoring = restoreGrantsOf(catalog).some(

@@ -1,9 +1,8 @@
 // The leader's decisions about backups: when a run starts, on which node, and what its end changes.
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson } from '../../catalog-object.ts'
 import { correctedDueMs } from '../../labels/schedule-labels.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { containerOptionsOf } from '../../labels/container-options.ts'
@@ -20,17 +19,27 @@ import {
 } from './coverage.ts'
 import type { BackupSubject } from './coverage.ts'
 import { restoreGrantsOf } from './grants.ts'
+import { isDumped } from './included-mounts.ts'
 import {
   folderOf,
   hasFolder,
   repositoriesOf,
   repositoryId,
   repositoryKind,
+  updateRepository,
   trialSettings,
 } from '../repository.ts'
-import type { BackupAction, BackupRepository, BackupRun, TrialCheck } from '../repository.ts'
+import type {
+  Backup,
+  BackupAction,
+  BackupRepository,
+  BackupRun,
+  TrialCheck,
+} from '../repository.ts'
+import { hasExpiredBackups } from '../retention.ts'
 import { cutBackups, runRecordKey } from '../run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '../run-record.ts'
+import { explainRemovedStore, planStoreNodes } from '../store-node.ts'
 import { backupTargetByName } from '../target.ts'
 import { explainOldNode } from '../upgrade.ts'
 
@@ -55,6 +64,8 @@ const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
 const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
 const maxRunMs = 2 * dayMs
+/** A backup that is due on another target this soon joins a run, so that its tasks are paused once. */
+const maxAdvanceMs = minuteMs
 /** The managers run a program for each node that has a run. */
 const maxRunningNodes = 8
 
@@ -63,6 +74,8 @@ const maxRunningNodes = 8
  * decision rests on stored state.
  */
 export function planBackups(input: BackupPlanInput): Change[][] {
+  const first = [...planStoreNodes(input.catalog, input.nowMs), ...endRestores(input)]
+  if (first.length > 0) return first.map((change) => [change])
   const subjects = backupSubjectsOf(input.catalog)
   const hasNews = subjects.filter((subject) => isFirstInFolder(subject, input))
   const updates = subjects.map((subject) => {
@@ -92,7 +105,8 @@ export function obstacleOf(
       `meshctl cluster recover ${target.Address}, if that cluster is gone`,
     )
   }
-  if (volume === null) return null
+  const noStore = explainRemovedStore(catalog, target)
+  if (volume === null || noStore !== null) return noStore
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return 'its home was removed from the cluster'
   if (home.state === 'down') return `its home ${home.name} is down`
@@ -162,6 +176,12 @@ function afterReport(
     withResult({ ...subject, body: { ...body, Backups } }, run, result, nowMs)
   const invalid = { Result: 'failed', Error: 'the node has not reported a valid result' } as const
   if (record.Result !== 'stored') {
+    const { Upload, Error = invalid.Error } = record
+    const canFreeSpace = Upload === 'full' || hasExpiredBackups(body)
+    if (run.Action === 'backup' && Upload !== undefined && canFreeSpace) {
+      const { Dump: _, ...step } = run
+      return { ...body, Run: { ...step, Node: leader, Pruning: { Error, Upload } } }
+    }
     if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
     if (run.Action === 'backup') return end(invalid)
     const mark = record.IsVerified && { VerifiedAtMs: nowMs }
@@ -200,9 +220,11 @@ function afterPruning(
     return { ...subject.body, Run: { ...run, Node: leader } }
   }
   if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
-    const isWithdrawn = isBeingRead(subject.body, catalog)
-    return isWithdrawn ? end(subject.body, { Result: 'succeeded' }) : { ...subject.body, Run: run }
+    const isRead = isBeingRead(subject.body, catalog)
+    const Run: BackupRun = isRead ? { ...run, Pruning: { ...run.Pruning, IsReadOnly: true } } : run
+    return { ...subject.body, Run }
   }
+  if (run.Pruning?.Upload !== undefined) return afterFreeingSpace(subject, run, record, nowMs)
   const { Removed = [], Missing, Found } = record
   const { RecoveredFolders: _, ...complete } = subject.body
   const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
@@ -213,6 +235,46 @@ function afterPruning(
   if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
   const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
   return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)
+}
+
+/** Repeats the backup at once if backups were removed. The list shrinks each time, so that ends. */
+function afterFreeingSpace(
+  subject: BackupSubject,
+  run: BackupRun,
+  { Removed = [], Error: cleanup }: RunResult,
+  nowMs: number,
+): BackupRepository {
+  const { body } = subject
+  const Backups = body.Backups.filter(({ ID }) => !Removed.includes(ID))
+  if (Backups.length < body.Backups.length) return withRequest({ ...body, Backups }, 'backup')
+  const [reason, hint] = splitRemedy(run.Pruning?.Error ?? '')
+  const Error = withRemedy(
+    cleanup === undefined ? reason : `${reason}; ${splitRemedy(cleanup)[0]}`,
+    hint,
+  )
+  return withResult(subject, run, { Result: 'failed', Error }, nowMs)
+}
+
+/** Stores how the restores of included mounts have ended. Their reports change no list. */
+function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
+  return repositoriesOf(catalog).flatMap(({ Restore: run, ...body }): Change[] => {
+    if (run === undefined) return []
+    const record = recordOf(run.Node, runRecordKey(run, body))
+    const isLost = (nodeById(catalog, run.Node)?.state ?? 'down') === 'down'
+    const isLate = Math.abs(nowMs - run.StartedAtMs) > maxRunMs
+    if (record === undefined && !isLost && !isLate) return []
+    const silence = isLost ? 'its node was lost' : 'its node has not reported a result'
+    const result =
+      record?.Result === 'succeeded'
+        ? ({ Result: 'succeeded', Failures: 0 } as const)
+        : ({
+            Result: 'failed',
+            Failures: 1,
+            Error: (record?.Result === 'failed' && record.Error) || silence,
+          } as const)
+    const Outcomes = { ...body.Outcomes, restore: { ...result, RunID: run.ID, EndedAtMs: nowMs } }
+    return [updateRepository(catalog, { ...body, Outcomes })]
+  })
 }
 
 function withResult(
@@ -264,7 +326,7 @@ function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPl
       return [{ kind: 'delete', ref, ifVersion }]
     }
     if ((Run ?? Requested ?? NextAtMs) === undefined) return []
-    return [{ kind: 'update', object: { ...ref, claims: [], body: toJson(body) }, ifVersion }]
+    return [updateRepository(catalog, body)]
   })
 }
 
@@ -324,9 +386,10 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   return due.flatMap(({ subject, action }) => {
     if (locksOf(subject).some((lock) => locks.has(lock))) return []
     if (subject.volume && homes.size >= maxRunningNodes) return []
-    const group = groupOf(subject, ready).filter(
-      (it) => it === subject || action === 'backup' || it.body.Backups.length > 0,
-    )
+    const group =
+      action === 'backup'
+        ? groupOnAllTargets(subject, ready, nowMs)
+        : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
     if (group.flatMap(locksOf).some((lock) => locks.has(lock))) return []
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
@@ -335,7 +398,13 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
       const { Requested: all = [], ...body } = member.body
       const Requested = all.filter((other) => other !== action)
       const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
-      const Run = { ...run, Folder, ...detailsOf(member, action, catalog) }
+      const MayBeEmpty = action === 'backup' && mayBeEmpty(member, catalog)
+      const Run = {
+        ...run,
+        Folder,
+        ...detailsOf(member, action, catalog),
+        ...(MayBeEmpty && { MayBeEmpty }),
+      }
       return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
     }
     return [group.flatMap(start)]
@@ -358,8 +427,41 @@ function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): Back
   return [...group]
 }
 
+/** Adds to the group of `first` those on the other targets for which one of its volumes is due. */
+function groupOnAllTargets(
+  first: BackupSubject,
+  subjects: readonly BackupSubject[],
+  nowMs: number,
+): BackupSubject[] {
+  const group = new Set(groupOf(first, subjects))
+  const due = subjects.filter(
+    ({ volume, body: { NextAtMs = Infinity, Requested } }) =>
+      volume !== null && (NextAtMs <= nowMs + maxAdvanceMs || Requested?.includes('backup')),
+  )
+  for (const { volume } of group) {
+    const others = due.filter((it) => it.volume?.id === volume?.id && !group.has(it))
+    for (const member of others.flatMap((it) => groupOf(it, subjects))) group.add(member)
+  }
+  return [...group]
+}
+
+/**
+ * Whether no backup on any target has data. For an included mount, those of an earlier node of the same
+ * name count too. For a volume that an operator has started empty, those of earlier epochs do not.
+ */
+function mayBeEmpty({ volume, body, folder }: BackupSubject, catalog: CatalogReader): boolean {
+  if (volume === null) return false
+  const isSame = ({ Volume }: BackupRepository): boolean =>
+    Volume?.ID === volume.id || (body.Mount !== undefined && Volume?.Name === body.Volume?.Name)
+  const counts = (backup: Backup): boolean =>
+    body.Mount !== undefined || volume.body.HasHadData === true || folderOf(body, backup) === folder
+  return !repositoriesOf(catalog)
+    .filter(isSame)
+    .some(({ Backups }) => Backups.some((it) => it.Bytes !== 0 && counts(it)))
+}
+
 function detailsOf(
-  { volume, users }: BackupSubject,
+  { volume, users, body }: BackupSubject,
   action: BackupAction,
   catalog: CatalogReader,
 ): Pick<BackupRun, 'Dump' | 'Checks'> {
@@ -368,7 +470,7 @@ function detailsOf(
     ...backupSettingsOf(user.service.labels),
   }))
   if (action === 'verify') {
-    const IsDump = labelled.some(({ dump }) => dump !== null)
+    const IsDump = labelled.some(isDumped)
     const Checks = labelled.flatMap((it) =>
       it.verify === null ? [] : checkOf(it, it.verify, IsDump),
     )
@@ -377,9 +479,12 @@ function detailsOf(
   // Without a task there is nothing to run the command in, and the files do not change.
   const hasTask = ({ service }: VolumeUse): boolean =>
     tasksOfService(catalog, service.id).some(
-      (task) => task.isRunnable && volumesOfTask(catalog, task).some(({ id }) => id === volume?.id),
+      (task) =>
+        task.isRunnable &&
+        (task.node === body.Mount?.Node ||
+          volumesOfTask(catalog, task).some(({ id }) => id === volume?.id)),
     )
-  const dumping = labelled.find((it) => it.dump !== null && hasTask(it))
+  const dumping = labelled.find((it) => isDumped(it) && hasTask(it))
   return dumping?.dump ? { Dump: { ServiceID: dumping.service.id, Command: dumping.dump } } : {}
 }
 

@@ -1,15 +1,18 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
+import { backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
 import { nodeById } from '../../node.ts'
-import type { BackupOverview, BackupReport, SkippedMount } from '../../responses/backups.ts'
+import type { BackupOverview, BackupReport } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
-import { classifyMounts, type ClassifiedMount, type MountClass } from '../../volumes/mounts.ts'
+import { classifyMounts } from '../../volumes/mounts.ts'
 import { isOnSharedStorage, volumesNamed } from '../../volumes/volume.ts'
 import { backupSubjectsOf, keptVolumesOf, nextBackupMs, type BackupSubject } from './coverage.ts'
+import { skippedMountsOf } from './gaps.ts'
+import { includedMountsOf, isDumped } from './included-mounts.ts'
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
+import { explainRemovedStore } from '../store-node.ts'
 import { backupTargetByName, backupTargetsOf } from '../target.ts'
 import { explainOldNode, targetsToRotate } from '../upgrade.ts'
 
@@ -26,7 +29,11 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
   )
   return [
     ...subjects.map((subject) => reportOf(subject, catalog, nowMs)),
-    ...removed.map((body) => ({ ...publicFields(body), Services: [], Status: 'removed' as const })),
+    ...removed.map((body) => ({
+      ...publicFields(body),
+      Services: [],
+      Status: body.Mount ? ('off' as const) : ('removed' as const),
+    })),
   ]
 }
 
@@ -34,13 +41,18 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
 export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
   const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
   const storedAtHome = [...Map.groupBy(covered, (it) => it.volume)].flatMap(([volume, subjects]) =>
-    volume && subjects.every(({ target }) => target.StoreNode === volume.home) ? volume.name : [],
+    volume && subjects.every(({ target }) => target.StoreNode === volume.home)
+      ? (subjects[0]?.body.Volume?.Name ?? [])
+      : [],
   )
   const hasTarget = backupTargetsOf(catalog).length > 0
   const isServed = (service: ServiceView): boolean =>
     covered.some(({ users }) => users.some((user) => user.service.id === service.id)) ||
+    includedMountsOf(service).length > 0 ||
     classifyMounts(service.body.Spec).some(
-      (it) => it.class === 'kept' && !explainSkip(catalog, service, it),
+      (it) =>
+        it.class === 'kept' &&
+        !volumesNamed(catalog, it.source).some(({ body }) => isOnSharedStorage(body)),
     )
   const unserved = servicesOf(catalog)
     .filter(
@@ -49,12 +61,20 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
     .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
   const reports = backupReportsOf(catalog, nowMs)
   const keptVolumes = keptVolumesOf(catalog).length
-  return { reports, keptVolumes, unserved, storedAtHome, toRotate: targetsToRotate(catalog) }
+  const skipped = skippedMountsOf(catalog)
+  return {
+    reports,
+    keptVolumes,
+    skipped,
+    unserved,
+    storedAtHome,
+    toRotate: targetsToRotate(catalog),
+  }
 }
 
 /** A run has the environment of a service, which readers must not see. */
 function publicFields(repository: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
-  const { Run, Labels: _, ...body } = repository
+  const { Restore, Run = Restore, Labels: _, ...body } = repository
   return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
 }
 
@@ -72,7 +92,12 @@ export function reportOf(
     ...(home && { Node: home.name }),
     ...(tooOld !== null && { Waiting: `its home ${tooOld}` }),
     Services: users.map(({ service }) => service.name),
-    ...(volume && { Method: settings.dump === null ? settings.method : 'dump' }),
+    ...(volume && {
+      Method:
+        settings.dump !== null && (users.length === 0 || users.some(isDumped))
+          ? 'dump'
+          : settings.method,
+    }),
     ...statusOf(subject, catalog, nowMs),
   }
 }
@@ -91,6 +116,8 @@ function statusOf(
     return { Status: 'failed', Problem }
   }
   if (!subject.isCovered) return { Status: 'off' }
+  const noStore = explainRemovedStore(catalog, subject.target)
+  if (noStore !== null) return { Status: 'failed', Problem: noStore }
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
   if (backup?.Error !== undefined) {
@@ -113,48 +140,4 @@ function isOverdue(subject: BackupSubject, catalog: CatalogReader, nowMs: number
   const home = subject.volume?.home ?? null
   const isBusy = Run !== undefined || repositoriesOf(catalog).some((it) => it.Run?.Node === home)
   return nowMs >= (isBusy ? followingMs : dueMs) + graceMs
-}
-
-const skipReasons: Readonly<Record<Exclude<MountClass, 'kept'>, string>> = {
-  replicated: 'several replicas use it, and each node has a copy of its own',
-  'per-node': 'each node has a copy of its own',
-  shared: 'it is on shared storage, or has another driver',
-  bind: 'it is a bind mount',
-  disposable: 'it is anonymous, a cache or in memory',
-}
-
-/** Lists the writable mounts of all services that are not backed up, each with the reason. */
-export function skippedMountsOf(catalog: CatalogReader): SkippedMount[] {
-  return servicesOf(catalog).flatMap((service) =>
-    classifyMounts(service.body.Spec, 1, service.id).flatMap((mount) => {
-      const Reason = mount.isWritable ? explainSkip(catalog, service, mount) : null
-      return Reason === null
-        ? []
-        : { Service: service.name, Mount: mount.source || mount.target, Reason }
-    }),
-  )
-}
-
-function explainSkip(
-  catalog: CatalogReader,
-  service: ServiceView,
-  mount: ClassifiedMount,
-): string | null {
-  const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
-    body.Services.includes(service.name),
-  )
-  if (mount.class === 'replicated' && volumes.some(({ home }) => home !== null)) {
-    return 'only the copy of the first replica is backed up'
-  }
-  if (mount.class !== 'kept') return skipReasons[mount.class]
-  if (volumes.some(({ body }) => isOnSharedStorage(body))) return skipReasons.shared
-  const { isOff, dump } = backupSettingsOf(service.labels)
-  if (isOff) return `it has the label ${backupLabel}=off`
-  // The dump of a database is unlikely to contain a second volume, such as one with uploads.
-  const kept = classifyMounts(service.body.Spec).filter(
-    (it) => it.class === 'kept' && it.isWritable,
-  )
-  return dump !== null && kept.length > 1
-    ? `${backupLabel}.dump is stored in place of its files`
-    : null
 }

@@ -11,8 +11,10 @@ import { toJson } from '#model/catalog-object.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
+import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
 import {
+  bindScratchRoot,
   runFault,
   scratchRoot,
   type BackupContext,
@@ -63,7 +65,9 @@ export class BackupRunner implements AsyncDisposable {
     const { node, catalog, self } = this.#deps
     // A catalog from the disk may have runs that ended long ago.
     if (!node.isCurrent) return
-    const items = repositoriesOf(catalog()).filter((it): it is RunItem => it.Run?.Node === self)
+    const items = repositoriesOf(catalog())
+      .map((it) => (it.Restore ? { ...it, Run: it.Restore } : it))
+      .filter((it): it is RunItem => it.Run?.Node === self)
     const wanted = Map.groupBy(items, (it) =>
       it.Run.Pruning ? runRecordKey(it.Run, it) : it.Run.ID,
     )
@@ -139,6 +143,7 @@ export class BackupRunner implements AsyncDisposable {
     try {
       await engine.cleanUp()
       const dataRoot = await engine.volumes.dataRoot()
+      await removeTree(bindScratchRoot(dataRoot))
       for (const entry of await readdir(join(dataRoot, 'volumes'), { withFileTypes: true })) {
         if (entry.isDirectory()) await removeTree(scratchRoot(dataRoot, entry.name))
       }
@@ -152,7 +157,12 @@ async function performStep(
   items: readonly RunItem[],
   context: BackupContext,
 ): Promise<ReadonlyMap<RunItem, StepResult | Error>> {
-  const [{ Run }] = items as [RunItem]
+  const [first] = items as [RunItem]
+  const { Run, Restore } = first
+  if (Restore !== undefined) {
+    await restoreMount(first, Restore, context)
+    return new Map([[first, { Result: 'succeeded' }]])
+  }
   // Such a leader would record a success without listing the backup.
   if (Run.Folder === undefined) {
     throw runFault('backups on this node wait until the leader is upgraded', 'upgrade all managers')

@@ -19,15 +19,17 @@ export async function pruneBackups(
 }
 
 async function prune(item: RunItem, context: BackupContext): Promise<RunResult> {
-  const { Folder: current = item.Name } = item.Run
+  const { Folder: current = item.Name, Pruning: { Upload, IsReadOnly } = {} } = item.Run
   const errors = new Map<string, unknown>()
   const snapshots: TargetSnapshot[] = []
+  const existing = new Set<string>()
   for (const folder of new Set([current, ...foldersOf(item), ...(item.RecoveredFolders ?? [])])) {
     try {
       const listed = await context.open(item, folder).snapshots()
+      existing.add(folder)
       for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
     } catch (error) {
-      if (folder === current) return unconfirmed(item, error)
+      if (folder === current && Upload === undefined) return unconfirmed(item, error)
       if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
     }
   }
@@ -35,12 +37,20 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId)
   const Found = errors.size === 0 ? plan.found : undefined
   const removed: string[] = []
-  for (const [folder, expired] of Map.groupBy(plan.forget, (it) => it.folder)) {
+  const byFolder = Map.groupBy(plan.forget, (it) => it.folder)
+  // The upload has left data that no snapshot uses.
+  if (Upload === 'full' && existing.has(current)) {
+    byFolder.getOrInsert(current, [])
+  }
+  for (const [folder, expired] of IsReadOnly ? [] : byFolder) {
     const restic = context.open(item, folder)
     try {
-      // The current folder's stale locks were removed before the backup.
-      if (folder !== current) await restic.prepare()
-      await restic.forget(expired.map(({ id }) => id))
+      // The current folder's stale locks were removed before the backup, but a failed upload may leave one.
+      if (folder !== current || Upload !== undefined) await restic.prepare()
+      await restic.forget(
+        expired.map(({ id }) => id),
+        Upload === 'full',
+      )
       removed.push(...expired.map(({ id }) => id.slice(0, 8)))
     } catch (error) {
       // A manager that died during the previous run has left its lock, which expires within 30 minutes.
@@ -50,6 +60,11 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
     }
   }
   const Removed = [...removed, ...plan.dropped].slice(0, maxRemovedBackups)
+  if (Upload !== undefined) {
+    const [cause] = errors.values()
+    const Error = errors.size > 0 && `no room could be made: ${describeFault(cause)}`
+    return { Result: 'failed', Removed, ...(Error && { Error }) }
+  }
   if (!plan.isConfirmed) {
     return { Result: 'failed', Error: 'the target does not have the reported snapshot', Removed }
   }

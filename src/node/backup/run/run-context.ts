@@ -1,6 +1,7 @@
 // What the steps of a run share.
+import { createHash } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
@@ -77,9 +78,18 @@ export const stepDeadline = (
     runFault(`${step} did not end within ${limitMs / 60_000} minutes`),
   )
 
-/** The folder beside a volume's data that holds the scratch folders of runs. */
-export const scratchRoot = (dataRoot: string, volume: string): string =>
-  join(volumePaths(dataRoot, volume).directory, 'backup')
+/** The folder that holds the scratch folders of all bind mounts. */
+export const bindScratchRoot = (dataRoot: string): string => join(dataRoot, 'meshd-backup')
+
+/**
+ * The folder that holds the scratch folders of runs. That of a volume is beside its data.
+ *
+ * @param source - The name of a volume, or the path of a bind mount.
+ */
+export const scratchRoot = (dataRoot: string, source: string): string =>
+  source.startsWith('/')
+    ? join(bindScratchRoot(dataRoot), createHash('sha256').update(source).digest('hex'))
+    : join(volumePaths(dataRoot, source).directory, 'backup')
 
 /** Creates an empty folder on the disk of a volume. It is removed at the end of the run. */
 export async function createScratch(
@@ -92,6 +102,7 @@ export async function createScratch(
   await remove()
   context.scope.defer(remove)
   // With `userns-remap`, an unprivileged user mounts a trial restore.
+  if (volume.startsWith('/')) await mkdir(dirname(root), { mode: 0o711, recursive: true })
   await mkdir(root, { mode: 0o711 })
   await mkdir(join(root, name), { mode: 0o700 })
   return join(root, name)

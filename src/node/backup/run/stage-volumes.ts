@@ -1,7 +1,8 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
-import { open } from 'node:fs/promises'
-import { join } from 'node:path'
+import { open, opendir } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { sleep } from '#mesh/base/clock.ts'
+import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
@@ -10,6 +11,7 @@ import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
+import { folderOfMount } from './node-mounts.ts'
 import {
   createScratch,
   emptyFault,
@@ -24,7 +26,8 @@ import { maxPauseMs } from './volume-engine.ts'
 /** What restic reads: the entry `name` of the folder `parent`. */
 export interface StagedData {
   readonly parent: string
-  readonly name: '_data' | 'dump'
+  /** `_data` or `dump`. The live folder of a bind mount has its own name. */
+  readonly name: string
   /** These are the volume's own files. In a copy, times and inodes do not show what has changed. */
   readonly isLive?: true
 }
@@ -32,7 +35,7 @@ export interface StagedData {
 interface VolumeSource {
   readonly item: RunItem
   readonly volume: VolumeView
-  /** `volumes/NAME`. */
+  /** `volumes/NAME`, or for a bind mount the engine's data root. Its disk takes the copy. */
   readonly directory: string
   /** The folder with the files. */
   readonly data: string
@@ -77,6 +80,13 @@ export async function stageVolumes(
 
 /** Another volume of the same name, or an outdated copy, must not enter the repository. */
 async function findSource(item: RunItem, context: BackupContext): Promise<VolumeSource> {
+  if (item.Mount !== undefined) {
+    const { Source } = item.Mount
+    const root = await requireEngine(context).volumes.dataRoot()
+    const directory = Source.startsWith('/') ? root : volumePaths(root, Source).directory
+    const data = await folderOfMount(Source, context)
+    return { item, volume: volumeOfMount(item.Mount), directory, data }
+  }
   const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
   if (volume?.home !== context.self) throw runFault('this node is not the home of the volume')
   const paths = volumePaths(await requireEngine(context).volumes.dataRoot(), volume.name)
@@ -102,12 +112,17 @@ async function stageAlone(
 ): Promise<StagedData | null> {
   const { item, directory, data } = source
   if (item.Run.Dump !== undefined) return writeDump(source, item.Run.Dump, context)
-  await requireFiles(data, context)
+  await requireFiles(source, data, context)
+  if (methodOf(source) === 'live' && item.Mount?.Source.startsWith('/')) {
+    return { parent: dirname(data), name: basename(data), isLive: true }
+  }
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
   const top = join(directory, '_data')
   const isLive =
-    methodOf(source) === 'live' && (await isRealFolder(top)) && (await hasFiles(top, context))
+    methodOf(source) === 'live' &&
+    (await isRealFolder(top)) &&
+    (top === data || (await hasFiles(top, context)))
   return isLive ? { parent: directory, name: '_data', isLive } : null
 }
 
@@ -123,11 +138,25 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
   return isFound
 }
 
-async function requireFiles(folder: string, context: BackupContext): Promise<void> {
+async function hasEntries(folder: string): Promise<boolean> {
+  for await (const { name } of await opendir(folder)) if (name !== 'lost+found') return true
+  return false
+}
+
+/**
+ * Only a folder that has lost its files is an error. The catalog also takes empty folders for data, so
+ * with those the backups alone decide.
+ */
+async function requireFiles(
+  { item, volume }: VolumeSource,
+  folder: string,
+  context: BackupContext,
+): Promise<void> {
   if (await hasFiles(folder, context)) return
+  if (item.Run.MayBeEmpty && (!volume.body.HasHadData || (await hasEntries(folder)))) return
   throw emptyFault(
-    'the volume is empty, so no backup was stored',
-    'restore it if it had data; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off',
+    'the volume had data and is now empty, so no backup was stored',
+    'restore it; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off',
   )
 }
 
@@ -138,6 +167,13 @@ async function copyTogether(
   const staged = new Map<RunItem, StagedData>()
   const [first] = sources
   if (first === undefined) return staged
+  const isStopping = sources.some((source) => methodOf(source) === 'stop')
+  if (isStopping && sources.every(({ item }) => item.Mount !== undefined)) {
+    throw runFault(
+      'the method stop needs a kept volume',
+      'set mesh.backup.method=pause, or mesh.backup.dump',
+    )
+  }
   let bytes = 0
   for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
   await requireSpace(
@@ -155,9 +191,10 @@ async function copyTogether(
   const finish = async (signal: AbortSignal): Promise<void> => {
     for (const copy of copies) await copy.finish(signal)
   }
-  const isStopping = sources.some((source) => methodOf(source) === 'stop')
   await (isStopping ? whileStopped : whilePaused)(sources, finish, context)
-  for (const { parent, name } of staged.values()) await requireFiles(join(parent, name), context)
+  for (const source of sources) {
+    await requireFiles(source, join(staged.get(source.item)?.parent ?? '', '_data'), context)
+  }
   return staged
 }
 
@@ -211,16 +248,23 @@ async function whileStopped(
   context: BackupContext,
 ): Promise<void> {
   using scope = new DisposableStack()
-  scope.use(context.requestStop(sources.map(({ item }) => item)))
+  const kept = sources.filter(({ item }) => item.Mount === undefined)
+  scope.use(context.requestStop(kept.map(({ item }) => item)))
   const isStopped = async (): Promise<true | undefined> => {
-    const volumes = sources.map(({ volume }) => volumeById(context.catalog(), volume.id))
+    const volumes = kept.map(({ volume }) => volumeById(context.catalog(), volume.id))
     if (!volumes.every((volume) => volume !== undefined && isHeld(volume))) return undefined
-    return (await writersOf(sources, context)).length === 0 || undefined
+    return (await writersOf(kept, context)).length === 0 || undefined
   }
   await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
   using limit = stepDeadline(context, maxStopWaitMs, 'the copy of the stopped volume')
   await finish(limit.signal)
   if (!(await isStopped())) throw runFault('a task was started during the copy')
+  const [writer] = kept.length < sources.length ? await writersOf(sources, context) : []
+  if (writer)
+    throw runFault(
+      `${writer.name} has no kept volume, so it was not stopped`,
+      'set mesh.backup.method=pause',
+    )
 }
 
 async function poll<T>(
@@ -252,7 +296,8 @@ async function writeDump(
     task.serviceId === ServiceID &&
     task.isRunnable &&
     task.state === 'running' &&
-    volumesOfTask(context.catalog(), task).some(({ id }) => id === volume.id)
+    (item.Mount !== undefined ||
+      volumesOfTask(context.catalog(), task).some(({ id }) => id === volume.id))
   const task = await poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
     tasksOfNode(context.catalog(), context.self).find(isUsable),
   )

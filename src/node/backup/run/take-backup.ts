@@ -1,40 +1,74 @@
 // The first step of a backup: stores one snapshot for each repository of a run.
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
-import type { StoredSnapshot } from '#model/backup/run-record.ts'
+import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
+import { findFullError, fullFault } from '../full-target.ts'
 import type { Restic } from '../restic.ts'
 import { requireEngine, type BackupContext, type RunItem } from './run-context.ts'
 import { stageVolumes, type StagedData } from './stage-volumes.ts'
 
+type BackupResult = StoredSnapshot | RunResult | Error
+
 /**
- * Backs up the repositories of one run.
+ * Backs up the repositories of one run. Each volume is staged once for all targets, and a target fails
+ * alone. No task is paused unless a target is ready for its data.
  *
  * @returns For each item, its result or the error.
- * @throws MeshError if a repository cannot be opened. No task has been paused then.
  */
 export async function takeBackups(
   items: readonly RunItem[],
   context: BackupContext,
-): Promise<Map<RunItem, StoredSnapshot | Error>> {
-  const opened = items.map((item) => [item, context.open(item)] as const)
-  for (const [, restic] of opened) await restic.prepare()
-  const staged = await stageVolumes(
-    items.filter(({ Volume }) => Volume !== undefined),
-    context,
-  )
+): Promise<Map<RunItem, BackupResult>> {
+  const results = new Map<RunItem, BackupResult>()
+  const opened = new Map<RunItem, Restic>()
+  const targets = [...Map.groupBy(items, ({ Target }) => Target).values()]
+  const prepare = async (ofTarget: readonly RunItem[]): Promise<void> => {
+    try {
+      const all = ofTarget.map((item) => [item, context.open(item)] as const)
+      for (const [, restic] of all) await restic.prepare()
+      for (const [item, restic] of all) opened.set(item, restic)
+    } catch (error) {
+      for (const item of ofTarget) results.set(item, uploadFailure(item, describeFault(error)))
+    }
+  }
+  await Promise.all(targets.map(prepare))
+  const ready = items.filter((item) => opened.has(item) && item.Volume !== undefined)
+  const byVolume = new Map(ready.map((item) => [item.Volume?.ID, item]))
+  const staged = await stageVolumes([...byVolume.values()], context)
   // One time for all, so that `--at` selects the backups that were copied together.
   const timeMs = context.clock.nowMs()
-  const results = new Map<RunItem, StoredSnapshot | Error>()
-  for (const [item, restic] of opened) {
-    const data = staged.get(item)
-    results.set(
-      item,
-      data instanceof Error
-        ? data
-        : await store(item, restic, data, timeMs, context).catch((error: Error) => error),
-    )
+  const upload = async (ofTarget: readonly RunItem[]): Promise<void> => {
+    for (const item of ofTarget) {
+      const restic = opened.get(item)
+      if (restic === undefined) return
+      const data = staged.get(byVolume.get(item.Volume?.ID) ?? item)
+      const explain = (error: unknown) => explainUpload(item, restic, error)
+      results.set(
+        item,
+        data instanceof Error
+          ? data
+          : await store(item, restic, data, timeMs, context).catch(explain),
+      )
+    }
   }
+  await Promise.all(targets.map(upload))
   return results
+}
+
+function uploadFailure({ Target }: RunItem, text: string): RunResult {
+  return findFullError(text) === null
+    ? { Result: 'failed', Error: text, Upload: 'failed' }
+    : { Result: 'failed', Error: describeFault(fullFault(Target, text)), Upload: 'full' }
+}
+
+/** restic sees only a broken stream if a store or a manager has cut the upload for lack of space. */
+async function explainUpload(item: RunItem, restic: Restic, error: unknown): Promise<RunResult> {
+  const refusal = await restic.requireCapacity().then(() => '', describeFault)
+  const isFull = findFullError(refusal) !== null
+  // Only this node can tell that the lock of its own restic is stale.
+  if (isFull) await restic.prepare().catch(() => {})
+  return uploadFailure(item, isFull ? refusal : describeFault(error))
 }
 
 /** @param data - Absent for the cluster's state. */
@@ -60,8 +94,11 @@ async function store(
   return { Result: 'stored', ...stored, ...(error !== undefined && { Error: error }) }
 }
 
-async function contentTags({ name }: StagedData, context: BackupContext): Promise<string[]> {
-  if (name === 'dump') return [dumpTag]
+async function contentTags(
+  { name, isLive }: StagedData,
+  context: BackupContext,
+): Promise<string[]> {
+  if (name === 'dump' && !isLive) return [dumpTag]
   // With `userns-remap`, the owners on disk are shifted by these ids.
   const idRange = idRangeOf(await requireEngine(context).volumes.dataRoot())
   return idRange === '' ? [] : [`userns=${idRange}`]

@@ -64,10 +64,13 @@ async function restore(
     state.check(await restic.readFile(backup.ID, state.name, state.maxBytes))
     return []
   }
-  const scratch = await createScratch(context, item.Volume.Name, 'restored')
+  const scratch = await createScratch(context, item.Mount?.Source ?? item.Volume.Name, 'restored')
   await requireSpace(scratch, backup.Bytes ?? (await restic.sizeOf(backup.ID)), 'the trial restore')
   await restic.restore(backup.ID, scratch)
-  if ((await restoredEntryOf(scratch, backup.ID)) !== (backup.IsDump ? 'dump' : '_data'))
+  if (
+    (await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)) !==
+    (backup.IsDump ? 'dump' : '_data')
+  )
     throw runFault(`backup ${backup.ID} does not hold what was recorded for it`)
   // The check of a dump mounts this folder, and may run as any user.
   await chmod(scratch, 0o777)

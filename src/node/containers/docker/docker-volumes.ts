@@ -59,16 +59,25 @@ export class DockerVolumes implements EngineVolumes {
   }
 
   async usersOf(names: readonly string[]): Promise<readonly VolumeUser[]> {
-    const filters = { volume: [...names] }
+    const paths = names.filter((name) => name.startsWith('/'))
+    const isWanted = ({
+      Name = '',
+      Type,
+      Source,
+    }: Docker.ContainerInfo['Mounts'][number]): boolean =>
+      names.includes(Name) ||
+      (Type === 'bind' && paths.some((it) => `${Source}/`.startsWith(`${it}/`)))
+    const filters = paths.length > 0 ? {} : { volume: [...names] }
     const running = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ filters, abortSignal }),
     )
-    return running.map((container) => ({
+    const users = paths.length > 0 ? running.filter(({ Mounts }) => Mounts.some(isWanted)) : running
+    return users.map((container) => ({
       id: container.Id,
       name: container.Names[0]?.slice(1) ?? '',
       taskId: container.Labels['com.docker.swarm.task.id'] ?? '',
       isOwnTask: isOwnedBy(container, this.#owner),
-      isWriter: container.Mounts.some(({ Name = '', RW }) => RW && names.includes(Name)),
+      isWriter: container.Mounts.some((mount) => mount.RW && isWanted(mount)),
       isPaused: container.State === 'paused',
       isStarting: container.Status.includes('health: starting'),
     }))

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { grantedPassword } from '#model/backup/access.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
-import { skippedMountsOf } from '#model/backup/planning/status.ts'
+import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import type { RunRecord } from '#model/backup/run-record.ts'
 import { nameClaim } from '#model/catalog-object.ts'
@@ -256,6 +256,7 @@ describe('doctor', () => {
     const cluster = backedUp({ 'mesh.backup': '@hourly' })
     cluster.putService('bound', ['/srv'], { 'mesh.backup.dump': 'dump' })
     assert.deepEqual(findingsOf(cluster), [
+      'warning: no backup holds /srv of service bound: it is a bind mount',
       'warning: the mesh.backup labels of bound have no effect',
     ])
     cluster.remove('backup-target', 'offsite')
@@ -276,13 +277,7 @@ describe('what is backed up', () => {
     cluster.putService('db', ['data', '/etc/db'], { 'mesh.backup': 'off' })
     cluster.putService('reader', ['data:ro'])
     assert.equal(cluster.report('data').Status, 'off')
-    const skipped = skippedMountsOf(cluster.catalog).map(
-      ({ Mount, Reason }) => `${Mount}: ${Reason}`,
-    )
-    assert.deepEqual(skipped, [
-      'data: it has the label mesh.backup=off',
-      '/etc/db: it is a bind mount',
-    ])
+    assert.deepEqual(skippedMountsOf(cluster.catalog), [])
     cluster.putService('writer', ['data'])
     assert.equal(cluster.report('data').Status, 'ok')
   })
@@ -471,7 +466,7 @@ describe('the pruning after a backup', () => {
     assert.equal(cluster.report('data').Problem, 'a file is unreadable')
   })
 
-  test('leaves a manager that is lost, and gives way to a restore with the new backup listed', () => {
+  test('leaves a manager that is lost, and only confirms the snapshot while a restore reads', () => {
     const cluster = pruning()
     const body = cluster.repository('data')
     const Run = { ...body.Run, Node: cluster.node(2) }
@@ -484,7 +479,9 @@ describe('the pruning after a backup', () => {
       Transfer: transferTo(cluster, 1, { Kind: 'backup', ...source }),
     })
     cluster.settle()
-    assert.deepEqual([cluster.running, idsOf(cluster)[0]], [[], 'new'])
+    assert.deepEqual(cluster.repository('data').Run?.Pruning, { IsReadOnly: true })
+    cluster.reportRun('data', { Result: 'failed', Error: 'no such snapshot', Removed: ['new'] })
+    assert.deepEqual([cluster.running, idsOf(cluster).includes('new')], [[], false])
   })
 
   test('lists the backups of a lost cluster once', () => {

@@ -1,6 +1,6 @@
 // The backups of volumes and of the cluster's state.
 import type { JSX } from 'preact'
-import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import type { BackupReport, BackupStatus, SkippedMount } from '#model/responses/backups.ts'
 import { formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
@@ -40,8 +40,9 @@ export function BackupNotices(): JSX.Element {
 
 const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
 
-/** The table of all repositories. Those with a problem come first. */
+/** The table of all repositories. Those with a problem come first. The mounts that no backup holds follow. */
 export function BackupPanel(): JSX.Element {
+  const gaps = usePolled<readonly SkippedMount[]>('/mesh/backups/gaps', 5000).data ?? []
   return (
     <Panel title="Backups">
       <Loaded from={useBackups()} what="the backups">
@@ -61,9 +62,32 @@ export function BackupPanel(): JSX.Element {
           )
         }
       </Loaded>
+      {gaps.length > 0 && (
+        <Table
+          label="Mounts without a backup"
+          columns={gapColumns}
+          rows={gaps}
+          keyOf={({ Service, Mount }) => `${Service}/${Mount}`}
+        />
+      )}
     </Panel>
   )
 }
+
+const gapColumns: TableColumn<SkippedMount>[] = [
+  { title: 'Not backed up', class: 'wrap', cell: ({ Mount }) => <b>{Mount}</b> },
+  { title: 'Service', cell: ({ Service }) => Service },
+  {
+    title: 'Reason',
+    class: 'wrap',
+    cell: ({ Reason, Remedy }) => (
+      <>
+        {Reason}
+        <div class="note">{Remedy}</div>
+      </>
+    ),
+  },
+]
 
 const keyOf = ({ Target, Name }: BackupReport): string => `${Target}/${Name}`
 

@@ -1,0 +1,71 @@
+// `volume restore` for a bind mount or a per-node volume that `mesh.backup.include` lists.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import type { ChosenBackup, MountRestorePlan } from '#model/responses/recovery.ts'
+import { waitForRun } from '../backup/backups.ts'
+import { parseBackupTime } from '../flags/backup-time.ts'
+import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
+import { confirm, printWarnings, type Session } from '../session/session.ts'
+
+interface MountRestoreFlags {
+  readonly from?: string
+  readonly at?: string
+  readonly as?: string
+  readonly node?: string
+  readonly target?: string
+  readonly empty?: boolean
+  readonly yes?: boolean
+}
+
+/**
+ * Restores the included mount `SOURCE@NODE`, or `SOURCE` if only one node has backups of it.
+ *
+ * @returns False if the reference names none, or also names a kept volume.
+ * @throws CommandError if the operator does not confirm, or the restore fails.
+ */
+export async function restoreMount(
+  session: Session,
+  reference: string,
+  flags: MountRestoreFlags,
+  describeBackup: (backup: ChosenBackup, now: string) => string,
+): Promise<boolean> {
+  const { client, io } = session
+  const all = await client.backups.list()
+  const reports = all.filter(({ Volume, Mount, Node, Status }) =>
+    Mount === undefined
+      ? Status !== 'removed' && [Volume?.Name, `${Volume?.Name}@${Node}`].includes(reference)
+      : [Volume?.Name, Mount.Source].includes(reference),
+  )
+  const [Name, ...others] = new Set(reports.flatMap(({ Volume }) => Volume?.Name ?? []))
+  if (Name === undefined || reports.some(({ Mount }) => Mount === undefined)) return false
+  if (others.length > 0) {
+    throw usageError(
+      `several nodes have backups of ${reference}; write ${[Name, ...others].join(' or ')}`,
+    )
+  }
+  if (flags.empty) throw usageError(`${Name} is no kept volume, so it has only backups`)
+  const At = parseBackupTime(flags.from ?? flags.at, io.nowMs())
+  const request = { Name, At, Target: flags.target, As: flags.as, Node: flags.node }
+  const plan = await client.recovery.restoreMount(request)
+  io.out(`${describeBackup(plan.Backup, plan.Now)}\n${describeEffect(plan, flags)}\n`)
+  printWarnings(session, plan)
+  if (flags.yes !== true) await confirm(session, 'Continue?')
+  const { Snapshot, Target } = plan.Backup
+  const confirmed = { At: Snapshot, Target, Node: plan.NodeID, IsConfirmed: true }
+  const [before] = await client.backups.list({ name: plan.Repository, target: Target })
+  if (before === undefined) throw usageError(`target ${Target} was removed`)
+  await client.recovery.restoreMount({ ...request, ...confirmed })
+  const [, outcome] = await waitForRun(session, before, 'restore')
+  if (outcome?.Result !== 'succeeded') {
+    const [why, hint] = splitRemedy(outcome?.Error ?? 'its target was removed')
+    throw new CommandError(exitCodes.error, { what: `the restore of ${Name} failed`, why, hint })
+  }
+  io.out(`Restored ${plan.Into} on ${plan.Node}.\n`)
+  return true
+}
+
+function describeEffect({ Into, Node }: MountRestorePlan, { as }: MountRestoreFlags): string {
+  if (as !== undefined) return `It is restored into the new volume ${Into} on ${Node}.`
+  if (Into.startsWith('/'))
+    return `It is restored into ${Into} on ${Node}, which must be an empty folder.`
+  return `It replaces the data of volume ${Into} on ${Node}, which stays there as kept-TIME.`
+}

@@ -1,0 +1,180 @@
+// The bind mounts and per-node volumes that `mesh.backup.include` adds to the backups. Their paths come
+// from the specs, and their nodes from the tasks that the leader has assigned.
+import { hash32 } from '#mesh/base/hash.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../../catalog-object.ts'
+import { expandTemplate } from '../../container-template.ts'
+import { backupSettingsOf, trimPath } from '../../labels/backup-labels.ts'
+import { nodeById, type NodeView } from '../../node.ts'
+import { servicesOf, type ServiceView } from '../../service.ts'
+import { endedAtMs, runningAtMs, tasksOfService, type TaskView } from '../../task.ts'
+import {
+  classifyMounts,
+  classifyTaskMounts,
+  volumeNamePattern,
+  writesData,
+  type ClassifiedMount,
+} from '../../volumes/mounts.ts'
+import type { VolumeUse } from '../../volumes/users.ts'
+import { buildVolumeView, volumesNamed, type VolumeView } from '../../volumes/volume.ts'
+import { repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
+
+/** One path or volume on one node. */
+export interface IncludedMount {
+  readonly mount: NodeMount
+  /** `SOURCE@NODE`. */
+  readonly title: string
+  /** See `volumeOfMount`. */
+  readonly volume: VolumeView
+  readonly users: readonly VolumeUse[]
+  /** When a task last used it. Infinity while one does, and 0 if the catalog has none. */
+  readonly usedAtMs: number
+  /** One of its services has no task anywhere, as a stopped service or a job between its runs. */
+  readonly isIdle: boolean
+}
+
+/** Bounds the work for a source with `{{.Task.Slot}}`. */
+const maxExpandedSlots = 1000
+
+/** Whether `mesh.backup.include` names a mount of its service. */
+export function isIncluded({ service, mount }: VolumeUse): boolean {
+  const { include, isOff } = backupSettingsOf(service.labels)
+  return !isOff && (include === 'all' || include.includes(trimPath(mount.target)))
+}
+
+/** Whether a mount is backed up only if `mesh.backup.include` names it. */
+export const needsInclusion = (mount: ClassifiedMount): boolean =>
+  writesData(mount) &&
+  ['bind', 'per-node', 'replicated'].includes(mount.class) &&
+  !/^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(mount.source)
+
+/** The included mounts of all slots of a service. A source that depends on the node is still a template. */
+export const includedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
+  (service: ServiceView) => {
+    const { id, body, mode, labels } = service
+    if (backupSettingsOf(labels).include.length === 0) return []
+    const ofSlot = (slot: number): ClassifiedMount[] =>
+      classifyMounts(body.Spec, slot, id).filter(
+        (mount) => needsInclusion(mount) && isIncluded({ service, mount }),
+      )
+    const all = ofSlot(mode.kind === 'global' || mode.kind === 'global-job' ? 0 : 1)
+    const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
+    for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
+      all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
+    }
+    return all
+  },
+)
+
+/** Returns the path or the volume that a mount has on a node, or null if it has neither. */
+export function sourceOnNode(
+  { service, mount }: VolumeUse,
+  node: NodeView,
+  slot = 0,
+): string | null {
+  const { Hostname, Platform } = node.body.Description
+  const expanded = expandTemplate(mount.source, {
+    Service: { ID: service.id, Name: service.name, Labels: service.labels },
+    Node: { ID: node.id, Hostname, Platform },
+    Task: { ID: '', Name: '', Slot: String(slot) },
+  })
+  if (expanded.kind !== 'text') return null
+  const { text } = expanded
+  const isValid = mount.class === 'bind' ? text.startsWith('/') : volumeNamePattern.test(text)
+  return isValid ? trimPath(text) : null
+}
+
+/** Describes a mount as a volume whose home is its node, and whose name is its source. It is never stored. */
+export function volumeOfMount({ Node, Source }: NodeMount, createdAtMs = 0): VolumeView {
+  const id = `${Node}-${hash32(Source).toString(16).padStart(8, '0')}`
+  const object = { id, version: 0, createdAtMs, updatedAtMs: 0 }
+  return buildVolumeView(object, { Name: Source, Home: Node, Epoch: 1, Services: [] })
+}
+
+/** The name of a mount's repository. It has the id of the node, so that no other node gets its password. */
+export const mountRepositoryName = ({ name, id }: VolumeView): string =>
+  `mount-${name
+    .replace(/^\//, '')
+    .replaceAll(/[^\w-]/g, '_')
+    .slice(-60)}-${id}`
+
+const hasRun = (task: TaskView): boolean =>
+  task.state === 'running' || task.state === 'complete' || runningAtMs(task) !== null
+
+interface MountObservation extends VolumeUse {
+  readonly node: NodeView
+  readonly source: string
+  readonly task?: TaskView
+  readonly isIdle: boolean
+}
+
+function observationsOf(catalog: CatalogReader, service: ServiceView): MountObservation[] {
+  const mounts = includedMountsOf(service)
+  if (mounts.length === 0) return []
+  const tasks = tasksOfService(catalog, service.id)
+  const isIdle = !tasks.some((task) => task.isRunnable && task.state === 'running')
+  const ofTasks = tasks.filter(hasRun).flatMap((task) => {
+    const node = nodeById(catalog, task.node ?? '')
+    const own = classifyTaskMounts(task, service).map(({ source }) => source)
+    return mounts.flatMap((mount) => {
+      const source =
+        node && own.includes(mount.source) && sourceOnNode({ service, mount }, node, task.slot)
+      return node && source ? { service, mount, node, source, task, isIdle } : []
+    })
+  })
+  // The catalog forgets the tasks of a stopped service.
+  const known = isIdle ? repositoriesOf(catalog).flatMap(({ Mount }) => Mount ?? []) : []
+  const ofRepositories = known.flatMap(({ Node, Source: source }) => {
+    const node = nodeById(catalog, Node)
+    const mount = node && mounts.find((it) => sourceOnNode({ service, mount: it }, node) === source)
+    return node && mount ? { service, mount, node, source, isIdle } : []
+  })
+  return [...ofTasks, ...ofRepositories]
+}
+
+/** Lists the included mounts of all nodes. It leaves out a kept volume on its home. */
+export function includedMountsIn(catalog: CatalogReader): IncludedMount[] {
+  const observations = servicesOf(catalog)
+    .flatMap((service) => observationsOf(catalog, service))
+    .filter(({ node, source }) => !volumesNamed(catalog, source).some((it) => it.home === node.id))
+    .toSorted((left, right) => (left.service.name < right.service.name ? -1 : 1))
+  return [...Map.groupBy(observations, (it) => `${it.node.id} ${it.source}`).values()].map(
+    (all) => {
+      const [{ node, source }] = all as [MountObservation]
+      const tasks = all.flatMap(({ task }) => task ?? [])
+      const mount = { Node: node.id, Source: source }
+      const users = new Map(all.map((it) => [it.service, { service: it.service, mount: it.mount }]))
+      return {
+        mount,
+        title: `${source}@${node.name}`,
+        volume: volumeOfMount(mount, tasks[0]?.createdAtMs),
+        users: [...users.values()],
+        usedAtMs: Math.max(0, ...tasks.map((task) => (task.hasEnded ? endedAtMs(task) : Infinity))),
+        isIdle: all.some(({ isIdle }) => isIdle),
+      }
+    },
+  )
+}
+
+/**
+ * Whether a mount still gets backups on one target. When its service has gone to other nodes, they end
+ * with the first good one after its last task.
+ */
+export function isInUse(
+  { usedAtMs, isIdle }: IncludedMount,
+  { Outcomes: { backup }, NextAtMs, Run }: BackupRepository,
+): boolean {
+  const savedAtMs = backup?.Result === 'succeeded' ? backup.EndedAtMs : 0
+  return usedAtMs > savedAtMs || Run !== undefined || (isIdle && NextAtMs !== undefined)
+}
+
+/**
+ * Whether `mesh.backup.dump` is stored in place of a mount's files. If the service writes to a kept
+ * volume that is not included, the dump belongs to that one, and the included mounts keep their files.
+ */
+export function isDumped({ service, mount }: VolumeUse): boolean {
+  if (backupSettingsOf(service.labels).dump === null) return false
+  const takesDump = (it: ClassifiedMount): boolean =>
+    it.class === 'kept' && it.isWritable && !isIncluded({ service, mount: it })
+  return !isIncluded({ service, mount }) || !classifyMounts(service.body.Spec).some(takesDump)
+}

@@ -1,0 +1,30 @@
+// Recognizes a target that has no room. Neither restic nor rclone has an exit code for that.
+import { MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+
+const signs = [
+  // A disk, and the store of a `node:` target.
+  /no space left on device|disk quota exceeded|is nearly full/i,
+  // MinIO, Ceph and Backblaze.
+  /XMinioStorageFull|minimum free (?:disk|drive) threshold|Insufficient Storage|quota ?exceeded|storage cap exceeded/i,
+  // Version 3 of SFTP has no status for a full disk. OpenSSH answers such a write with this one.
+  /(?:Write|ReadFrom)[^\n;]*SSH_FX_FAILURE/,
+]
+
+/** The files that restic writes on its own node. */
+const localFile = /restic-temp-pack|restic-cache/
+
+const isFull = (line: string): boolean =>
+  !localFile.test(line) && signs.some((sign) => sign.test(line))
+
+/** Returns the line of an error output which says that the target has no room, or null. */
+export function findFullError(errors: string): string | null {
+  return errors.split('\n').find(isFull) ?? null
+}
+
+/** Creates the error of a backup for which a target has no room. */
+export const fullFault = (target: string, text: string): MeshError =>
+  new MeshError({
+    code: 'backup/failed',
+    reason: `target ${target} is full: ${splitRemedy(text)[0]}`,
+    hint: 'give it more space, lower mesh.backup.keep, or delete the folders of removed volumes there',
+  })
