@@ -157,7 +157,7 @@ groups:
           )
         labels: { severity: critical }
         annotations:
-          summary: The backup of {{ $labels.volume }} on {{ $labels.target }} failed or was empty.
+          summary: The backup of {{ $labels.volume }} on {{ $labels.target }} failed, was empty or has shrunk.
           description: '`meshctl backup ls` says why.'
 
       - alert: MeshdBackupOverdue

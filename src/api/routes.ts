@@ -4,6 +4,7 @@ import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
 import { listBackups, listGaps, requestRun } from './backup/backups.ts'
+import { sendProgramProblems } from './backup/programs.ts'
 import { addTarget, listTargets, removeTarget, updateTarget } from './backup/targets.ts'
 import { reinitSwarm, rejectJoin } from './cluster/join-request.ts'
 import {
@@ -149,6 +150,7 @@ const table: readonly Row[] = [
   ['GET', '/mesh/traffic/self', 'admin', 'no-audit', reportTraffic],
   ['POST', '/mesh/traffic/wake/{}', 'admin', 'audit', wakeService],
   ['GET', '/mesh/doctor', 'reader', 'no-audit', doctorHandlers.report],
+  ['GET', '/mesh/programs/self', 'admin', 'no-audit', sendProgramProblems],
   ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
   ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],
   ['GET', '/mesh/debug/nodes/{}', 'admin', 'audit', doctorHandlers.nodeFiles],

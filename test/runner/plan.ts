@@ -242,6 +242,7 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 /** Long files that run only in the whole long tier, such as every night, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/backup/recovery.test.ts': 'it takes several minutes',
+  'test/long/backup/versions.test.ts': 'it needs three Debian suites, and takes minutes',
   'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',

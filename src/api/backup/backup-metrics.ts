@@ -1,6 +1,6 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { backupReportsOf } from '#model/backup/planning/status.ts'
-import { lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
+import { lastBackupOf, lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
 import type { Metric } from '../server/exposition.ts'
 
@@ -34,20 +34,20 @@ export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
     backup && Math.max(0, Math.round((nowMs - backup.AtMs) / 1000))
   return [
     gauge('meshd_backup_age_seconds', 'Age of the newest good backup.', (it) =>
-      ageOf(it.Backups[0]),
+      ageOf(lastBackupOf([it])),
     ),
     gauge('meshd_backup_verified_age_seconds', 'Age of the newest verified backup.', (it) =>
       ageOf(lastVerifiedOf([it])),
     ),
     gauge(
       'meshd_backup_size_bytes',
-      'Size of the data in the newest good backup.',
+      'Size of the data in the newest backup.',
       (it) => it.Backups[0]?.Bytes,
     ),
     gauge(
       'meshd_backup_failed',
-      'Whether the last backup failed or was empty.',
-      is('failed', 'empty'),
+      'Whether the last backup failed, was empty or has lost most of its size.',
+      is('failed', 'empty', 'shrunken'),
     ),
     gauge(
       'meshd_backup_overdue',

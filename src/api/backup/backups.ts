@@ -10,13 +10,14 @@ import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
 import { obstacleOf, withRequest } from '#model/backup/planning/plan.ts'
 import { stateRepositoryName, type BackupAction } from '#model/backup/repository.ts'
 import { backupReportsOf, reportOf } from '#model/backup/planning/status.ts'
+import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
-import { conflict, notFound } from '../server/api-error.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 
 /** `GET /mesh/backups?name=…&target=…`: all repositories, or those of a service or volume. */
 export async function listBackups(context: ApiContext, request: RequestContext): Promise<void> {
@@ -62,6 +63,7 @@ export function selectReports(
 /**
  * `POST /mesh/backups/run` and `/verify`, with the parameters of `listBackups`. It responds with the
  * affected repositories as they were before the request. A backup includes the cluster's state.
+ * With `accept-size`, a trial restore first makes a shrunken backup a good one.
  */
 export async function requestRun(
   action: BackupAction,
@@ -69,6 +71,10 @@ export async function requestRun(
   request: RequestContext,
 ): Promise<void> {
   const { query } = request
+  const acceptsSize = action === 'verify' && queryFlag(query, 'accept-size')
+  if (acceptsSize && !query.has('name')) {
+    throw badRequest('--accept-size needs a name', undefined, 'name a service, a volume or cluster')
+  }
   const reports = await retryOnContention(context, async ({ catalog }) => {
     if (backupTargetsOf(catalog).length === 0) {
       throw conflict(
@@ -95,7 +101,10 @@ export async function requestRun(
       action === 'backup' && volume === null && chosen.some((it) => it.target === target)
     const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))
     const changes = affected.flatMap(({ subject }) =>
-      putRepository(subject, withRequest(subject.body, action)),
+      putRepository(
+        subject,
+        withRequest(acceptsSize ? withAcceptedSize(subject.body) : subject.body, action),
+      ),
     )
     if (changes.length > 0) await context.write(changes)
     return affected.map(({ report }) => report)

@@ -1,7 +1,7 @@
 // Handlers for `/mesh/backup-targets`.
 import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
@@ -27,6 +27,7 @@ import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkPrograms } from './programs.ts'
 
 const maxTargets = 8
 /** restic repeats a failed request for minutes. */
@@ -96,6 +97,7 @@ async function checkAndStore(
     ...(secret && { Secret: secret.name, SharedSecretID: '' }),
     Password: Password ?? newTargetPassword(),
   }
+  const programWarnings = await checkPrograms(context, target)
   const hadBackups = await openState(context, catalog, target)
   const object = { kind: targetKind, id: target.Name, claims: [], body: toJson(target) }
   await context.write([{ kind: 'create', object }, ...(secret ? [touchName(secret)] : [])])
@@ -104,6 +106,7 @@ async function checkAndStore(
     volume && isCovered && volume.home === target.StoreNode ? (body.Volume?.Name ?? []) : [],
   )
   const Warnings = [
+    ...programWarnings,
     Password !== undefined && !hadBackups && `${target.Address} had no backups yet`,
     atRisk.length > 0 &&
       `the target is also the home of ${atRisk.join(', ')}, so it does not protect from the loss of that node`,
@@ -154,6 +157,7 @@ async function checkAndUpdate(
     ...(secret && { Secret: secret.name, SharedSecretID }),
   }
   const isChecked = isMoved || wanted.Secret !== undefined
+  const warnings = isMoved ? await checkPrograms(context, target) : []
   const hadBackups = !isChecked || (await openState(context, catalog, target))
   const object = { kind: targetKind, id: name, claims: [], body: toJson(target) }
   const ifVersion = catalog.get(targetKind, name)?.version ?? null
@@ -161,7 +165,7 @@ async function checkAndUpdate(
     { kind: 'update', object, ifVersion },
     ...(secret ? [touchName(secret)] : []),
   ])
-  if (hadBackups) return []
+  if (hadBackups) return warnings
   for (const { id } of backupSubjectsOf(catalog, [target])) {
     await retryOnContention(context, async (view) => {
       const subject = backupSubjectsOf(view.catalog).find((it) => it.id === id && it.isCovered)
@@ -170,6 +174,7 @@ async function checkAndUpdate(
     })
   }
   return [
+    ...warnings,
     `${Address} has none of the earlier backups, so they will be listed as missing, and new ones start now; to keep them, copy the folders of ${former.Address} to another address first, and name that one`,
   ]
 }
@@ -255,10 +260,12 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
     if (!isTimedOut && !(error instanceof MeshError)) throw error
     throw badRequest(
       `cannot use ${Address} for backups`,
-      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : describeFault(error),
-      describeFault(error).includes('unknown authority')
-        ? "append the certificate of the server's CA to the secret, in PEM format"
-        : 'check the address and the secret, and that the leader can reach the server',
+      ...splitRemedy(
+        isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : describeFault(error),
+        describeFault(error).includes('unknown authority')
+          ? "append the certificate of the server's CA to the secret, in PEM format"
+          : 'check the address and the secret, and that the leader can reach the server',
+      ),
     )
   }
 }

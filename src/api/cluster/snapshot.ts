@@ -95,6 +95,8 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
     Updated: updated,
     Removed: removed,
     MissingNodes: missingNodes,
+    TakenAt: formatRfc3339(snapshot.takenAtMs),
+    Now: formatRfc3339(clock.nowMs()),
   })
 }
 

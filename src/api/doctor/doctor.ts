@@ -9,6 +9,7 @@ import {
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
+import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
@@ -23,6 +24,7 @@ import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
 import { figureSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
+import { programProblemsSchema } from '../backup/programs.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
@@ -72,6 +74,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   snapshotError: text.optional(),
   failing: z.array(text).max(32).optional(),
   backupProblems: z.array(text).max(16).optional(),
+  programProblems: programProblemsSchema.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
   peers: z
@@ -150,8 +153,11 @@ function shared<T, Rest extends unknown[]>(
 
 const probe = shared(async (context) => {
   const probes = [observeNode(observedPartsOf(context)), context.deps.probeTargets()] as const
-  const [observed, backupProblems] = await Promise.all(probes)
-  return { ...observed, backupProblems }
+  const [observed, backupProblems, programProblems] = await Promise.all([
+    ...probes,
+    probePrograms(),
+  ])
+  return { ...observed, backupProblems, programProblems }
 })
 
 /** Observes this node. The Raft index is not shared, because an earlier request waits for a lower one. */

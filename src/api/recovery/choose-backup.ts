@@ -7,11 +7,13 @@ import {
   epochFolder,
   folderOf,
   foldersOf,
+  isShrunken,
   repositoriesOf,
   unrestorableOf,
 } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
+import { describeShrinkage, withSizeCheck } from '#model/backup/size-check.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
@@ -20,7 +22,7 @@ import { volumeById } from '#model/volumes/volume.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, notFound } from '../server/api-error.ts'
+import { ApiError, notFound, unavailable } from '../server/api-error.ts'
 
 /** A volume, which may have been removed. */
 export interface BackupOwner {
@@ -40,6 +42,8 @@ export const timeOrId = z
   )
 
 const listTimeoutMs = 45_000
+/** The state is saved on the same schedule as most volumes, so it lacks few of their backups. */
+const maxMeasuredBackups = 3
 
 /** Listings show whole seconds, so a time includes the backups of its second. */
 export function matchesAt({ ID, AtMs }: Backup, at: string | undefined): boolean {
@@ -79,13 +83,20 @@ async function list(
   const used = foldersOf(repository)
   const { RecoveredFolders: recovered = [] } = repository
   const snapshots: TargetSnapshot[] = []
+  const sizes = new Map<string, number>()
   using limit = deadline(context.deps.clock, listTimeoutMs)
   for (const folder of new Set([...used, ...recovered, epochFolder(repository.Name, epoch)])) {
     const access = accessTo(catalog, target, folder, repositoryPassword)
     try {
       if (isDown) throw new Error('its node is down')
-      const listed = await context.deps.openRepository(access, limit.signal).snapshots()
-      for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
+      const restic = context.deps.openRepository(access, limit.signal)
+      const listed = (await restic.snapshots()).map((it) => ({ ...it, folder }))
+      for (const snapshot of listed) snapshots.push(snapshot)
+      if (!recovered.includes(folder)) continue
+      for (const found of unlistedBackups(repository, listed).slice(0, maxMeasuredBackups)) {
+        const Bytes = await restic.sizeOf(found.ID).catch(() => undefined)
+        if (Bytes !== undefined) sizes.set(found.ID, Bytes)
+      }
     } catch (error) {
       const isUnused = !used.includes(folder) && isFault(error, 'backup/no-repository')
       if (!isUnused) errors.set(folder, describeFault(error))
@@ -94,21 +105,66 @@ async function list(
   const backups = repository.Backups.filter(
     (it) => errors.has(folderOf(repository, it)) || snapshotOf(repository, it, snapshots),
   )
-  return { repository, backups, unlisted: unlistedBackups(repository, snapshots), errors }
+  // The lost cluster's verdict on the size of its last backups is lost with it.
+  const unlisted = unlistedBackups(repository, snapshots).map((it) => {
+    const Bytes = sizes.get(it.ID)
+    const earlier = repository.Backups.filter(({ AtMs }) => AtMs < it.AtMs)
+    return Bytes === undefined ? it : withSizeCheck({ ...it, Bytes }, earlier, repository.Labels)
+  })
+  return { repository, backups, unlisted, errors }
 }
 
-/** Returns the newest matching backup that may be used, and a newer snapshot that may not. */
+/** Whether a snapshot that the catalog does not list may be chosen without its id. */
+const isRecovered = (repository: BackupRepository, backup: Backup): boolean =>
+  repository.RecoveredFolders?.includes(folderOf(repository, backup)) === true
+
+/**
+ * Returns the newest matching backup that may be used, and a newer snapshot that may not. The backup is a
+ * shrunken one only if no other matches.
+ */
 function pick(
   { repository, backups, unlisted }: Listing,
   matches: (backup: Backup) => boolean,
   isById: boolean,
 ): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
-  const listed = backups.find(matches)
+  const listed = firstGood(backups.filter(matches))
   // The order in the catalog does not depend on a clock.
   const newer = unlisted.filter((it) => matches(it) && it.AtMs > (listed?.AtMs ?? -1))
-  const isUsable = (it: Backup): boolean =>
-    isById || repository.RecoveredFolders?.includes(folderOf(repository, it)) === true
-  return { backup: newer.find(isUsable) ?? listed, passedOver: newer.find((it) => !isUsable(it)) }
+  const isUsable = (it: Backup): boolean => isById || isRecovered(repository, it)
+  const backup = firstGood([...newer.filter(isUsable), ...(listed ? [listed] : [])])
+  return { backup, passedOver: newer.find((it) => !isUsable(it)) }
+}
+
+const firstGood = (backups: readonly Backup[]): Backup | undefined =>
+  backups.find((it) => !isShrunken(it)) ?? backups[0]
+
+/** Names the newest backup that is newer than the chosen one and was not chosen, for each reason. */
+function explainNewer(
+  chosen: Backup,
+  listings: readonly Listing[],
+  { At, isDump }: { readonly At: string | undefined; readonly isDump: boolean },
+): string[] {
+  const newer = listings.flatMap(({ repository, backups, unlisted }) =>
+    [...repository.Backups, ...unlisted.filter((it) => isRecovered(repository, it))]
+      .filter((it) => it.AtMs > chosen.AtMs && matchesAt(it, At))
+      .map((it) => {
+        const subject = `backup ${it.ID} of ${formatRfc3339(it.AtMs)} on ${repository.Target}`
+        if (!backups.includes(it) && !unlisted.includes(it))
+          return { it, reason: 'missing', text: `${subject} is newer, but the target lacks it` }
+        if (isDump && !it.IsDump) {
+          const text = `${subject} is newer, and has the files, because the service had no task then; \`meshctl volume restore ${repository.Volume?.Name}\` restores those`
+          return { it, reason: 'files', text }
+        }
+        const text = `${subject} is newer, but has only ${describeShrinkage(it)}; --at ${it.ID} selects it`
+        return { it, reason: isShrunken(it) ? 'shrunken' : null, text }
+      }),
+  )
+  const sorted = newer
+    .filter(({ reason }) => reason !== null)
+    .toSorted((a, b) => b.it.AtMs - a.it.AtMs)
+  return [...Map.groupBy(sorted, ({ reason }) => reason).values()].flatMap(
+    ([first]) => first?.text ?? [],
+  )
 }
 
 /** Returns a warning if this backup failed its trial restore, or may share data with one that did. */
@@ -125,9 +181,9 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
 
 /**
  * Chooses the newest matching backup. It prefers the volume's own to that of an earlier volume of its
- * name, then a target that responds, and then one whose last trial restore did not fail.
+ * name, then one that is not shrunken, then a target that responds, and then one whose last trial restore did not fail.
  *
- * @throws ApiError 404 if there is none.
+ * @throws ApiError 404 if there is none, or 503 if that is not known.
  */
 export async function chooseBackup(
   context: ApiContext,
@@ -152,7 +208,10 @@ export async function chooseBackup(
       const doubt = doubtAbout(backup, listing)
       const isOwn = repository.Volume?.ID === owner.id
       const rank =
-        (isOwn ? 0 : 4) + (errors.has(folderOf(repository, backup)) ? 2 : 0) + (doubt ? 1 : 0)
+        (isOwn ? 0 : 8) +
+        (isShrunken(backup) ? 4 : 0) +
+        (errors.has(folderOf(repository, backup)) ? 2 : 0) +
+        (doubt ? 1 : 0)
       return { repository, backup, doubt, rank }
     })
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
@@ -165,6 +224,20 @@ export async function chooseBackup(
       : []),
   ])
   if (best === undefined) {
+    const [unread] = listings.flatMap(({ errors }) => [...errors.values()])
+    if (unread !== undefined) {
+      const [why, hint] = splitRemedy(unread, 'see `meshctl doctor`')
+      throw unavailable(`cannot read the backups of ${owner.name}`, why, hint)
+    }
+    const lacking = repositories.find(({ Backups }) => Backups.some(matches))
+    if (lacking !== undefined) {
+      const why = `they are listed, but target ${lacking.Target} does not have them now`
+      throw unavailable(
+        `cannot find the backups of ${owner.name}`,
+        why,
+        "check that the target's disk is mounted",
+      )
+    }
     const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
     throw new ApiError({
       status: 404,
@@ -176,6 +249,8 @@ export async function chooseBackup(
   }
   const { repository, backup, doubt } = best
   if (doubt !== undefined) warnings.push(doubt)
+  if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
+  warnings.push(...explainNewer(backup, listings, { At, isDump: isDump === true }))
   if (!repository.Backups.includes(backup)) {
     warnings.push(
       `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,

@@ -4,6 +4,8 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { dumpOriginHeader, type DumpOrigin } from '#model/responses/recovery.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
@@ -13,6 +15,10 @@ import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { chooseBackup, timeOrId, type BackupOwner } from './choose-backup.ts'
 
 const querySchema = z.object({ at: timeOrId.optional(), target: z.string().optional() })
+
+/** Keep the header within the 16 KiB that Node accepts. */
+const maxWarnings = 10
+const maxWarningLength = 500
 
 function ownerOf(view: ClusterView, name: string): BackupOwner {
   const isMount = repositoriesOf(view.catalog).some((it) => it.Mount && it.Volume?.Name === name)
@@ -27,7 +33,11 @@ export async function sendDump(context: ApiContext, request: RequestContext): Pr
   const { at: At, target: Target } = decode(querySchema, Object.fromEntries(request.query), 'query')
   const view = await context.linearizableView()
   const owner = ownerOf(view, reference)
-  const { backup } = await chooseBackup(context, view, owner, { At, Target, isDump: true })
+  const { backup, warnings } = await chooseBackup(context, view, owner, {
+    At,
+    Target,
+    isDump: true,
+  })
   const target = backupTargetByName(view.catalog, backup.Target)
   if (target === undefined) throw notFound('backup target', backup.Target)
   const closed = new AbortController()
@@ -37,6 +47,12 @@ export async function sendDump(context: ApiContext, request: RequestContext): Pr
   const restic = context.deps.openRepository(access, closed.signal)
   // This repairs an unreadable index before the response begins.
   await restic.sizeOf(backup.Snapshot)
+  const origin: DumpOrigin = {
+    Backup: backup,
+    Warnings: warnings.slice(-maxWarnings).map((it) => it.slice(0, maxWarningLength)),
+    Now: formatRfc3339(context.deps.clock.nowMs()),
+  }
+  res.setHeader(dumpOriginHeader, Buffer.from(JSON.stringify(origin)).toString('base64'))
   res.setHeader('content-type', 'application/octet-stream')
   await restic.copyFile(backup.Snapshot, 'dump', res)
   res.end()

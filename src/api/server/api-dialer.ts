@@ -119,6 +119,7 @@ export type NodeRequestKind =
   | '/mesh/doctor/self'
   | '/mesh/ingress/self'
   | '/mesh/logs'
+  | '/mesh/programs/self'
   | '/mesh/prune/self'
   | '/mesh/stats/self'
   | '/mesh/stats/self/'

@@ -54,8 +54,13 @@ export class BackupClient {
   }
 
   /** Asks for runs. Returns the affected repositories as they were before. */
-  request(action: BackupAction, { name, target }: BackupSelection): Promise<BackupReport[]> {
+  request(
+    action: BackupAction,
+    { name, target }: BackupSelection,
+    acceptsSize = false,
+  ): Promise<BackupReport[]> {
     const path = action === 'backup' ? '/mesh/backups/run' : '/mesh/backups/verify'
-    return this.#http.call({ method: 'POST', path, query: { name, target } })
+    const query = { name, target, 'accept-size': acceptsSize ? '1' : undefined }
+    return this.#http.call({ method: 'POST', path, query })
   }
 }

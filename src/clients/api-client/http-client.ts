@@ -35,6 +35,7 @@ export interface ApiCall {
 /** A response whose body is read incrementally. */
 export interface HttpStream {
   readonly contentType: string
+  readonly headers?: IncomingMessage['headers']
   readonly chunks: AsyncIterable<Buffer>
 }
 
@@ -90,7 +91,8 @@ export class HttpClient implements Disposable {
     const res = await promise
     const status = res.statusCode ?? 0
     if (status !== 200) throw this.#onRefusal(endpoint, status, await readAll(res))
-    return { contentType: res.headers['content-type'] ?? '', chunks: chunksOf(res, fail) }
+    const { headers } = res
+    return { contentType: headers['content-type'] ?? '', headers, chunks: chunksOf(res, fail) }
   }
 
   /** Upgrades a separate connection to `protocol` with a POST. The caller closes the socket. */

@@ -1,5 +1,7 @@
+import { dumpOriginHeader } from '#model/responses/recovery.ts'
 import type {
   BackupFilter,
+  DumpOrigin,
   MountRestorePlan,
   MountRestoreRequest,
   RecoveryPlan,
@@ -39,12 +41,20 @@ export class RecoveryClient {
     return this.#http.call({ method: 'POST', path: '/mesh/recovery', body, timeoutMs })
   }
 
+  /** A manager of version 0.6 states no origin. */
   async dump(
     reference: string,
     { At: at, Target: target }: BackupFilter,
-  ): Promise<AsyncIterable<Buffer>> {
+  ): Promise<{ readonly origin: DumpOrigin | null; readonly chunks: AsyncIterable<Buffer> }> {
     const path = `/mesh/volumes/${encodeURIComponent(reference)}/dump`
-    return (await this.#http.stream({ method: 'GET', path, query: { at, target } })).chunks
+    const { headers, chunks } = await this.#http.stream({
+      method: 'GET',
+      path,
+      query: { at, target },
+    })
+    const header = headers?.[dumpOriginHeader]
+    if (typeof header !== 'string') return { origin: null, chunks }
+    return { origin: JSON.parse(Buffer.from(header, 'base64').toString()) as DumpOrigin, chunks }
   }
 
   passwords({ name, target }: BackupSelection): Promise<RepositoryPassword[]> {

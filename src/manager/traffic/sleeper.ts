@@ -89,10 +89,12 @@ export class Sleeper {
       .map((task) => taskRecordOf(round.view.observed, task)?.listeningPorts)
       .find(Boolean)
     const Nodes = tasks.flatMap(({ node }) => node ?? [])
+    const idleMs = round.monotonicMs - (this.#timers.get(service.id)?.sinceMs ?? round.monotonicMs)
+    const times = { At: formatRfc3339(nowMs), IdleSince: formatRfc3339(Math.ceil(nowMs - idleMs)) }
     const asleep = {
       ...state,
       ...(scale && { Replicas: scale.min }),
-      Sleep: { IsAsleep: true, At: formatRfc3339(nowMs), Nodes, ...(Ports && { Ports }) },
+      Sleep: { IsAsleep: true, ...times, Nodes, ...(Ports && { Ports }) },
     }
     const text = `${replicasOf(state, service)} → 0: no traffic for ${formatGoDuration(sleep.idleMs)}`
     return withDecision(asleep, 'sleep', text, nowMs)

@@ -48,7 +48,7 @@ export const hasFolder = ({ Name }: BackupRepository, folder: string): boolean =
 /** The id of a repository's object in the catalog, or of the access to one folder. */
 export const repositoryId = (target: string, name: string): string => `${target}/${name}`
 
-/** One good backup: a restic snapshot of a run that succeeded. */
+/** One backup: a restic snapshot of a run that succeeded. */
 export interface Backup {
   /** The first 8 digits of restic's snapshot id. */
   readonly ID: string
@@ -64,7 +64,12 @@ export interface Backup {
   readonly VerifiedAtMs?: number
   /** Since when the target has not had it, as while its disk is not mounted. Retention does not count it. */
   readonly MissingSinceMs?: number
+  /** The size of the last large backup, if this one has lost most of that and no operator has accepted it. */
+  readonly ShrunkFromBytes?: number
 }
+
+/** Whether a backup has lost most of its size. It is neither good nor verified; see `size-check.ts`. */
+export const isShrunken = (backup?: Backup): boolean => backup?.ShrunkFromBytes !== undefined
 
 /** `verify` is a trial restore of the newest backup. */
 export type BackupAction = 'backup' | 'verify'
@@ -111,7 +116,12 @@ export interface BackupRun {
   /** No backup has had data, so that an empty folder is stored like any other. */
   readonly MayBeEmpty?: true
   /** A backup stores the output of this command, which runs in a task of that service. */
-  readonly Dump?: { readonly ServiceID: string; readonly Command: string }
+  readonly Dump?: {
+    readonly ServiceID: string
+    readonly Command: string
+    /** The service has just woken, so its task may not be ready for the command yet. */
+    readonly IsWaking?: true
+  }
   readonly Checks?: readonly TrialCheck[]
 }
 
@@ -170,7 +180,7 @@ export interface BackupRepository {
   readonly Mount?: NodeMount
   /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
   readonly Labels?: Readonly<Record<string, string>>
-  /** The good backups, the last one taken first. Only the leader adds one, and at most one for each run. */
+  /** The backups, the last one taken first. Only the leader adds one, and at most one for each run. */
   readonly Backups: readonly Backup[]
   /** The folders to which a lost cluster may have added backups that are not listed. The next backup lists those. */
   readonly RecoveredFolders?: readonly string[]
@@ -207,7 +217,7 @@ export const repositoriesOfVolume = (
 
 /** The newest good backup in any of these repositories. */
 export const lastBackupOf = (repositories: readonly BackupRepository[]): Backup | undefined =>
-  newest(repositories.flatMap(({ Backups }) => Backups.slice(0, 1)))
+  newest(repositories.flatMap(({ Backups }) => Backups.find((it) => !isShrunken(it)) ?? []))
 
 /** The newest backup in any of these repositories that passed a trial restore, and is not missing. */
 export const lastVerifiedOf = (repositories: readonly BackupRepository[]): Backup | undefined =>

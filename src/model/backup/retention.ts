@@ -1,7 +1,8 @@
 // Decides which backups of a repository are removed after a good one was added. It counts only the
 // catalog's list, because a worker can give a snapshot any time and any tag.
 import { backupSettingsOf, type KeepPolicy } from '../labels/backup-labels.ts'
-import { folderOf, type Backup, type BackupRepository, type BackupRun } from './repository.ts'
+import { folderOf, isShrunken } from './repository.ts'
+import type { Backup, BackupRepository, BackupRun } from './repository.ts'
 import { maxFoundBackups, maxMissingDays, maxRemovedBackups } from './run-record.ts'
 
 /** A snapshot as the target lists it. */
@@ -192,9 +193,10 @@ const periodOf: Readonly<Record<keyof KeepPolicy, (atMs: number, index: number) 
  * last periods that have one, so a time without backups removes nothing.
  *
  * Dumps and files are counted apart, and the newest verified backup of each stays. So does one that
- * is dated after `added`, because either clock may be the wrong one.
+ * is dated after `added`, because either clock may be the wrong one. The good backups are also
+ * counted without the shrunken ones, which therefore displace none of them.
  *
- * @param earlier - The repository's other good backups, in any order.
+ * @param earlier - The repository's other backups, in any order.
  */
 export function expiredBackups(
   added: Backup,
@@ -205,9 +207,12 @@ export function expiredBackups(
     .filter(({ AtMs, IsDump }) => AtMs <= added.AtMs && IsDump === added.IsDump)
     .toSorted((left, right) => right.AtMs - left.AtMs)
   const kept = new Set([counted.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined)])
-  for (const [rule, count] of Object.entries(policy) as [keyof KeepPolicy, number][]) {
-    const periods = Map.groupBy([added, ...counted], ({ AtMs }, at) => periodOf[rule](AtMs, at))
-    for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)
+  const all = [added, ...counted]
+  for (const backups of [all, all.filter((it) => !isShrunken(it))]) {
+    for (const [rule, count] of Object.entries(policy) as [keyof KeepPolicy, number][]) {
+      const periods = Map.groupBy(backups, ({ AtMs }, at) => periodOf[rule](AtMs, at))
+      for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)
+    }
   }
   return counted.filter((backup) => !kept.has(backup))
 }

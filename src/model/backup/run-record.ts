@@ -1,5 +1,6 @@
 // The gossiped record in which a node reports on one step of a run. It exists while the catalog has that step.
 import type { RecordKey } from '#mesh/discovery/types.ts'
+import { isShrunken } from './repository.ts'
 import type {
   Backup,
   BackupOutcome,
@@ -59,9 +60,14 @@ export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
 /** The end of a step, or the request of the method `stop` that the volume be held. */
 export type RunRecord = RunResult | StoredSnapshot | { readonly Result: 'needs-stop' }
 
-/** Cuts a list to its bound. The newest verified backup stays, because retention must spare it. */
+/** Cuts a list to its bound. The newest verified and the newest good backup stay, because retention must spare them. */
 export function cutBackups(backups: readonly Backup[]): Backup[] {
-  const verified = backups.findIndex(({ VerifiedAtMs }) => VerifiedAtMs !== undefined)
-  const last = Math.max(verified, maxListedBackups - 1)
-  return backups.filter((_, index) => index < maxListedBackups - 1 || index === last)
+  const spared = [
+    backups.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined),
+    backups.find((it) => !isShrunken(it) && it.IsDump === backups[0]?.IsDump),
+  ]
+  const kept = new Set(
+    [...new Set([...spared.flatMap((it) => it ?? []), ...backups])].slice(0, maxListedBackups),
+  )
+  return backups.filter((it) => kept.has(it))
 }

@@ -1,7 +1,11 @@
 // The rules for backups.
+import type { NodeId } from '#mesh/base/ids.ts'
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { backupOverviewOf } from '../backup/planning/status.ts'
+import { relevantProblems } from '../backup/programs.ts'
 import { maxMissingDays } from '../backup/run-record.ts'
+import { backupTargetsOf } from '../backup/target.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
@@ -10,6 +14,7 @@ import { countOf, listOf, type Finding } from './report.ts'
 const problems: Partial<Record<BackupStatus, string>> = {
   failed: 'failed',
   empty: 'failed',
+  shrunken: 'has lost most of its size',
   overdue: 'is overdue',
   unrestorable: 'failed its trial restore',
 }
@@ -23,7 +28,7 @@ export const backupsCheck: DoctorCheck = {
   needsManager: true,
   findings: ({ view, nowMs, nodes }) => [
     ...checkBackups(backupOverviewOf(view.catalog, nowMs)),
-    ...checkManagers(nodes),
+    ...checkNodes(view.catalog, nodes),
   ],
   summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
 }
@@ -83,12 +88,20 @@ function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): 
   )
 }
 
-/** Reports the managers through which a worker cannot reach a target. */
-function checkManagers(nodes: Examination['nodes']): Finding[] {
-  const problems = nodes.flatMap(({ name, role, result }) =>
-    role === 'manager' && result.kind === 'observed'
-      ? (result.observation.backupProblems ?? []).map((text) => ({ name, text }))
-      : [],
+/** Reports the managers that cannot reach a target, and the nodes without a supported program that they need. */
+function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Finding[] {
+  const observed = nodes.flatMap(({ result, ...node }) =>
+    result.kind === 'observed' ? { ...node, observation: result.observation } : [],
+  )
+  const reports = new Map(
+    observed.map((it) => [it.id as NodeId, it.observation.programProblems ?? {}]),
+  )
+  const ofPrograms = relevantProblems(catalog, backupTargetsOf(catalog), reports)
+  const problems = observed.flatMap(({ id, name, role, observation }) =>
+    [
+      ...ofPrograms.flatMap(({ node, text }) => (node === id ? text : [])),
+      ...((role === 'manager' && observation.backupProblems) || []),
+    ].map((text) => ({ name, text })),
   )
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const Nodes = affected.map(({ name }) => name)
@@ -106,7 +119,7 @@ export function checkBackup(report: BackupReport): Finding[] {
   const [reason, remedy] = splitRemedy(text, 'correct the cause')
   const subject = Volume ? `volume ${name}` : "the cluster's state"
   const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}: ${reason}`
-  const Remedy = `${remedy}; then run \`${command}\``
+  const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``
   return [{ Severity: 'error', Nodes: Node === undefined ? [] : [Node], Problem, Remedy }]
 }
 

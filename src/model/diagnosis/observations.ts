@@ -1,6 +1,7 @@
 // What nodes observe for `meshctl doctor`. `NodeObservation` travels between nodes as JSON, so its
 // field names are wire names. In every probe, `error` is null after a success, and otherwise an
 // errno name or a short phrase.
+import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
 import type { RoutingFault } from './routing-rules.ts'
@@ -165,6 +166,8 @@ export interface NodeObservation {
   readonly failing?: readonly string[] | undefined
   /** What keeps a manager from serving backups, as texts of `withRemedy`. */
   readonly backupProblems?: readonly string[] | undefined
+  /** Of every node, whether or not it needs the programs. */
+  readonly programProblems?: ProgramProblems | undefined
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]

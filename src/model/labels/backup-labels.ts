@@ -29,6 +29,7 @@ export interface BackupSettings {
   readonly method: BackupMethod
   readonly dump: string | null
   readonly verify: string | null
+  readonly checksSize: boolean
 }
 
 /** The label with the schedule, and the prefix of the others. */
@@ -97,6 +98,11 @@ const rows = {
     description: "Checks a trial restore, in the service's image.",
     ...shellCommand,
   },
+  'mesh.backup.size-check': {
+    section,
+    description: 'With off, a backup that is under a tenth of its predecessor is a good one too.',
+    ...oneOf('on', 'off'),
+  },
 } satisfies LabelRows
 
 /** The rows of these labels. They need no parent, because a target has a schedule too. */
@@ -119,6 +125,7 @@ export function backupSettingsOf(labels: LabelValues): BackupSettings {
     method: read(labels, 'mesh.backup.method') ?? 'pause',
     dump: read(labels, 'mesh.backup.dump'),
     verify: read(labels, 'mesh.backup.verify'),
+    checksSize: read(labels, 'mesh.backup.size-check') !== 'off',
   }
 }
 

@@ -47,6 +47,7 @@ export interface AddedBackupTarget {
 /**
  * - `pending`: the first backup has yet to end.
  * - `off`: a label excludes the volume from the target, or no task uses the included mount. `removed`: the volume no longer exists.
+ * - `shrunken`: the newest backup has lost most of its size, and no operator has accepted that.
  * - `unrestorable`: the last trial restore failed.
  */
 export type BackupStatus =
@@ -56,6 +57,7 @@ export type BackupStatus =
   | 'removed'
   | 'failed'
   | 'empty'
+  | 'shrunken'
   | 'overdue'
   | 'unrestorable'
 

@@ -100,6 +100,9 @@ export interface RestoreResult {
   readonly Removed: number
   /** Names of nodes that are in the snapshot and not in the cluster. */
   readonly MissingNodes: readonly string[]
+  /** When the snapshot was taken, and the manager's time, in RFC 3339. Version 0.6 sends neither. */
+  readonly TakenAt?: string
+  readonly Now?: string
 }
 
 /** What `POST /mesh/secrets/put` or `POST /mesh/configs/put` did, or would do. */

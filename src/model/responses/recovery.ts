@@ -121,3 +121,14 @@ export interface RepositoryPassword {
   readonly Repository: string
   readonly Password: string
 }
+
+/** The response header of `GET /mesh/volumes/{reference}/dump`: a `DumpOrigin`, as JSON in Base64. */
+export const dumpOriginHeader = 'mesh-dump-origin'
+
+/** Which backup a dump is. */
+export interface DumpOrigin {
+  readonly Backup: ChosenBackup
+  readonly Warnings: readonly string[]
+  /** The manager's time. */
+  readonly Now: string
+}

@@ -53,6 +53,8 @@ export interface SleepState {
   readonly IsAsleep: boolean
   /** When it fell asleep or woke. */
   readonly At: string
+  /** Since when it had had no traffic when it last fell asleep. Version 0.6 stored none. */
+  readonly IdleSince?: string
   /** The nodes of its last tasks, which have its image. */
   readonly Nodes: readonly string[]
   /** The ports on which they listened, as a port list. */

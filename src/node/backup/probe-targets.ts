@@ -1,14 +1,13 @@
 // Tries the backup targets from this manager, for the doctor.
 
 import type { Clock } from '#mesh/base/clock.ts'
-import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
-import { findProgram } from '#platform/runtime/run-program.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { repositoryPassword, toRepository, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
@@ -17,12 +16,7 @@ import { checkTarget, openTargetSession } from './target-session.ts'
 /** A node's whole observation may take 10 s. */
 const probeTimeoutMs = 8000
 
-const lacks = async (name: string, effect: string): Promise<string[]> =>
-  (await findProgram(name)) === null
-    ? [withRemedy(`${name} is not installed, so ${effect}`, `apt-get install ${name}`)]
-    : []
-
-/** Returns what keeps this manager from serving backups, as texts of `withRemedy`. A worker has no targets. */
+/** Returns why this manager cannot reach targets, but no missing program. A worker has no targets. */
 export async function probeTargets(
   catalog: CatalogReader,
   streams: Pick<NodeStreams, 'open'>,
@@ -30,12 +24,9 @@ export async function probeTargets(
 ): Promise<string[]> {
   const targets = backupTargetsOf(catalog)
   if (targets.length === 0) return []
-  const needsRclone = targets.some(({ StoreNode }) => StoreNode === undefined)
   using limit = deadline(clock, probeTimeoutMs)
-  const problems = await Promise.all([
-    lacks('restic', 'backups cannot be started or pruned there'),
-    needsRclone ? lacks('rclone', 'workers cannot reach a backup target through it') : [],
-    ...targets.map(async (target) => {
+  const problems = await Promise.all(
+    targets.map(async (target) => {
       // The status of each backup says that.
       if (explainRemovedStore(catalog, target) !== null) return []
       const access = accessTo(catalog, target, stateRepositoryName, repositoryPassword)
@@ -47,11 +38,11 @@ export async function probeTargets(
         return `backup target ${target.Name} cannot be reached: ${describeFault(error)}`
       }
     }),
-  ])
+  )
   return problems.flat()
 }
 
-/** Takes the way of a worker's requests, or that of restic if rclone is missing. */
+/** Takes the way of a worker's requests, or that of restic if rclone is missing or too old. */
 async function hasRepository(repository: Repository, signal: AbortSignal): Promise<boolean> {
   try {
     await using session = await openTargetSession(repository, 'read', signal)

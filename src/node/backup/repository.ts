@@ -23,7 +23,7 @@ import {
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
-import { requireProgram } from './program.ts'
+import { requireOpenSsh } from './program.ts'
 import { storeService } from './store.ts'
 
 /** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
@@ -145,7 +145,7 @@ export const repositoryPassword = (targetPassword: string, name: string): string
 export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[]> {
   const args = ['-T', '15', '-p', String(port), host]
   const limits = { timeoutMs: 30_000, maxOutputBytes: 65_536 }
-  const { output } = await runProgram(await requireProgram('ssh-keyscan'), args, limits)
+  const { output } = await runProgram(await requireOpenSsh('ssh-keyscan'), args, limits)
   const keys = [...String(output).matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
   if (keys.length > 0) return keys.toSorted()
   throw failure(`no SSH server responds on ${host}, port ${port}`)
@@ -307,7 +307,7 @@ async function sshCommand(
     ...(user !== null && { User: user }),
   }
   const flags = Object.entries(options).map(([key, value]) => `-o${key}=${value}`)
-  return [await requireProgram('ssh'), '-F', '/dev/null', '-E', log, ...flags, host, '-s', 'sftp']
+  return [await requireOpenSsh('ssh'), '-F', '/dev/null', '-E', log, ...flags, host, '-s', 'sftp']
 }
 
 /** Returns a path to `text`. The file is on a tmpfs and has no name, so a crash leaves nothing. */

@@ -1,5 +1,4 @@
-// The driver of restic, from 0.14 on. That version exits with 1 for every failure but an incomplete
-// backup, so the error output is read too. Later ones add 10 (no repository), 11 (locked) and 12 (password).
+// The driver of restic, from 0.14 on.
 
 import { mkdir, mkdtempDisposable, readFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -9,9 +8,10 @@ import split from 'split2'
 import * as z from 'zod'
 import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
-import { runProgram, type ProgramExit, type ProgramOptions } from '#platform/runtime/run-program.ts'
+import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
+import { classifyFailure, describeErrors } from './restic-errors.ts'
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
@@ -72,12 +72,13 @@ interface ResticCall {
   readonly maxOutputBytes?: number
   /** Gets the output, which is then not returned. */
   readonly output?: ProgramOptions['output']
+  /** Whether a run has failed although its exit code is 0. */
+  readonly hasFailed?: (output: Buffer, errors: string) => boolean
 }
 
 const dataTimeoutMs = 24 * 3600_000
 const defaultOutputBytes = 8 << 20
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
-const maxReasonLength = 400
 /** Version 0.14 does not name the file that it cannot decrypt. */
 const damagedIndex =
   /^restic \w+ failed: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
@@ -113,6 +114,7 @@ const backupLine = z.discriminatedUnion('message_type', [
 export class Restic {
   readonly #repository: Repository
   readonly #options: ResticOptions
+  #program: Awaited<ReturnType<typeof requireProgram>> | undefined
 
   constructor(repository: Repository, options: ResticOptions = {}) {
     this.#repository = repository
@@ -188,7 +190,12 @@ export class Restic {
 
   /** Lists the snapshots, oldest first, without invalid ones, which a worker can add. With `ids`, it reads only those. */
   async snapshots(...ids: string[]): Promise<ResticSnapshot[]> {
-    const list = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable())
+    // restic only warns if it cannot list or read them, so an empty list counts only without a warning.
+    const hasFailed = (output: Buffer, errors: string): boolean =>
+      /^could not load snapshots:/m.test(errors) || (!output.includes('{') && errors.trim() !== '')
+    const list = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable(), {
+      hasFailed,
+    })
     return (list ?? [])
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
       .map(({ id, time, tags, paths }) => ({
@@ -282,7 +289,7 @@ export class Restic {
 
   /** A manager does its part before it accepts the stream. */
   async #requestFromManager(use: 'add' | 'repair'): Promise<void> {
-    await requireProgram('restic')
+    this.#program ??= await requireProgram('restic')
     await using _ = await prepareRestic(this.#repository, use, this.#options.signal)
   }
 
@@ -318,8 +325,8 @@ export class Restic {
     throw new MeshError({ code: 'backup/failed', reason: 'restic backup reported no snapshot' })
   }
 
-  async #query<T>(args: readonly string[], schema: z.ZodType<T>): Promise<T> {
-    const output = await this.#run([...args, '--json', '--no-lock'])
+  async #query<T>(args: readonly string[], schema: z.ZodType<T>, call?: ResticCall): Promise<T> {
+    const output = await this.#run([...args, '--json', '--no-lock'], call)
     const parsed = schema.safeParse(orNull((): unknown[] => [JSON.parse(output.toString())])?.[0])
     if (parsed.success) return parsed.data
     throw new MeshError({
@@ -338,6 +345,7 @@ export class Restic {
       files = { access: 'list' },
       maxOutputBytes = defaultOutputBytes,
     } = call
+    const { path: restic, version } = (this.#program ??= await requireProgram('restic'))
     const isBackup = args[0] === 'backup'
     await using access = await prepareRestic(this.#repository, isBackup ? 'add' : 'read', signal)
     const caches = cacheDir === undefined ? [] : [cacheDir]
@@ -345,7 +353,6 @@ export class Restic {
     // Without the folder, restic goes on without a cache.
     for (const path of caches) await mkdir(path, { recursive: true, mode: 0o700 }).catch(() => {})
     const timeoutMs = call.movesData ? dataTimeoutMs : queryTimeoutMs
-    const restic = await requireProgram('restic')
     // restic builds each pack in a temporary file.
     await using temporary = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-'))
     const job = {
@@ -365,41 +372,19 @@ export class Restic {
       cwd,
       input,
     })
-    if (exit.code === 0) return exit.output
+    if (exit.code === 0 && call.hasFailed?.(exit.output, exit.errors) !== true) return exit.output
     const ending = exit.cause === 'timeout' ? `did not end within ${timeoutMs / 1000} s` : 'failed'
     const sshErrors = access.sshLog === null ? '' : await readFile(access.sshLog, 'utf8')
     const errors = `${sshErrors}\n${exit.errors}`
     const detail =
-      exit.cause === 'output-limit' ? 'its output is too large' : detailOf({ ...exit, errors })
+      exit.cause === 'output-limit'
+        ? 'its output is too large'
+        : describeErrors({ ...exit, errors })
     const reason = `restic ${args[0]} ${ending}: ${detail}`
-    throw new MeshError({ code: `backup/${classify(exit)}`, reason })
+    throw new MeshError({ code: `backup/${classifyFailure(exit, version)}`, reason })
   }
 }
 
 /** restic reads this format in the zone of `TZ`. */
 const formatTime = (timeMs: number): string =>
   new Date(timeMs).toISOString().slice(0, 19).replace('T', ' ')
-
-function classify({
-  code,
-  errors,
-}: ProgramExit): 'no-repository' | 'locked' | 'wrong-password' | 'failed' {
-  if (code === null) return 'failed'
-  // 0.14 suggests a missing repository after any error. Creating one then could overwrite its key.
-  const isMissing = /unable to open config file: .*(?:does not exist|no such file)/.test(errors)
-  if (code === 10 || isMissing) return 'no-repository'
-  if (code === 11 || errors.includes('repository is already locked')) return 'locked'
-  return code === 12 || errors.includes('wrong password or no key') ? 'wrong-password' : 'failed'
-}
-
-/** The last lines of the error output, without the stack trace that 0.14 prints after some errors. */
-function detailOf({ errors, code }: ProgramExit): string {
-  const noise =
-    /^(?:\t|github\.com\/|main\.|runtime\.|golang\.org\/|Is there a repository|(?:s3|sftp|rclone):\S+$)/
-  const lines = errors.split(/[\r\n]+/).filter((line) => line.trim() !== '' && !noise.test(line))
-  const text = [...new Set(lines)]
-    .slice(-4)
-    .join('; ')
-    .replaceAll(/Fatal: |\p{Cc}/gu, '')
-  return text.slice(-maxReasonLength) || (code === null ? 'no response' : `exit code ${code}`)
-}

@@ -1,7 +1,7 @@
 // The server of a `node:` target. It keeps each repository in a folder, and holds no password. It serves
 // only managers, which open it only on a node that the operator has named as a target.
 
-import { mkdir, stat } from 'node:fs/promises'
+import { mkdir, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
@@ -73,7 +73,7 @@ async function admit(
   await waitForView(deps, limit.signal, isManager).catch(() => {})
   if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
   if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
-  const rclone = await requireProgram('rclone')
+  const { path: rclone } = await requireProgram('rclone')
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
   await mkdir(root, { recursive: true, mode: 0o700 })
@@ -84,6 +84,7 @@ async function admit(
   if (wasCut || (await isFull())) throw new Error(`the disk of ${root} is nearly full`)
   const folder = join(root, repository)
   await mkdir(folder, { recursive: true, mode: 0o700 })
+  await requireReadableConfig(folder)
   // A folder that was created again belongs to root.
   if (!taken.has(folder) || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
   taken.add(folder)
@@ -107,6 +108,17 @@ async function admit(
         if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
       },
     )
+  }
+}
+
+/** rclone answers 404 for every file that it cannot read, which restic takes for a missing repository. */
+async function requireReadableConfig(folder: string): Promise<void> {
+  try {
+    await stat(join(folder, 'config'))
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+    if ((await readdir(join(folder, 'snapshots')).catch(() => [])).length === 0) return
+    throw new Error(`${folder} has backups, but lacks the file config`, { cause: error })
   }
 }
 

@@ -5,7 +5,7 @@ import { connect, type ClientHttp2Session, type ClientHttp2Stream } from 'node:h
 import type { Http2Session, IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http2'
 import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
-import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
 import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -163,7 +163,7 @@ export async function openTargetSession(
     const stream = await connectTo(repository, use, scope, signal)
     return new TargetSession(stream, scope.move(), () => Promise.resolve(''))
   }
-  const rclone = await requireProgram('rclone')
+  const { path: rclone } = await requireProgram(address.kind === 's3' ? 'rclone' : 'rclone-sftp')
   const {
     remote,
     flags,
@@ -289,13 +289,7 @@ async function sftpRemote(
 }
 
 /** Returns rclone's most useful error. That is the first, because a later one is only a dump of a Go value. */
-export function lastErrorOf(errors: string): string {
-  if (errors.includes('unknown flag: --sftp-known-hosts-file')) {
-    return withRemedy(
-      "rclone is too old to check an SFTP server's host key",
-      'install rclone 1.54 or later on every manager',
-    )
-  }
+function lastErrorOf(errors: string): string {
   const entries = errors.split(/^(?=\d{4}\/\d\d\/\d\d |Error: )/m)
   const entry =
     entries.find((it) => /ERROR|Failed|^Error: /.test(it) && !it.includes('directory not found')) ??

@@ -39,6 +39,11 @@ export interface EngineVolumes {
   remove(name: string): Promise<void>
   /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in or at it. */
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
+  /**
+   * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.
+   * Returns a text of `withRemedy`, or null. It finds none if the daemon cannot see the engine's processes.
+   */
+  findHiddenFiles(name: string, folder: string): Promise<string | null>
   /** Calls `listener` when a volume may have been created or removed. Returns the way to stop. */
   watch(listener: (name: string) => void): () => void
 }

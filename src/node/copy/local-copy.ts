@@ -1,7 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import type { Clock } from '#mesh/base/clock.ts'
 import { planFinalCopy, takeBaseline } from './changed-files.ts'
-import { runPass } from './rsync.ts'
+import { requireRsync, runPass } from './rsync.ts'
 
 /** A copy on one machine whose first pass is done. */
 export interface PreCopy {
@@ -25,6 +25,7 @@ export async function preCopy(
   to: string,
   { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
 ): Promise<PreCopy> {
+  await requireRsync()
   await mkdir(to, { recursive: true })
   const baseline = await takeBaseline(from, clock, signal)
   await runPass('pre-copy', { folder: from }, to, { signal })

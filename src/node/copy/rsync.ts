@@ -1,7 +1,10 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
-import { runCopyProgram } from './programs.ts'
+import { copyFault, runCopyProgram } from './programs.ts'
+import { checkProgram } from './versions.ts'
 
 /**
  * - `pre-copy`: everything, while tasks write.
@@ -27,7 +30,12 @@ interface PassOptions {
 
 /** 23 and 24: a file changed or disappeared while it was read. The final copy corrects that. */
 const liveCodes = [23, 24]
-const deltaFlags = ['--inplace', `--block-size=${blockBytes}`]
+const blockFlag = `--block-size=${blockBytes}`
+/**
+ * With `--sparse --inplace`, an earlier receiver may keep the old bytes where the end of a file has become
+ * zeros (findings/rsync-sparse-inplace-keeps-old-bytes.sh). It therefore writes such a file anew.
+ */
+const minSparseInPlaceVersion = '3.4.1'
 
 /** Ends a copy whose stream has stalled. A busy rsync sends keep-alive messages. */
 const timeoutFlag = '--timeout=60'
@@ -64,6 +72,9 @@ export async function runPass(
     })
   }
   const isRemote = 'pipe' in source
+  const isInPlace =
+    pass === 'changed' ||
+    (pass === 'changed-sparse' && isAtLeast(await requireRsync(), minSparseInPlaceVersion))
   const args = [
     ...fidelityFlags,
     ...sharedFlags[pass],
@@ -73,8 +84,9 @@ export async function runPass(
     // Compares nanoseconds, and replaces a directory that has become a file.
     '--modify-window=-1',
     '--force',
+    ...(isInPlace ? ['--inplace'] : []),
     // On one machine, writing a whole file is faster than reading both.
-    ...(hasList(pass) ? (isRemote ? deltaFlags : ['--inplace']) : []),
+    ...(hasList(pass) && isRemote ? [blockFlag] : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
     ...(isRemote ? [timeoutFlag, '--rsh', source.pipe.command, 'home:./'] : [`${source.folder}/`]),
     `${to}/`,
@@ -105,11 +117,19 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
   ...fidelityFlags,
   `-e.${features.replaceAll(/[^a-zA-Z]/g, '').slice(0, 32)}`,
   ...sharedFlags[pass],
-  ...(hasList(pass) ? [...deltaFlags, `--files-from=${listPath}`] : []),
+  // Here, `--inplace` only restricts the matches, which suits a receiver without it too.
+  ...(hasList(pass) ? ['--inplace', blockFlag, `--files-from=${listPath}`] : []),
   '.',
   './',
 ]
 
-/** @throws MeshError `volume/copy-failed` if this node has no rsync. */
-export const requireRsync = (signal: AbortSignal): Promise<void> =>
-  runCopyProgram('rsync', ['--version'], { signal, job: null })
+/**
+ * Returns the version of this node's rsync.
+ *
+ * @throws MeshError `volume/copy-failed` if it is missing or too old.
+ */
+export async function requireRsync(): Promise<string> {
+  const found = await checkProgram('rsync')
+  if ('problem' in found) throw copyFault(...splitRemedy(found.problem))
+  return found.version
+}

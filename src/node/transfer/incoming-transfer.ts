@@ -123,11 +123,10 @@ export class IncomingTransfer {
 
   async #move(parts: readonly Part[]): Promise<void> {
     const { report } = this.#deps
-    const signal = this.#signal
     // The leader may already have the report of an earlier daemon, so its result must stay as it is.
     if (this.#transfer.Phase !== 'copying' || (await this.#stepsOf(parts)).includes('installing'))
       throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the move`)
-    await requireRsync(signal).catch((error: unknown) => {
+    await requireRsync().catch((error: unknown) => {
       throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
     })
     const sources = []

@@ -1,7 +1,7 @@
 import type { Duplex } from 'node:stream'
 import type * as z from 'zod'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
@@ -133,7 +133,7 @@ export class TransferSender implements Disposable {
     signal: AbortSignal,
   ): Promise<z.infer<typeof descriptionSchema>> {
     const { engine, view } = this.#context
-    await requireRsync(signal)
+    await requireRsync()
     const found = await engine.inspect(volume.name)
     if (found !== null && !isPlainVolume(found))
       throw copyFault(`volume ${volume.name} has a driver or mount options, and cannot move`)
@@ -144,6 +144,8 @@ export class TransferSender implements Disposable {
     if (writer !== undefined) throw foreignWriter(writer.name, volume)
     const dataRoot = await engine.dataRoot()
     session.folder = await this.#validFolder(volume)
+    const hidden = await engine.findHiddenFiles(volume.name, session.folder)
+    if (hidden !== null) throw copyFault(...splitRemedy(hidden))
     const bytes = await diskUsage(`${session.folder}/`, signal)
     return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
   }

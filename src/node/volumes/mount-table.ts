@@ -1,4 +1,5 @@
 // Finds the file system of a path in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
+import { parseMountInfo } from '#model/formats/mount-info.ts'
 
 const networkTypes =
   /^(?:nfs4?|cifs|smb3|ceph|glusterfs|lustre|gfs2|ocfs2|afs|beegfs|gpfs|pvfs2|fuse(?:\..+)?)$/
@@ -8,18 +9,11 @@ const localFuseTypes: ReadonlySet<string> = new Set(['fuse.fuse-overlayfs', 'fus
 /** Whether an absolute path lies on a file system that other machines can mount too. */
 export function isOnSharedFileSystem(mountInfo: string, path: string): boolean {
   let best = { length: -1, type: '' }
-  for (const line of mountInfo.split('\n')) {
-    const fields = line.split(' ')
-    const point = unescapeOctal(fields[4] ?? '').replace(/\/$/, '')
-    const isBelow = fields.length > 4 && `${path}/`.startsWith(`${point}/`)
+  for (const mount of parseMountInfo(mountInfo)) {
+    const point = mount.point.replace(/\/$/, '')
     // Of two mounts on one point, the later hides the earlier.
-    if (isBelow && point.length >= best.length)
-      best = { length: point.length, type: fields[fields.indexOf('-') + 1] ?? '' }
+    if (`${path}/`.startsWith(`${point}/`) && point.length >= best.length)
+      best = { length: point.length, type: mount.type }
   }
   return networkTypes.test(best.type) && !localFuseTypes.has(best.type)
 }
-
-const unescapeOctal = (text: string): string =>
-  text.replaceAll(/\\([0-7]{3})/g, (_, octal: string) =>
-    String.fromCodePoint(Number.parseInt(octal, 8)),
-  )

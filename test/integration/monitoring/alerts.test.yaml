@@ -122,7 +122,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: c, volume: db, target: s3 }
             exp_annotations:
-              summary: The backup of db on s3 failed or was empty.
+              summary: The backup of db on s3 failed, was empty or has shrunk.
               description: '`meshctl backup ls` says why.'
       - eval_time: 2m
         alertname: MeshdBackupOverdue

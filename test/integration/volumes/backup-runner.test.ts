@@ -15,6 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { gzipSync } from 'node:zlib'
 import { silentLog } from '#mesh/base/log.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
@@ -74,13 +75,14 @@ async function startHome(labels: Record<string, string> = {}) {
   cluster.putService('db', ['data'], labels)
   cluster.addTask('db', 'data')
   cluster.addTarget()
-  const task = { isPaused: false, pauses: 0, isThawedEarly: false, onPause: () => {} }
+  const task = { isPaused: false, pauses: 0, isThawedEarly: false, onPause: () => {}, hidden: '' }
   const dump = { output: '', exitCode: 0 }
   const engine: VolumeEngine = {
     volumes: {
       dataRoot: async () => root,
       create: async () => {},
       inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
+      findHiddenFiles: async () => task.hidden || null,
       // A reader, and a container that is no task of this node, are neither paused nor awaited.
       usersOf: async () => [
         volumeUser({ id: 'reader', isWriter: false }),
@@ -107,7 +109,7 @@ async function startHome(labels: Record<string, string> = {}) {
     ],
   }
   const exec = async () => ({
-    output: Readable.from([{ stream: 'stdout', message: Buffer.from(dump.output) }]),
+    output: Readable.from([{ stream: 'stdout', message: Buffer.from(dump.output, 'latin1') }]),
     exitCode: async () => dump.exitCode,
   })
   const restic = new FakeRestic()
@@ -222,6 +224,14 @@ test('a task is paused once for two targets, and a target that fails does not af
   assert.match(home.cluster.repository('data', 'spare').Outcomes.backup?.Error ?? '', /no route/)
 })
 
+test('a backup fails if the task has other files, also if the folder is empty', async () => {
+  await using home = await startHome()
+  home.task.hidden = 'the task has other files'
+  assert.equal((await home.run()).Error, home.task.hidden)
+  rmSync(join(home.paths.data, 'file'))
+  assert.deepEqual([(await home.run()).Error, home.contents()], [home.task.hidden, []])
+})
+
 test('a failed or empty dump does not displace a good one', async () => {
   await using home = await startHome({ 'mesh.backup.keep': 'last=1', 'mesh.backup.dump': 'dump' })
   const results = []
@@ -229,11 +239,15 @@ test('a failed or empty dump does not displace a good one', async () => {
     ['whole', 0],
     ['half', 1],
     ['', 0],
+    [gzipSync('').toString('latin1'), 0],
   ] as const) {
     Object.assign(home.dump, { output, exitCode })
     results.push((await home.run()).Result)
   }
-  assert.deepEqual([results, home.contents()], [['succeeded', 'failed', 'empty'], ['whole']])
+  assert.deepEqual(
+    [results, home.contents()],
+    [['succeeded', 'failed', 'empty', 'empty'], ['whole']],
+  )
   assert.deepEqual(
     [home.cluster.repository('data').Backups[0]?.IsDump, home.task.pauses],
     [true, 0],

@@ -38,7 +38,9 @@ function standIn(t: TestContext, name: string, own: string): void {
   const file = join(root, 'programs', name)
   const status = `while read k v _; do case $k in Uid:|CapEff:|NoNewPrivs:|Seccomp:) echo $v;; esac; done`
   const script = `echo ERROR $(cat ${own} ${canary} 2>/dev/null) $(${status} </proc/$$/status) end >&2; exit 9`
-  writeFileSync(file, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  writeFileSync(file, `#!/bin/sh\n[ "$1" != version ] || exec echo ${name} 9.0.0\n${script}\n`, {
+    mode: 0o755,
+  })
   process.env['PATH'] = `${root}/programs:${path}`
   t.after(() => {
     process.env['PATH'] = path

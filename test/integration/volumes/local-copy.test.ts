@@ -32,11 +32,11 @@ test('a node without rsync names the package', async (context) => {
   const path = process.env['PATH']
   context.after(() => void (process.env['PATH'] = path))
   process.env['PATH'] = '/nonexistent'
-  await assert.rejects(requireRsync(signal), {
+  await assert.rejects(requireRsync(), {
     fault: {
       code: 'volume/copy-failed',
       reason: 'rsync is not installed',
-      hint: 'apt install rsync',
+      hint: 'apt-get install rsync',
     },
   })
 })

@@ -113,6 +113,7 @@ class Pair implements AsyncDisposable {
           mkdirSync(this.paths(node).data, { recursive: true })
         },
         remove: async () => rmSync(this.paths(node).directory, { recursive: true }),
+        findHiddenFiles: async () => null,
         usersOf: async () => this.users[node] ?? [],
       },
       pullImage: async () => {},

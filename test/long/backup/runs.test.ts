@@ -210,6 +210,22 @@ test('a dump is stored and verified, and retention keeps the verified one', asyn
   )
 })
 
+test('a failure in a pipe fails a dump, and a shrunken one is no good one until it is accepted', async () => {
+  await ctl('service', 'update', '--label-rm=mesh.backup.verify', 'db')
+  await label('mesh.backup.dump=head -c 2000000 /dev/zero')
+  await ctl('backup', 'run', 'db')
+  await label('mesh.backup.dump=cat /missing | gzip')
+  assert.match(await failureOf('backup', 'run', 'db'), /exited with 1: cat/)
+  await label('mesh.backup.dump=echo other')
+  for (const action of ['run', 'run', 'verify'])
+    assert.match(await failureOf('backup', action, 'db'), /has only 6B[^]*--accept-size/)
+  const { stdout, stderr } = await manager.meshctl('backup', 'dump', 'data')
+  assert.equal(stdout.length, 2_000_000)
+  assert.match(stderr, /The dump of data is .* old[^]*is newer, but has only 6B/)
+  assert.match(await ctl('backup', 'verify', 'db', '--accept-size'), /^verified/)
+  assert.equal(await ctl('backup', 'dump', 'data'), 'other')
+})
+
 test('snapshots that no run has reported displace no backup, and are not restored', async () => {
   await label('mesh.backup.keep=last=2')
   await ctl('backup', 'run', 'db')
@@ -243,6 +259,32 @@ test('a task whose checks fail after a pause is still replaced', async () => {
   writeFileSync(join(volumes, 'data/_data/broken'), '')
   rmSync(stallFile)
   await waitFor('the task is replaced', async () => (await tasks()) !== before)
+})
+
+test('a backup fails while the task has other files than the folder of its volume', async () => {
+  rmSync(join(volumes, 'data/_data/broken'))
+  await ctl('service', 'update', '--force', 'db')
+  const move = (script: string) =>
+    execFileSync('sh', ['-ec', script], { cwd: join(volumes, 'data') })
+  move('mv _data earlier; cp -a earlier _data')
+  assert.match(await failureOf('backup', 'run', 'db'), /has files in \/data that are not in/)
+  move('rm -r _data; mv earlier _data')
+  await ctl('backup', 'run', 'db')
+})
+
+test('a sleeping service wakes for a dump, but not again without traffic', async () => {
+  await label('mesh.backup.dump=cat /data/file')
+  await label('mesh.sleep=10s')
+  for (const content of ['dump', 'files']) {
+    await waitFor(
+      'the service sleeps',
+      async () => (await engine.docker('ps', '-q')) === '',
+      60_000,
+    )
+    await ctl('backup', 'run', 'db')
+    assert.equal((await backups())[0], `${content} good`)
+  }
+  assert.equal(await engine.docker('ps', '-q'), '')
 })
 
 test('no password or credential is in a log or in a file of the worker', () => {

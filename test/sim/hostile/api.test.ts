@@ -97,6 +97,8 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
         )
         .join(''),
   },
+  '/mesh/programs/self':
+    "A worker's answer only becomes a warning that names it; see programs.test.ts.",
   '/mesh/prune/self': { request: 'POST /mesh/prune', others: ofManager },
   '/mesh/stats/self': {
     request: 'GET /mesh/stats?tasks=1',

@@ -17,6 +17,8 @@ export function buildTree(root: string): void {
     echo link >split-1; ln split-1 split-2; echo link >linked-1; ln linked-1 one/linked-2
     ln -s /etc/passwd absolute; ln -s missing dangling; mkfifo fifo
     truncate -s 8M sparse; echo data | dd of=sparse bs=1M seek=2 conv=notrunc status=none
+    for name in cleared-end cleared-start; do truncate -s 4M $name; done
+    yes | head -c 4096 >>cleared-end; yes | head -c 20000 1<>cleared-start
     echo x >attributes; setfattr -n user.colour -v red attributes .
     setfacl -m u:4242:r attributes; setfacl -d -m g:4343:rx empty
     if [ "$(id -u)" = 0 ]; then chown 999:70 . one/same; chown -h 5:6 dangling
@@ -40,6 +42,8 @@ export function changeTree(root: string): void {
     rm -r deleted becomes-file becomes-folder; echo x >becomes-file; mkdir becomes-folder
     echo y >becomes-folder/y; ln rewritten new-link
     echo more | dd of=sparse bs=1M seek=5 conv=notrunc status=none; truncate -s 4M new-sparse
+    dd if=/dev/zero of=cleared-end bs=4096 seek=1024 count=1 conv=notrunc status=none
+    head -c 15000 /dev/zero 1<>cleared-start
     setfattr -n user.colour -v blue attributes; setfacl -m u:4242:rw attributes; chmod 2710 .`,
   )
 }

@@ -1,7 +1,8 @@
 // `meshctl backup ls`, `run` and `verify`.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
-import { folderOf, lastVerifiedOf, unrestorableOf, type Backup } from '#model/backup/repository.ts'
-import type { BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
+import { folderOf, isShrunken, lastVerifiedOf, unrestorableOf } from '#model/backup/repository.ts'
+import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
+import { explainShrinkage } from '#model/backup/size-check.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
@@ -12,6 +13,7 @@ import { describeGaps } from './targets.ts'
 interface RunFlags {
   readonly target?: string
   readonly detach?: boolean
+  readonly acceptSize?: boolean
 }
 
 const pollIntervalMs = 300
@@ -121,6 +123,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
 
 function statusOf(backup: Backup, report: BackupReport): string {
   if (backup.MissingSinceMs !== undefined) return 'missing'
+  if (isShrunken(backup)) return 'shrunken'
   if (backup === unrestorableOf(report)) return 'unrestorable'
   return backup.VerifiedAtMs === undefined ? 'good' : 'verified'
 }
@@ -158,18 +161,21 @@ async function requestAndWait(
   session: Session,
   action: BackupAction,
   name: string | undefined,
-  { target, detach }: RunFlags,
+  { target, detach, acceptSize }: RunFlags,
 ): Promise<void> {
-  const requested = await session.client.backups.request(action, { name, target })
+  const requested = await session.client.backups.request(action, { name, target }, acceptSize)
   if (detach) return session.io.out('requested; see meshctl backup ls\n')
   await forEachItem(requested, session, async (before) => {
     const [report, outcome] = await waitForRun(session, before, action)
     const subject = report.Volume?.Name ?? "the cluster's state"
     const run = action === 'backup' ? `backup of ${subject} to` : `trial restore of ${subject} from`
-    if (outcome?.Result === 'succeeded') return printSuccess(session, report, subject, action)
+    const hasSucceeded = outcome?.Result === 'succeeded'
+    const shrinkage = hasSucceeded ? explainShrinkage(report) : undefined
+    if (hasSucceeded && shrinkage === undefined)
+      return printSuccess(session, report, subject, action)
     const cancelled =
       'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
-    const [why, hint] = splitRemedy(outcome?.Error ?? report.Problem ?? cancelled)
+    const [why, hint] = splitRemedy(shrinkage ?? outcome?.Error ?? report.Problem ?? cancelled)
     throw new CommandError(exitCodes.error, {
       what: `the ${run} ${report.Target} failed`,
       why,
@@ -184,11 +190,20 @@ function printSuccess(
   subject: string,
   action: BackupAction,
 ): void {
-  const [backup] = report.Backups
-  const verb =
-    action === 'backup' ? `backed up ${subject} to` : `verified the backup of ${subject} on`
-  io.out(`${verb} ${report.Target}: ${backup?.ID}, ${sizeOf(backup)}\n`)
-  const warning = report.Outcomes[action]?.Error
+  const { Target, Backups, Outcomes } = report
+  const [backup] = Backups
+  const facts = `${backup?.ID}, ${sizeOf(backup)}`
+  if (action === 'backup') io.out(`backed up ${subject} to ${Target}: ${facts}\n`)
+  else {
+    const isVerified = backup?.VerifiedAtMs !== undefined
+    const age = humanDuration(io.nowMs() - (backup?.AtMs ?? 0))
+    io.out(
+      `${isVerified ? 'verified' : 'read'} the backup of ${subject} on ${Target}: ${facts}, ${age} old\n`,
+    )
+    const why = 'its service was removed, or it is not of the kind that mesh.backup.verify expects'
+    if (!isVerified) io.err(`warning: the backup was not checked, because ${why}\n`)
+  }
+  const warning = Outcomes[action]?.Error
   if (warning !== undefined) io.err(`warning: ${warning}\n`)
 }
 

@@ -1,9 +1,9 @@
 // `backup password` and `backup dump`, for restores that an operator performs by hand.
 import { pipeline } from 'node:stream/promises'
-import { parseBackupTime } from '../flags/backup-time.ts'
+import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import type { Session } from '../session/session.ts'
+import { printWarnings, type Session } from '../session/session.ts'
 
 const columns = { Target: 'TARGET', Repository: 'REPOSITORY', Password: 'PASSWORD' }
 
@@ -31,12 +31,24 @@ export async function printPasswords(
   )
 }
 
-/** Writes a stored dump to standard output. */
+/** Writes a stored dump to standard output, and its age to standard error. */
 export async function printDump(
-  { client, io }: Session,
+  session: Session,
   volume: string,
   flags: { readonly at?: string; readonly target?: string },
 ): Promise<void> {
+  const { client, io } = session
   const filter = { At: parseBackupTime(flags.at, io.nowMs()), Target: flags.target }
-  await pipeline(await client.recovery.dump(volume, filter), io.output('stdout'), { end: false })
+  const { origin, chunks } = await client.recovery.dump(volume, filter)
+  if (origin === null)
+    io.err(`warning: the age of this dump is unknown; see meshctl backup ls ${volume}\n`)
+  else {
+    const { TakenAt, Snapshot, Target, IsVerified } = origin.Backup
+    const state = IsVerified ? 'verified' : 'not verified'
+    io.err(
+      `The dump of ${volume} is ${describeAge(TakenAt, origin.Now)}: ${Snapshot} on ${Target}, ${state}.\n`,
+    )
+    printWarnings(session, origin)
+  }
+  await pipeline(chunks, io.output('stdout'), { end: false })
 }

@@ -62,11 +62,12 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .command('verify [name]')
     .description('Restore the newest backup of a service, a volume or everything as a trial')
     .option('--target <name>', 'Only from this target')
+    .option('--accept-size', 'Accept that the backup has lost most of its size')
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(verifyBackups))
   backup
     .command('dump <volume>')
-    .description('Print the stored output of mesh.backup.dump')
+    .description('Print the stored output of mesh.backup.dump, and its age on standard error')
     .option('--at <time>', backupTimeHelp)
     .option('--target <name>', 'Only from this target')
     .action(withSession(printDump))

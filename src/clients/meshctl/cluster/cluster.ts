@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto'
 import { readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
+import { describeAge } from '../flags/backup-time.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
@@ -58,11 +59,12 @@ export async function restoreSnapshot(
     if (error.code === 'ENOENT' && /^\d+$/.test(path)) return client.saveSnapshot(path)
     throw fileError(`cannot read ${path}`, error)
   })
-  const { Created, Updated, Removed, MissingNodes } = await client.restoreSnapshot(
+  const { Created, Updated, Removed, MissingNodes, TakenAt, Now } = await client.restoreSnapshot(
     file,
     flags.force === true,
   )
   io.out(`Restored ${path}: ${Created} created, ${Updated} changed, ${Removed} removed\n`)
+  if (TakenAt && Now) io.out(`The snapshot is ${describeAge(TakenAt, Now)}.\n`)
   if (MissingNodes.length === 0) return
   io.err(`these nodes are no longer members and must join again: ${MissingNodes.join(', ')}\n`)
 }

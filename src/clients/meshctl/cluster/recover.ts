@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { countOf } from '#model/diagnosis/report.ts'
 import type { LostVolume, RecoveryPlan } from '#model/responses/recovery.ts'
 import { readPassword } from '../backup/targets.ts'
-import { parseBackupTime } from '../flags/backup-time.ts'
+import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import {
   CommandError,
   exitCodes,
@@ -12,7 +12,7 @@ import {
   toCommandError,
 } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
-import { describeAge, describeBackup, startConfirmed } from '../volume/restore.ts'
+import { describeBackup, startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {

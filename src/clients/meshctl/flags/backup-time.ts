@@ -1,5 +1,5 @@
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
-import { parseGoDuration } from '#model/formats/units.ts'
+import { humanDuration, parseGoDuration } from '#model/formats/units.ts'
 import { invalidValue } from '../session/command-error.ts'
 
 /** The help of `--at`. */
@@ -32,4 +32,11 @@ export function parseBackupTime(text: string | undefined, nowMs: number): string
     text,
     'write 2026-12-24, 2026-12-24T18:00:00Z, 3h, or the ID of a backup',
   )
+}
+
+/** Such as `14 minutes old (2026-12-26T20:16:12Z)`. Both times are RFC 3339. */
+export function describeAge(takenAt: string, now: string): string {
+  const takenAtMs = parseRfc3339(takenAt) ?? 0
+  const nowMs = parseRfc3339(now) ?? 0
+  return `${humanDuration(nowMs - takenAtMs)} old (${formatRfc3339(takenAtMs).replace(/\.\d+/, '')})`
 }

@@ -1,12 +1,10 @@
 // `volume restore` and `volume failover`.
-import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type {
   ChosenBackup,
   VolumeRestorePlan,
   VolumeRestoreRequest,
 } from '#model/responses/recovery.ts'
-import { humanDuration } from '#model/formats/units.ts'
-import { parseBackupTime } from '../flags/backup-time.ts'
+import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { restoreMount } from './restore-mount.ts'
 import { waitForTransfer } from './wait-transfer.ts'
@@ -83,13 +81,6 @@ export async function startConfirmed(
 
 const namesOf = ({ Backups }: VolumeRestorePlan): string =>
   Backups.map(({ Volume }) => Volume).join(', ')
-
-/** Such as `14 minutes old (2026-12-26T20:16:12Z)`. Both times are RFC 3339. */
-export function describeAge(takenAt: string, now: string): string {
-  const takenAtMs = parseRfc3339(takenAt) ?? 0
-  const nowMs = parseRfc3339(now) ?? 0
-  return `${humanDuration(nowMs - takenAtMs)} old (${formatRfc3339(takenAtMs).replace(/\.\d+/, '')})`
-}
 
 /** One line with the age and the origin of a backup. */
 export const describeBackup = (backup: ChosenBackup, now: string): string =>

@@ -7,9 +7,8 @@ import { correctedDueMs } from '../../labels/schedule-labels.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { containerOptionsOf } from '../../labels/container-options.ts'
 import { nodeById } from '../../node.ts'
-import { tasksOfService } from '../../task.ts'
 import type { VolumeUse } from '../../volumes/users.ts'
-import { updateVolume, volumesOf, volumesOfTask } from '../../volumes/volume.ts'
+import { updateVolume, volumesOf } from '../../volumes/volume.ts'
 import {
   backupScheduleOf,
   backupSubjectsOf,
@@ -18,11 +17,13 @@ import {
   putRepository,
 } from './coverage.ts'
 import type { BackupSubject } from './coverage.ts'
+import { planDumps } from './dumps.ts'
 import { restoreGrantsOf } from './grants.ts'
 import { isDumped } from './included-mounts.ts'
 import {
   folderOf,
   hasFolder,
+  isShrunken,
   repositoriesOf,
   repositoryId,
   repositoryKind,
@@ -39,6 +40,7 @@ import type {
 import { hasExpiredBackups } from '../retention.ts'
 import { cutBackups, runRecordKey } from '../run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '../run-record.ts'
+import { withSizeCheck } from '../size-check.ts'
 import { explainRemovedStore, planStoreNodes } from '../store-node.ts'
 import { backupTargetByName } from '../target.ts'
 import { explainOldNode } from '../upgrade.ts'
@@ -169,7 +171,7 @@ function afterReport(
   subject: BackupSubject,
   run: BackupRun,
   record: RunResult | StoredSnapshot,
-  { leader, nowMs }: BackupPlanInput,
+  { catalog, leader, nowMs }: BackupPlanInput,
 ): BackupRepository {
   const { body } = subject
   const end = (result: RunResult, Backups = body.Backups): BackupRepository =>
@@ -184,7 +186,7 @@ function afterReport(
     }
     if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
     if (run.Action === 'backup') return end(invalid)
-    const mark = record.IsVerified && { VerifiedAtMs: nowMs }
+    const mark = record.IsVerified && !isShrunken(body.Backups[0]) && { VerifiedAtMs: nowMs }
     const marked = body.Backups.map((it, index) => (index === 0 ? { ...it, ...mark } : it))
     return end(record, marked)
   }
@@ -200,7 +202,10 @@ function afterReport(
     ...(Bytes !== undefined && { Bytes }),
     ...(Dump && { IsDump: true }),
   }
-  return { ...body, Backups: cutBackups([added, ...body.Backups]), Run }
+  // The first backup on a new target is compared with those on the others.
+  const others = repositoriesOf(catalog).flatMap((it) => (it.Name === body.Name ? it.Backups : []))
+  const checked = withSizeCheck(added, [...body.Backups, ...others], body.Labels)
+  return { ...body, Backups: cutBackups([checked, ...body.Backups]), Run }
 }
 
 /** Applies the report of the manager that prunes. The leader takes the place of one that is lost. */
@@ -394,20 +399,22 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
     const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
+    const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)
     const start = (member: BackupSubject): Change[] => {
       const { Requested: all = [], ...body } = member.body
       const Requested = all.filter((other) => other !== action)
       const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
+      const Dump = dumps.get(member)
       const MayBeEmpty = action === 'backup' && mayBeEmpty(member, catalog)
       const Run = {
         ...run,
         Folder,
-        ...detailsOf(member, action, catalog),
+        ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
         ...(MayBeEmpty && { MayBeEmpty }),
       }
       return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
     }
-    return [group.flatMap(start)]
+    return [[...group.flatMap(start), ...wakes]]
   })
 }
 
@@ -460,32 +467,16 @@ function mayBeEmpty({ volume, body, folder }: BackupSubject, catalog: CatalogRea
     .some(({ Backups }) => Backups.some((it) => it.Bytes !== 0 && counts(it)))
 }
 
-function detailsOf(
-  { volume, users, body }: BackupSubject,
-  action: BackupAction,
-  catalog: CatalogReader,
-): Pick<BackupRun, 'Dump' | 'Checks'> {
+function checksOf({ users }: BackupSubject): Pick<BackupRun, 'Checks'> {
   const labelled = decidingUsers(users).map((user) => ({
     ...user,
     ...backupSettingsOf(user.service.labels),
   }))
-  if (action === 'verify') {
-    const IsDump = labelled.some(isDumped)
-    const Checks = labelled.flatMap((it) =>
-      it.verify === null ? [] : checkOf(it, it.verify, IsDump),
-    )
-    return Checks.length > 0 ? { Checks } : {}
-  }
-  // Without a task there is nothing to run the command in, and the files do not change.
-  const hasTask = ({ service }: VolumeUse): boolean =>
-    tasksOfService(catalog, service.id).some(
-      (task) =>
-        task.isRunnable &&
-        (task.node === body.Mount?.Node ||
-          volumesOfTask(catalog, task).some(({ id }) => id === volume?.id)),
-    )
-  const dumping = labelled.find((it) => isDumped(it) && hasTask(it))
-  return dumping?.dump ? { Dump: { ServiceID: dumping.service.id, Command: dumping.dump } } : {}
+  const IsDump = labelled.some(isDumped)
+  const Checks = labelled.flatMap((it) =>
+    it.verify === null ? [] : checkOf(it, it.verify, IsDump),
+  )
+  return Checks.length > 0 ? { Checks } : {}
 }
 
 function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean): TrialCheck {

@@ -12,6 +12,7 @@ import { skippedMountsOf } from './gaps.ts'
 import { includedMountsOf, isDumped } from './included-mounts.ts'
 import { obstacleOf } from './plan.ts'
 import { repositoriesOf, repositoryId, type BackupRepository } from '../repository.ts'
+import { explainShrinkage } from '../size-check.ts'
 import { explainRemovedStore } from '../store-node.ts'
 import { backupTargetByName, backupTargetsOf } from '../target.ts'
 import { explainOldNode, targetsToRotate } from '../upgrade.ts'
@@ -127,6 +128,8 @@ function statusOf(
     const Problem = obstacleOf(subject, catalog) ?? 'no run has ended since it was due'
     return { Status: 'overdue', Problem }
   }
+  const shrinkage = explainShrinkage(subject.body)
+  if (shrinkage !== undefined) return { Status: 'shrunken', Problem: shrinkage }
   if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
   return { Status: Backups.length === 0 ? 'pending' : 'ok' }
 }

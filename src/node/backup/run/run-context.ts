@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { Clock } from '#mesh/base/clock.ts'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -123,4 +123,28 @@ export async function requireSpace(
     `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path}`,
     `free some space${remedy}`,
   )
+}
+
+const pollMs = 200
+
+/**
+ * Calls `look` until it returns a value.
+ *
+ * @throws MeshError with the text `failure` after `timeoutMs`.
+ */
+export async function poll<T>(
+  { clock, signal }: BackupContext,
+  timeoutMs: number,
+  failure: string,
+  look: () => Promise<T | undefined> | T | undefined,
+): Promise<T> {
+  const deadlineMs = clock.monotonicMs() + timeoutMs
+  for (;;) {
+    signal.throwIfAborted()
+    const found = await look()
+    if (found !== undefined) return found
+    if (clock.monotonicMs() >= deadlineMs)
+      throw runFault(`${failure} after ${timeoutMs / 60_000} minutes`)
+    await sleep(clock, pollMs, signal)
+  }
 }

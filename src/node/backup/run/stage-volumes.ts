@@ -1,20 +1,20 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
-import { open, opendir } from 'node:fs/promises'
+import { opendir } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { sleep } from '#mesh/base/clock.ts'
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { tasksOfNode, type TaskView } from '#model/task.ts'
-import { isHeld, volumeById, volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
-import { lastLineOf } from '../../containers/container-engine.ts'
+import { isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
+import { writeDump } from './dump.ts'
 import { folderOfMount } from './node-mounts.ts'
 import {
   createScratch,
   emptyFault,
+  poll,
   stepDeadline,
   requireEngine,
   requireSpace,
@@ -30,6 +30,8 @@ export interface StagedData {
   readonly name: string
   /** These are the volume's own files. In a copy, times and inodes do not show what has changed. */
   readonly isLive?: true
+  /** When a dump began. It may lack what was written since. */
+  readonly startedAtMs?: number
 }
 
 interface VolumeSource {
@@ -41,11 +43,8 @@ interface VolumeSource {
   readonly data: string
 }
 
-const pollMs = 200
 const maxStartWaitMs = 120_000
 const maxStopWaitMs = 600_000
-const maxDumpMs = 6 * 3_600_000
-const spaceCheckBytes = 4 << 20
 const otherMethods = 'set mesh.backup.dump, or mesh.backup.method=stop or live'
 
 /**
@@ -111,11 +110,8 @@ async function stageAlone(
   context: BackupContext,
 ): Promise<StagedData | null> {
   const { item, directory, data } = source
-  if (item.Run.Dump !== undefined) return writeDump(source, item.Run.Dump, context)
-  await requireFiles(source, data, context)
-  if (methodOf(source) === 'live' && item.Mount?.Source.startsWith('/')) {
-    return { parent: dirname(data), name: basename(data), isLive: true }
-  }
+  if (item.Run.Dump !== undefined)
+    return { name: 'dump', ...(await writeDump(source, item.Run.Dump, context)) }
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
   const top = join(directory, '_data')
@@ -123,7 +119,22 @@ async function stageAlone(
     methodOf(source) === 'live' &&
     (await isRealFolder(top)) &&
     (top === data || (await hasFiles(top, context)))
+  await requireTaskView(source, isLive ? top : data, context)
+  await requireFiles(source, data, context)
+  if (methodOf(source) === 'live' && item.Mount?.Source.startsWith('/')) {
+    return { parent: dirname(data), name: basename(data), isLive: true }
+  }
   return isLive ? { parent: directory, name: '_data', isLive } : null
+}
+
+/** A task keeps what was mounted when it started, so it may have other files than the host has now. */
+async function requireTaskView(
+  { volume }: VolumeSource,
+  folder: string,
+  context: BackupContext,
+): Promise<void> {
+  const problem = await requireEngine(context).volumes.findHiddenFiles(volume.name, folder)
+  if (problem !== null) throw runFault(...splitRemedy(problem))
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
@@ -265,84 +276,4 @@ async function whileStopped(
       `${writer.name} has no kept volume, so it was not stopped`,
       'set mesh.backup.method=pause',
     )
-}
-
-async function poll<T>(
-  { clock, signal }: BackupContext,
-  timeoutMs: number,
-  failure: string,
-  look: () => Promise<T | undefined> | T | undefined,
-): Promise<T> {
-  const deadlineMs = clock.monotonicMs() + timeoutMs
-  for (;;) {
-    signal.throwIfAborted()
-    const found = await look()
-    if (found !== undefined) return found
-    if (clock.monotonicMs() >= deadlineMs)
-      throw runFault(`${failure} after ${timeoutMs / 60_000} minutes`)
-    await sleep(clock, pollMs, signal)
-  }
-}
-
-/** restic 0.14 would store the output of a failed command, so it goes to a file first. */
-async function writeDump(
-  { item, volume, directory }: VolumeSource,
-  { ServiceID, Command }: NonNullable<RunItem['Run']['Dump']>,
-  context: BackupContext,
-): Promise<StagedData> {
-  const [last] = item.Backups
-  await requireSpace(directory, (last?.IsDump && last.Bytes) || 1, 'the dump')
-  const isUsable = (task: TaskView): boolean =>
-    task.serviceId === ServiceID &&
-    task.isRunnable &&
-    task.state === 'running' &&
-    (item.Mount !== undefined ||
-      volumesOfTask(context.catalog(), task).some(({ id }) => id === volume.id))
-  const task = await poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
-    tasksOfNode(context.catalog(), context.self).find(isUsable),
-  )
-  const parent = await createScratch(context, volume.name, 'staged')
-  const bytes = await runDump(task, Command, join(parent, 'dump'), context)
-  if (bytes > 0) return { parent, name: 'dump' }
-  throw emptyFault(
-    'the output of mesh.backup.dump is empty, so no backup was stored',
-    'make it write to standard output',
-  )
-}
-
-async function runDump(
-  task: TaskView,
-  command: string,
-  path: string,
-  context: BackupContext,
-): Promise<number> {
-  using limit = stepDeadline(context, maxDumpMs, 'mesh.backup.dump')
-  // An early failure, such as a full disk, also closes the connection to the command.
-  using scope = new DisposableStack()
-  const ended = scope.adopt(new AbortController(), (it) => it.abort())
-  const signal = AbortSignal.any([limit.signal, ended.signal])
-  await using file = await open(path, 'wx', 0o644)
-  const spec = { Cmd: ['/bin/sh', '-c', command], Env: [], User: '', WorkingDir: '' }
-  const access = await context.taskAccess(task.id)
-  const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
-  let bytes = 0
-  let checkedBytes = 0
-  let errors = ''
-  for await (const { stream, message } of dump.output) {
-    if (stream !== 'stdout') {
-      errors = (errors + Buffer.from(message).toString()).slice(-1000)
-      continue
-    }
-    await file.writeFile(message)
-    bytes += message.length
-    if (bytes - checkedBytes < spaceCheckBytes) continue
-    checkedBytes = bytes
-    await requireSpace(path, spaceCheckBytes, 'the rest of the dump')
-  }
-  signal.throwIfAborted()
-  const code = await dump.exitCode()
-  if (code === 0) return bytes
-  // As in a task's status, the output of a task with secrets is withheld.
-  const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
-  throw runFault(`mesh.backup.dump exited with ${code}${line === null ? '' : `: ${line}`}`)
 }

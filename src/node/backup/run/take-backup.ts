@@ -37,7 +37,10 @@ export async function takeBackups(
   const byVolume = new Map(ready.map((item) => [item.Volume?.ID, item]))
   const staged = await stageVolumes([...byVolume.values()], context)
   // One time for all, so that `--at` selects the backups that were copied together.
-  const timeMs = context.clock.nowMs()
+  const starts = [...staged.values()].flatMap((it) =>
+    it instanceof Error ? [] : (it.startedAtMs ?? []),
+  )
+  const timeMs = Math.min(context.clock.nowMs(), ...starts)
   const upload = async (ofTarget: readonly RunItem[]): Promise<void> => {
     for (const item of ofTarget) {
       const restic = opened.get(item)

@@ -31,7 +31,10 @@ export interface CheckRequest extends Omit<TrialCheck, 'Target' | 'IsDump'> {
 
 /** Every method fails with an `EngineFault`. */
 export interface VolumeEngine {
-  readonly volumes: Pick<EngineVolumes, 'dataRoot' | 'inspect' | 'create' | 'usersOf'>
+  readonly volumes: Pick<
+    EngineVolumes,
+    'dataRoot' | 'inspect' | 'create' | 'usersOf' | 'findHiddenFiles'
+  >
   pause(ids: readonly string[]): Promise<TaskPause>
   /** Runs a command without a network, and returns its exit code and its last line of output. */
   check(request: CheckRequest, signal: AbortSignal): Promise<readonly [number, string | null]>

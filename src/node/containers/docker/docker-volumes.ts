@@ -1,10 +1,14 @@
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import type Docker from 'dockerode'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type {
   EngineVolume,
   EngineVolumes,
   NewVolumeSettings,
   VolumeUser,
 } from '../engine-volumes.ts'
+import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
 import { isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
@@ -81,6 +85,31 @@ export class DockerVolumes implements EngineVolumes {
       isPaused: container.State === 'paused',
       isStarting: container.Status.includes('health: starting'),
     }))
+  }
+
+  async findHiddenFiles(name: string, folder: string): Promise<string | null> {
+    for (const user of await this.usersOf([name])) {
+      if (!user.isOwnTask) continue
+      const info = await this.#calls.find(() => this.#docker.getContainer(user.id).inspect())
+      const pid = info?.State.Pid ?? 0
+      const cgroups = await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')
+      if (!info || !cgroups.includes(user.id)) continue
+      const targets = info.Mounts.map(({ Destination }) => Destination)
+      for (const { Name, Source, Destination: target } of info.Mounts) {
+        if ((Name ?? Source) !== name) continue
+        const spec = info.HostConfig.Mounts?.find(
+          ({ Target }) => join(Target, '.') === join(target, '.'),
+        )
+        const { Subpath = '' } = (spec?.VolumeOptions ?? {}) as { Subpath?: string }
+        const hidden = await findHiddenFolder({ pid, target, targets }, join(folder, Subpath))
+        if (hidden === null) continue
+        return withRemedy(
+          `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
+          'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',
+        )
+      }
+    }
+    return null
   }
 
   watch(listener: (name: string) => void): () => void {

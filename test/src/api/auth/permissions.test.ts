@@ -56,6 +56,7 @@ const expected = {
     'GET /mesh/users',
     'GET /mesh/audit',
     'GET /mesh/logs',
+    'GET /mesh/programs/self',
     'GET /mesh/doctor/self',
     'GET /mesh/debug/state',
     'GET /mesh/debug/nodes/a',

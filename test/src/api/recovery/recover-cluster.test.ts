@@ -109,6 +109,7 @@ test('a copy on a worker that cannot prove it is neither taken nor replaced by t
 
 test('a volume without a backup keeps waiting, and the command fails', async () => {
   await using cluster = await loseCluster()
+  cluster.targets.set(`${Address}/volume-data-data0000`, [])
   const { code, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')
   assert.match(err, /volume data has no backup[^]*the state is restored, but not volume data/)
   assert.deepEqual([code, cluster.volumes()[0]?.Epoch], [1, 1])

@@ -41,6 +41,14 @@ test('sleeps after the period without a write of its spec, and wakes on its last
   assert.equal(cluster.running.length, 2)
 })
 
+test('a sleeping service knows when its last traffic was', () => {
+  const cluster = sleepy()
+  cluster.run(10, () => cluster.countLoad({ requests: 1 }))
+  const lastMs = cluster.nowMs
+  cluster.run(30)
+  assert.equal(Date.parse(cluster.state.Sleep?.IdleSince ?? ''), lastMs)
+})
+
 const reasonsToStayAwake: Record<string, (cluster: TrafficCluster) => void> = {
   'a request': (cluster) => cluster.countLoad({ requests: 1 }),
   'an open connection': (cluster) => cluster.countLoad({ open: 1 }),

@@ -23,7 +23,7 @@ const resticOf = (target: Repository, options: ResticOptions = {}): Restic =>
   })
 
 /** @returns A function that reads the arguments of all calls. */
-function fakeRestic(t: TestContext, script: string | null): () => string {
+function fakeRestic(t: TestContext, script: string | null, version = '0.14.0'): () => string {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-restic-'))
   const path = process.env['PATH']
   process.env['PATH'] = dir
@@ -31,7 +31,7 @@ function fakeRestic(t: TestContext, script: string | null): () => string {
     process.env['PATH'] = path
     rmSync(dir, { recursive: true })
   })
-  const text = `#!/bin/sh\necho "$@" >> ${dir}/calls\n${script}\n`
+  const text = `#!/bin/sh\n[ "$1" != version ] || { echo restic ${version} compiled; exit; }\necho "$@" >> ${dir}/calls\n${script}\n`
   if (script !== null) writeFileSync(join(dir, 'restic'), text, { mode: 0o755 })
   return () => readFileSync(join(dir, 'calls'), 'utf8')
 }
@@ -136,4 +136,51 @@ test('a prune whose dry run fails repairs the index, and tries again', async (t)
   await resticOf(repository).forget(['0123abcd'])
   const commands = calls().match(/forget|rebuild-index|check/g)
   assert.deepEqual(commands, ['forget', 'rebuild-index', 'forget', 'forget'])
+})
+
+for (const [version, reason] of [
+  ['0.11.0', /restic 0\.11\.0 is too old.*install restic 0\.14\.0 or later/],
+  ['0.9.6', /too old/],
+  ['unknown', /does not state its version: restic unknown/],
+] as const) {
+  test(`restic ${version} is refused before it runs`, async (t) => {
+    const calls = fakeRestic(t, 'true', version)
+    await assert.rejects(resticOf(repository).restore('a', tmpdir()), reason)
+    assert.throws(calls, /ENOENT/)
+  })
+}
+
+const noConfig = 'Fatal: unable to open config file:'
+const unknownKey = `${noConfig} Stat: The Access Key Id you provided does not exist in our records.`
+
+for (const [version, code, errors, kind] of [
+  ['0.14.0', 1, `${noConfig} Stat: The specified key does not exist.`, 'no-repository'],
+  ['0.14.0', 1, unknownKey, 'failed'],
+  ['0.14.0', 1, `${noConfig} Stat: open /etc/ssl/cert.pem: no such file or directory`, 'failed'],
+  ['0.14.0', 1, 'cannot open /data/wrong password or no key found', 'failed'],
+  ['0.17.0', 1, 'Fatal: wrong password or no key found', 'wrong-password'],
+  ['0.18.1', 1, `${noConfig} Stat: The specified key does not exist.`, 'failed'],
+  ['0.18.1', 10, 'other words', 'no-repository'],
+  ['0.18.1', 11, 'other words', 'locked'],
+  ['0.18.1', 99, 'a new failure', 'failed'],
+] as const) {
+  test(`with restic ${version}, exit code ${code} and "${errors}" are ${kind}`, async (t) => {
+    fakeRestic(t, `echo '${errors}' >&2; exit ${code}`, version)
+    const reason = `restic snapshots failed: ${errors.replace('Fatal: ', '')}`
+    await assert.rejects(resticOf(repository).snapshots(), {
+      fault: { code: `backup/${kind}`, reason },
+    })
+  })
+}
+
+test('an error in JSON is shown as its text', async (t) => {
+  const line = { message_type: 'exit_error', code: 1, message: 'Fatal: the disk is full' }
+  fakeRestic(t, `echo '${JSON.stringify(line)}' >&2; exit 1`, '0.18.1')
+  await assert.rejects(resticOf(repository).snapshots(), /failed: the disk is full/)
+})
+
+test('an empty list with a warning does not mean that there is no backup', async (t) => {
+  fakeRestic(t, 'echo "[]"; [ "$5" = --no-lock ] && echo "Ignoring a: access denied" >&2; exit 0')
+  assert.deepEqual(await resticOf(repository).snapshots(), [])
+  await assert.rejects(resticOf(repository).snapshots('a'), /access denied/)
 })

@@ -29,6 +29,7 @@ async function setUp(context: TestContext, volume: Omit<EngineVolume, 'labels'> 
     inspect: () => Promise.resolve(volume && { ...volume, labels: {} }),
     create: () => Promise.resolve(),
     remove: () => Promise.resolve(),
+    findHiddenFiles: () => Promise.resolve(null),
     usersOf: () => Promise.resolve(engine.isUsed ? [volumeUser({ isWriter: false })] : []),
     watch: () => () => {},
   }

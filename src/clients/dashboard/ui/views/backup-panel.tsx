@@ -98,6 +98,7 @@ const tones: Readonly<Record<BackupStatus, Tone>> = {
   removed: 'idle',
   failed: 'bad',
   empty: 'bad',
+  shrunken: 'bad',
   overdue: 'bad',
   unrestorable: 'bad',
 }

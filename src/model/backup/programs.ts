@@ -1,0 +1,72 @@
+// The versions of rsync, restic and rclone that meshd supports, and the nodes that need each.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { nodeById } from '../node.ts'
+import { backupSubjectsOf } from './planning/coverage.ts'
+import type { BackupTarget } from './target.ts'
+
+/** For each use of a program, the oldest version that works, and what is wrong with the earlier ones. */
+export const programNeeds = {
+  rsync: { program: 'rsync', minVersion: '3.1.3', flaw: 'cannot compare times exactly' },
+  restic: {
+    program: 'restic',
+    minVersion: '0.14.0',
+    flaw: 'may report a failed restore as complete',
+  },
+  rclone: {
+    program: 'rclone',
+    minVersion: '1.53.0',
+    flaw: 'is not known to serve restic correctly',
+  },
+  'rclone-sftp': {
+    program: 'rclone',
+    minVersion: '1.60.0',
+    flaw: 'is not known to check the host key of an SFTP server',
+  },
+} as const
+
+/** One use of a program. */
+export type ProgramNeed = keyof typeof programNeeds
+
+/** The needs that a node does not meet, each with a text of `withRemedy`. */
+export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefined }
+
+/** Compares two versions of the form `1.2.3`. */
+export const isAtLeast = (version: string, minVersion: string): boolean =>
+  version.localeCompare(minVersion, 'en', { numeric: true }) >= 0
+
+/** Returns why a version does not meet a need, as a text of `withRemedy`, or null. */
+export function explainVersion(need: ProgramNeed, version: string): string | null {
+  const { program, minVersion, flaw } = programNeeds[need]
+  if (isAtLeast(version, minVersion)) return null
+  return withRemedy(
+    `${program} ${version} is too old, and ${flaw}`,
+    `install ${program} ${minVersion} or later from its own site into /usr/local/bin`,
+  )
+}
+
+/** Returns the need of a manager through which workers reach an S3 or SFTP target. */
+export const proxyNeedOf = ({ Address }: BackupTarget): ProgramNeed =>
+  Address.startsWith('sftp:') ? 'rclone-sftp' : 'rclone'
+
+/** Returns the problems of the nodes that matter to the backups on these targets. */
+export function relevantProblems(
+  catalog: CatalogReader,
+  targets: readonly BackupTarget[],
+  reports: ReadonlyMap<NodeId, ProgramProblems>,
+): { readonly node: NodeId; readonly text: string }[] {
+  const subjects = backupSubjectsOf(catalog, targets).filter(({ isCovered }) => isCovered)
+  return [...reports].flatMap(([node, problems]) => {
+    const needs = new Set<ProgramNeed>()
+    const isManager = nodeById(catalog, node)?.role === 'manager'
+    for (const { target, volume, settings } of subjects) {
+      if (isManager || volume?.home === node) needs.add('restic')
+      if (volume?.home === node && settings.method !== 'live') needs.add('rsync')
+      if (target.StoreNode === node) needs.add('rclone')
+      if (isManager && target.StoreNode === undefined) needs.add(proxyNeedOf(target))
+    }
+    const texts = new Set([...needs].flatMap((need) => problems[need] ?? []))
+    return [...texts].map((text) => ({ node, text }))
+  })
+}

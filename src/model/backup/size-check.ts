@@ -1,0 +1,57 @@
+// Compares a new backup with its predecessor. A dump whose failure the shell has hidden, and a database
+// that was initialized again, both succeed and differ from a good backup only in their size.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { humanBytes } from '../formats/units.ts'
+import { backupSettingsOf } from '../labels/backup-labels.ts'
+import { isShrunken, type Backup, type BackupRepository } from './repository.ts'
+
+/** Smaller backups vary too much for a comparison. */
+const minComparedBytes = 1_000_000
+const minShare = 1 / 10
+/** It is higher, so that a new database does not grow out of the warning unnoticed. */
+const minRecoveredShare = 1 / 2
+
+/**
+ * Marks a new backup that has lost most of its size. Dumps and files are compared apart.
+ *
+ * @param earlier - The backups of the same data, in the order in which they count as its predecessor.
+ */
+export function withSizeCheck(
+  added: Backup,
+  earlier: readonly Backup[],
+  labels: BackupRepository['Labels'] = {},
+): Backup {
+  const last = earlier.find((it) => it.IsDump === added.IsDump && it.Bytes !== undefined)
+  const largeBytes = last?.ShrunkFromBytes ?? last?.Bytes ?? 0
+  if (largeBytes <= minComparedBytes || !backupSettingsOf(labels).checksSize) return added
+  const minBytes = largeBytes * (isShrunken(last) ? minRecoveredShare : minShare)
+  return (added.Bytes ?? 0) < minBytes ? { ...added, ShrunkFromBytes: largeBytes } : added
+}
+
+/** Makes the newest dump and the newest backup of files good ones. Earlier shrunken ones keep their mark. */
+export function withAcceptedSize(body: BackupRepository): BackupRepository {
+  const Backups = body.Backups.map((backup) => {
+    const { ShrunkFromBytes: _, ...accepted } = backup
+    return backup === body.Backups.find(({ IsDump }) => IsDump === backup.IsDump)
+      ? accepted
+      : backup
+  })
+  return { ...body, Backups }
+}
+
+/** Such as `20B, after 2MB before`, for a shrunken backup. */
+export const describeShrinkage = ({ Bytes = 0, ShrunkFromBytes = 0 }: Backup): string =>
+  `${humanBytes(Bytes)}, after ${humanBytes(ShrunkFromBytes)} before`
+
+/** Returns the problem of a repository whose newest backup is shrunken, as a text of `withRemedy`. */
+export function explainShrinkage({
+  Backups: [newest],
+  Volume,
+  Name,
+}: Pick<BackupRepository, 'Backups' | 'Volume' | 'Name'>): string | undefined {
+  if (newest === undefined || !isShrunken(newest)) return undefined
+  return withRemedy(
+    `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one is kept`,
+    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept-size\``,
+  )
+}

@@ -1,0 +1,69 @@
+// Reads why restic has failed. Only a missing repository may be created, and only that means "no backup", so
+// whatever is not recognized exactly is an unknown failure.
+import * as z from 'zod'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { isAtLeast } from '#model/backup/programs.ts'
+import type { ProgramExit } from '#platform/runtime/run-program.ts'
+
+type Ending = Pick<ProgramExit, 'code' | 'errors'>
+
+/** Each failure with its exit code, the version that added that, and the whole line that earlier ones print. */
+const knownFailures = [
+  {
+    kind: 'no-repository',
+    code: 10,
+    since: '0.17.0',
+    // The texts of S3, of SFTP and of the REST protocol.
+    line: /^Fatal: unable to open config file: (?:Stat: The specified (?:key|bucket) does not exist\.?|Lstat: file does not exist|<config\/> does not exist)$/m,
+  },
+  {
+    kind: 'locked',
+    code: 11,
+    since: '0.17.0',
+    line: /^(?:Fatal: )?unable to create lock in backend: repository is already locked /m,
+  },
+  {
+    kind: 'wrong-password',
+    code: 12,
+    since: '0.17.1',
+    line: /^Fatal: wrong password or no key found$/m,
+  },
+] as const
+
+const maxReasonLength = 400
+
+/** Returns the kind of a failure. The error output counts only in a version without an exit code for it. */
+export function classifyFailure(
+  { code, errors }: Ending,
+  version: string,
+): (typeof knownFailures)[number]['kind'] | 'failed' {
+  const known = knownFailures.find((it) =>
+    isAtLeast(version, it.since) ? code === it.code : code === 1 && it.line.test(errors),
+  )
+  return known?.kind ?? 'failed'
+}
+
+/** With `--json`, these take the place of lines of text. In 0.14, `error` has no message. */
+const errorLine = z.union([
+  z.object({ message: z.string() }).transform(({ message }) => message),
+  z.object({ error: z.object({ message: z.string() }) }).transform(({ error }) => error.message),
+])
+
+const noise =
+  /^(?:\t|github\.com\/|main\.|runtime\.|golang\.org\/|Is there a repository|(?:s3|sftp|rclone):\S+$)/
+
+/** Returns the last lines of the error output, without the stack trace that 0.14 prints after some errors. */
+export function describeErrors({ errors, code }: Ending): string {
+  const lines = errors
+    .split(/[\r\n]+/)
+    .flatMap(
+      (line) =>
+        errorLine.safeParse(orNull((): unknown => JSON.parse(line))).data?.split('\n') ?? line,
+    )
+    .filter((line) => line.trim() !== '' && !noise.test(line))
+  const text = [...new Set(lines)]
+    .slice(-4)
+    .join('; ')
+    .replaceAll(/Fatal: |\p{Cc}/gu, '')
+  return text.slice(-maxReasonLength) || (code === null ? 'no response' : `exit code ${code}`)
+}

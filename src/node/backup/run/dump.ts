@@ -1,0 +1,139 @@
+// Runs `mesh.backup.dump` in a task. restic 0.14 would store the output of a failed command, so it goes to a file first.
+import { open, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { gunzipSync, zstdDecompressSync } from 'node:zlib'
+import { sleep } from '#mesh/base/clock.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import type { BackupRun } from '#model/backup/repository.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
+import { volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
+import { lastLineOf } from '../../containers/container-engine.ts'
+import { createScratch, emptyFault, poll, requireSpace, runFault } from './run-context.ts'
+import { stepDeadline, type BackupContext, type RunItem } from './run-context.ts'
+
+const maxStartWaitMs = 300_000
+const maxDumpMs = 6 * 3_600_000
+const spaceCheckBytes = 4 << 20
+/**
+ * A task that has just woken runs before its program is ready, so it gets this long before each attempt.
+ * The leader counts a start as traffic, so the first delay also dates the dump clearly after that.
+ */
+const wakeDelaysMs = [8000, 15_000, 45_000]
+/** The exit code of a shell whose command was ended by SIGPIPE. */
+const brokenPipeCode = 141
+/** No compressed stream without content is longer. */
+const maxEmptyStreamBytes = 64
+
+/**
+ * Runs its argument with `pipefail`, so that `pg_dumpall | gzip` fails if its first command does. The dash
+ * of Debian 12 and Ubuntu lacks that option, so bash takes its place if the image has it.
+ */
+const shellScript = `
+if (set -o pipefail) 2>/dev/null; then exec /bin/sh -c "set -o pipefail; $1"; fi
+if command -v bash >/dev/null 2>&1; then exec bash --posix -O xpg_echo -o pipefail -c "$1"; fi
+exec /bin/sh -c "$1"`
+
+/** Returns the words that run the value of `mesh.backup.dump`. */
+export const dumpCommand = (command: string): string[] => [
+  '/bin/sh',
+  '-c',
+  shellScript,
+  'sh',
+  command,
+]
+
+/**
+ * Writes the file `dump` into a scratch folder, `parent`.
+ *
+ * @throws MeshError if the command fails, or prints nothing.
+ */
+export async function writeDump(
+  {
+    item,
+    volume,
+    directory,
+  }: { readonly item: RunItem; readonly volume: VolumeView; readonly directory: string },
+  { ServiceID, Command, IsWaking }: NonNullable<BackupRun['Dump']>,
+  context: BackupContext,
+): Promise<{ readonly parent: string; readonly startedAtMs: number }> {
+  const { clock, signal } = context
+  const last = item.Backups.find(({ IsDump }) => IsDump)
+  await requireSpace(directory, last?.Bytes || 1, 'the dump')
+  const isUsable = (task: TaskView): boolean =>
+    task.serviceId === ServiceID &&
+    task.isRunnable &&
+    task.state === 'running' &&
+    (item.Mount !== undefined ||
+      volumesOfTask(context.catalog(), task).some(({ id }) => id === volume.id))
+  const findTask = (): Promise<TaskView> =>
+    poll(context, maxStartWaitMs, 'no task runs for mesh.backup.dump', () =>
+      tasksOfNode(context.catalog(), context.self).find(isUsable),
+    )
+  const parent = await createScratch(context, volume.name, 'staged')
+  let failure: Error | null = null
+  for (const delayMs of IsWaking ? wakeDelaysMs : [0]) {
+    await findTask()
+    await sleep(clock, delayMs, signal)
+    const task = await findTask()
+    const startedAtMs = clock.nowMs()
+    failure = await runDump(task, Command, join(parent, 'dump'), context)
+    if (failure === null) return { parent, startedAtMs }
+  }
+  throw failure as Error
+}
+
+/** Returns the failure of the command, or null. It throws any other. */
+async function runDump(
+  task: TaskView,
+  command: string,
+  path: string,
+  context: BackupContext,
+): Promise<Error | null> {
+  using limit = stepDeadline(context, maxDumpMs, 'mesh.backup.dump')
+  // An early failure, such as a full disk, also closes the connection to the command.
+  using scope = new DisposableStack()
+  const ended = scope.adopt(new AbortController(), (it) => it.abort())
+  const signal = AbortSignal.any([limit.signal, ended.signal])
+  await using file = await open(path, 'w', 0o644)
+  const spec = { Cmd: dumpCommand(command), Env: [], User: '', WorkingDir: '' }
+  const access = await context.taskAccess(task.id)
+  const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
+  let bytes = 0
+  let checkedBytes = 0
+  let errors = ''
+  for await (const { stream, message } of dump.output) {
+    if (stream !== 'stdout') {
+      errors = (errors + Buffer.from(message).toString()).slice(-1000)
+      continue
+    }
+    await file.writeFile(message)
+    bytes += message.length
+    if (bytes - checkedBytes < spaceCheckBytes) continue
+    checkedBytes = bytes
+    await requireSpace(path, spaceCheckBytes, 'the rest of the dump')
+  }
+  signal.throwIfAborted()
+  const code = await dump.exitCode()
+  // As in a task's status, the output of a task with secrets is withheld.
+  const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
+  const detail = line === null ? '' : `: ${line}`
+  if (code !== 0) {
+    const hint = 'it runs with pipefail, so each command of a pipe must read all of its input'
+    return runFault(
+      `mesh.backup.dump exited with ${code}${detail}`,
+      code === brokenPipeCode ? hint : undefined,
+    )
+  }
+  if (bytes > maxEmptyStreamBytes || hasContent(await readFile(path))) return null
+  return emptyFault(
+    `the output of mesh.backup.dump is empty, so no backup was stored${detail}`,
+    'make it write to standard output',
+  )
+}
+
+/** Without `pipefail`, a compressor hides a failure before it, and prints only its header. */
+const hasContent = (output: Buffer): boolean =>
+  output.length > 0 &&
+  [gunzipSync, zstdDecompressSync].every(
+    (decompress) => output.length < 9 || orNull(() => decompress(output).length) !== 0,
+  )

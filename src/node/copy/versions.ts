@@ -1,0 +1,54 @@
+// Asks rsync, restic and rclone for their versions. Nothing is cached, because a package may be replaced at any time.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { explainVersion, programNeeds } from '#model/backup/programs.ts'
+import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
+import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
+
+/** A program that can be used, with a version such as `3.2.7`, or else a text of `withRemedy`. */
+export type ProgramFinding =
+  | { readonly path: string; readonly version: string }
+  | { readonly problem: string }
+
+const runTimeoutMs = 60_000
+/** The doctor waits 10 s for a node. */
+const probeTimeoutMs = 8000
+const maxDetailLength = 200
+
+async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramFinding> {
+  const path = await findProgram(name)
+  if (path === null)
+    return { problem: withRemedy(`${name} is not installed`, `apt-get install ${name}`) }
+  const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/nonexistent' } }
+  const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)
+  const version = /^\w+ +(?:version )?v?(\d+\.\d+\.\d+)/m.exec(String(exit.output))?.[1]
+  if (exit.code === 0 && version !== undefined) return { path, version }
+  const printed = `${exit.errors} ${String(exit.output)}`.replaceAll(/\s+/g, ' ').trim()
+  const detail = printed.slice(0, maxDetailLength) || exit.ending
+  return {
+    problem: withRemedy(`${path} does not state its version: ${detail}`, `install ${name} again`),
+  }
+}
+
+function judge(need: ProgramNeed, found: ProgramFinding): ProgramFinding {
+  const problem = 'version' in found ? explainVersion(need, found.version) : null
+  return problem === null ? found : { problem }
+}
+
+/** Finds the program for a need, and checks its version. */
+export const checkProgram = async (need: ProgramNeed): Promise<ProgramFinding> =>
+  judge(need, await inspectProgram(programNeeds[need].program, runTimeoutMs))
+
+/** Checks every need on this node. */
+export async function probePrograms(): Promise<ProgramProblems> {
+  const found = new Map<string, Promise<ProgramFinding>>()
+  const entries = (Object.keys(programNeeds) as ProgramNeed[]).map(async (need) => {
+    const finding = judge(
+      need,
+      await found.getOrInsertComputed(programNeeds[need].program, (name) =>
+        inspectProgram(name, probeTimeoutMs),
+      ),
+    )
+    return 'problem' in finding ? [[need, finding.problem] as const] : []
+  })
+  return Object.fromEntries((await Promise.all(entries)).flat())
+}

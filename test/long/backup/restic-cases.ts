@@ -1,0 +1,309 @@
+// What meshd expects of restic and rclone, against real servers: directly as a manager, and through the
+// proxy as a worker. `versions.test.ts` repeats these tests with other versions.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { chown, cp, mkdir, mkdtempDisposable, readdir, readFile } from 'node:fs/promises'
+import { stat, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { test } from 'node:test'
+import { silentLog } from '#mesh/base/log.ts'
+import { parseTargetAddress } from '#model/backup/address.ts'
+import { accessTo } from '#model/backup/planning/grants.ts'
+import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
+import { nameClaim } from '#model/catalog-object.ts'
+import { probeTargets } from '#node/backup/probe-targets.ts'
+import { serveBackupProxy } from '#node/backup/proxy.ts'
+import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
+import { toRepository, type Repository } from '#node/backup/repository.ts'
+import { Restic } from '#node/backup/restic.ts'
+import { serveBackupStore } from '#node/backup/store.ts'
+import { openTargetSession } from '#node/backup/target-session.ts'
+import { systemClock as clock } from '#platform/runtime/system-clock.ts'
+import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { startS3Server, startSftpServer } from '#test/support/backup/target-servers.ts'
+import type { TargetServer } from '#test/support/backup/target-servers.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
+import { shellIn } from '#test/support/volumes/file-tree.ts'
+
+const names = { name: 'volumes/data', password: 'one' }
+
+async function assertRoundTrip(repository: Repository): Promise<void> {
+  await using temp = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-'))
+  const restic = new Restic(repository)
+  assert.equal(await restic.exists(), false)
+  await restic.ensure()
+  await mkdir(join(temp.path, '_data'))
+  await chown(join(temp.path, '_data'), 70, 70)
+  await writeFile(join(temp.path, '_data/file'), 'content')
+  const first = await restic.backup({ cwd: temp.path, paths: ['_data'], tags: ['a=b'] })
+  assert.deepEqual([first.files, first.bytes], [1, 7])
+  assert.equal(await restic.sizeOf(first.id), 7)
+  await restic.restore(first.id, join(temp.path, 'out'))
+  assert.equal(await readFile(join(temp.path, 'out/_data/file'), 'utf8'), 'content')
+  assert.equal((await stat(join(temp.path, 'out/_data'))).uid, 70)
+
+  const second = await restic.backupBytes('state', [Buffer.from('a'), Buffer.from('b')], ['c'])
+  assert.equal(String(await restic.readFile(second.id, 'state', 2)), 'ab')
+  await assert.rejects(restic.readFile(second.id, 'state', 1), /too large/)
+  await restic.prepare()
+  await restic.forget([first.id])
+  assert.deepEqual(
+    (await restic.snapshots()).map(({ tags }) => tags),
+    [['c']],
+  )
+  await assert.rejects(new Restic({ ...repository, password: 'two' }).ensure(), /wrong-password/)
+}
+
+function hostKeysOf({ address }: TargetServer): Promise<string[]> {
+  const parsed = parseTargetAddress(address)
+  assert.ok('kind' in parsed && parsed.kind === 'sftp')
+  return scanHostKeys(parsed)
+}
+
+const folder = 'volume-data-data'
+
+/** The second node is taking a backup through the first. The third is a store, and has no proxy. */
+async function startProxy(server: TargetServer | null) {
+  await using scope = new AsyncDisposableStack()
+  const { path: temp } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-store-')))
+  const network = scope.use(new StreamNetwork())
+  const cluster = new BackupCluster()
+  const setTarget = (fields: Partial<BackupTarget> = {}, secret = server?.secret ?? ''): void => {
+    const Spec = { Name: 'keys', Data: Buffer.from(secret).toString('base64') }
+    cluster.put('data-name', 'keys', {}, [nameClaim('secret', 'keys')])
+    cluster.put('secret', 'keys', { Spec, NameID: 'keys', Revision: 1 })
+    const store = { Address: 'node:n3', StoreNode: cluster.node(2) }
+    cluster.addTarget(
+      'offsite',
+      server ? { Address: server.address, Secret: 'keys', ...fields } : store,
+    )
+  }
+  setTarget(
+    server?.address.startsWith('sftp') ? { HostKeys: (await hostKeysOf(server)).join('\n') } : {},
+  )
+  cluster.addVolume('data', 1)
+  cluster.settle()
+  cluster.request('backup', 'data')
+  const streams = await network.add(cluster.node(0))
+  const node = {
+    barrier: async () => {},
+    leader: () => ({ leader: cluster.node(0), isSelf: true, term: 1 }),
+  }
+  serveBackupProxy({ node, streams, catalog: () => cluster.catalog, clock, log: silentLog })
+  serveBackupStore({
+    streams: await network.add(cluster.node(2)),
+    view: () => cluster.mesh.view(),
+    watchView: (listener) => cluster.mesh.watchCatalog(listener),
+    clock,
+    dataDir: join(temp, 'data'),
+    log: silentLog,
+  })
+  const direct = (name: string): Repository => {
+    const target = backupTargetsOf(cluster.catalog)[0] ?? assert.fail()
+    return toRepository(accessTo(cluster.catalog, target, name, repositoryPassword), streams)
+  }
+  const granted = { target: 'offsite', folder, password: direct(folder).password }
+  const managers = [2, 0].map((at) => ({ id: cluster.node(at), name: `n${at + 1}` }))
+  await mkdir(join(temp, '_data'))
+  return Object.assign(scope.move(), {
+    temp,
+    setTarget,
+    direct,
+    dir: server?.dir ?? join(temp, 'data-backups'),
+    worker: new Restic(throughManagers(granted, managers, await network.add(cluster.node(1)))),
+    probe: async () => (await probeTargets(cluster.catalog, streams, clock)).join(),
+  })
+}
+
+type ProxySetup = Awaited<ReturnType<typeof startProxy>>
+
+async function assertWorkerOnlyAdds({ temp, dir, worker, direct }: ProxySetup): Promise<void> {
+  const content = randomBytes(20 << 20)
+  await writeFile(join(temp, '_data/file'), content)
+  await worker.prepare()
+  const { id } = await worker.backup({ cwd: temp, paths: ['_data'] })
+  await worker.restore(id, join(temp, 'out'))
+  assert.ok(content.equals(await readFile(join(temp, 'out/_data/file'))))
+  // test/src/node/backup has the proxy's own refusals. This is the second check, by rclone.
+  const { signal } = new AbortController()
+  await using session = await openTargetSession(direct(folder), 'add', signal)
+  const [snapshot] = await readdir(join(dir, folder, 'snapshots'))
+  assert.equal(await session.statusOf('DELETE', `/snapshots/${snapshot}`), 403)
+  assert.equal((await session.list('locks', signal)).size, 0)
+  assert.ok((await session.list('snapshots', signal)).has(snapshot ?? ''))
+}
+
+/** Puts programs first on the PATH for the tests of the current suite. */
+export function usePrograms(find: () => Promise<readonly string[]>): void {
+  const path = process.env['PATH']
+  test.before(async () => {
+    process.env['PATH'] = [...(await find()).map((it) => dirname(it)), path].join(':')
+  })
+  test.after(() => void (process.env['PATH'] = path))
+}
+
+/** Declares the tests of restic as a manager runs it. */
+export function testManager(): void {
+  test('S3: a backup restores, and refused credentials are not a missing repository', async () => {
+    await using server = await startS3Server()
+    const repository = { ...names, address: server.address, secret: server.secret }
+    await assertRoundTrip(repository)
+    const refused = new Restic(
+      { ...repository, secret: 'test-id:wrong' },
+      { queryTimeoutMs: 20_000 },
+    )
+    await assert.rejects(refused.exists(), /backup\/failed/)
+  })
+
+  test('SFTP: a backup restores, and a server with another host key is refused', async () => {
+    await using server = await startSftpServer()
+    await using other = await startSftpServer()
+    const [hostKeys, otherKeys] = await Promise.all([server, other].map(hostKeysOf))
+    const repository = { ...names, address: server.address, secret: server.secret.trim(), hostKeys }
+    await assertRoundTrip(repository)
+    const refused = new Restic({ ...repository, hostKeys: otherKeys })
+    await assert.rejects(refused.exists(), /Host key verification failed/)
+  })
+
+  test('a node: a backup restores', async () => {
+    await using setup = await startProxy(null)
+    await assertRoundTrip(setup.direct('own'))
+    await assert.rejects(new Restic(setup.direct('other/own')).exists(), /name .* is invalid/)
+  })
+
+  test('an unknown access key is not read as a missing repository', async () => {
+    const message = 'The Access Key Id you provided does not exist in our records.'
+    await using server = createServer((_, response) => {
+      response.writeHead(403, { 'content-type': 'application/xml' })
+      response.end(`<Error><Code>InvalidAccessKeyId</Code><Message>${message}</Message></Error>`)
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const address = `s3:http://127.0.0.1:${(server.address() as AddressInfo).port}/backups`
+    const restic = new Restic({ ...names, address, secret: 'old:key' })
+    await assert.rejects(restic.snapshots(), /backup\/failed.*Access Key Id/)
+  })
+
+  test('damage fails a restore, and is not read as a missing backup', async () => {
+    await using setup = await startProxy(null)
+    const { temp, direct } = setup
+    const dir = join(setup.dir, folder)
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    await writeFile(join(temp, '_data/file'), randomBytes(400_000))
+    const { id } = await restic.backup({ cwd: temp, paths: ['_data'] })
+    const damage = (files: string): string =>
+      shellIn(
+        dir,
+        `printf damaged | dd of=$(ls -S ${files} | head -1) bs=1 seek=100 conv=notrunc status=none`,
+      )
+    damage('data/*/*')
+    await assert.rejects(restic.restore(id, join(temp, 'out')), /backup\/failed/)
+    damage('snapshots/*')
+    await assert.rejects(restic.snapshots(), /backup\/failed/)
+    shellIn(dir, 'rm config')
+    await assert.rejects(restic.exists(), /backup\/failed.*lacks the file config/)
+  })
+
+  test('the lock of a killed run stops neither the next backup nor its pruning', async () => {
+    await using setup = await startProxy(null)
+    const { temp, dir, direct } = setup
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    const source = { cwd: temp, paths: ['_data'] }
+    await writeFile(join(temp, '_data/file'), 'content')
+    const first = await restic.backup(source)
+    const locks = async () =>
+      (await readdir(join(dir, folder, 'locks'))).filter((it) => it.length === 64)
+    const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: direct(folder).password }
+    const run = spawn('restic', ['--no-cache', '-r', join(dir, folder), 'backup', '--stdin'], {
+      env,
+    })
+    using _ = { [Symbol.dispose]: () => void run.kill('SIGKILL') }
+    await waitFor('the run has its lock', async () => (await locks()).length > 0)
+    shellIn(dir, `chown -R --reference=${folder} ${folder}`)
+    run.kill('SIGKILL')
+    await once(run, 'exit')
+    await assert.rejects(restic.forget([first.id]), /backup\/locked/)
+    await restic.prepare()
+    const second = await restic.backup(source)
+    await restic.forget([first.id])
+    await restic.restore(second.id, join(temp, 'out'))
+    assert.equal(await readFile(join(temp, 'out/_data/file'), 'utf8'), 'content')
+    assert.deepEqual([(await restic.snapshots()).length, await locks()], [1, []])
+  })
+}
+
+/** Declares the tests of a worker's restic, and of the rclone between it and the target. */
+export function testWorker({ servesSftp = true } = {}): void {
+  test('S3: it adds and reads, and learns why the target refuses the manager', async () => {
+    await using server = await startS3Server()
+    await using setup = await startProxy(server)
+    await assertWorkerOnlyAdds(setup)
+    assert.match(await setup.probe(), /does not have its repository cluster/)
+    await new Restic(setup.direct('cluster')).prepare()
+    assert.equal(await setup.probe(), '')
+    setup.setTarget({}, 'test-id:wrong')
+    assert.match(await setup.probe(), /cannot be reached: .*(signature|denied|forbidden)/i)
+    await assert.rejects(setup.worker.prepare(), /n1: .*(signature|denied|forbidden)/i)
+  })
+
+  test(`SFTP: ${servesSftp ? 'it adds and reads, and a server with another host key' : 'this rclone'} is refused`, async () => {
+    await using server = await startSftpServer()
+    await using other = await startSftpServer()
+    await using setup = await startProxy(server)
+    if (!servesSftp)
+      return await assert.rejects(setup.worker.prepare(), /too old.*install rclone 1\.60/)
+    await assertWorkerOnlyAdds(setup)
+    setup.setTarget({ HostKeys: (await hostKeysOf(other)).join('\n') })
+    await assert.rejects(setup.worker.prepare(), /key mismatch/)
+  })
+
+  test('a node: it adds and reads, and an unreadable index does not prevent a restore', async () => {
+    await using setup = await startProxy(null)
+    await assertWorkerOnlyAdds(setup)
+    const { worker, dir } = setup
+    await writeFile(join(dir, folder, 'index', 'a'.repeat(64)), randomBytes(100))
+    assert.equal(await worker.sizeOf((await worker.snapshots())[0]?.id ?? ''), 20 << 20)
+  })
+
+  test('a prune removes nothing while a second copy of its data is damaged', async () => {
+    await using setup = await startProxy(null)
+    const { temp, dir, direct } = setup
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    await cp(join(dir, folder), join(dir, 'copy'), { recursive: true })
+    const source = { cwd: temp, paths: ['_data'] }
+    await writeFile(join(temp, '_data/file'), randomBytes(10_000))
+    const first = await restic.backup(source)
+    const second = await restic.backup(source)
+    await new Restic({ ...direct('copy'), password: direct(folder).password }).backup(source)
+    for (const type of ['data', 'index']) {
+      await cp(join(dir, 'copy', type), join(dir, folder, type), { recursive: true })
+    }
+    // The store then gives the copied files to its user.
+    await chown(join(dir, folder), 0, 0)
+    const packs = await readdir(join(dir, 'copy/data'), { recursive: true })
+    const sizes = await Promise.all(packs.map((it) => stat(join(dir, 'copy/data', it))))
+    const pack = join(dir, folder, 'data', packs[sizes.findIndex((it) => it.size > 10_000)] ?? '')
+    const intact = await readFile(pack)
+    await writeFile(pack, Buffer.from(intact).fill(0, 100, 200))
+    await assert.rejects(restic.forget([first.id]), /restic check failed/)
+    await writeFile(pack, intact)
+    await waitFor(
+      'the lock is gone',
+      async () => (await readdir(join(dir, folder, 'locks'))).length === 0,
+    )
+    await restic.forget([first.id])
+    assert.deepEqual(
+      (await restic.snapshots()).map(({ id }) => id.startsWith(second.id)),
+      [true],
+    )
+  })
+}

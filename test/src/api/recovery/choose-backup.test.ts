@@ -1,0 +1,66 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
+
+const dumpOf = (digit: string, hours: number) => ({
+  ...snapshotOf(digit, hours, 'dump'),
+  content: Buffer.from(digit),
+})
+
+async function startWithVolume() {
+  const cluster = await startCluster()
+  cluster.addTarget('offsite')
+  cluster.addVolume('data')
+  return {
+    ...cluster,
+    dump: (...flags: string[]) => cluster.meshctl('backup', 'dump', 'data', ...flags),
+  }
+}
+
+test('a dump states its age, and the newer backups that were not chosen', async () => {
+  await using cluster = await startWithVolume()
+  const [large, small, files, lost] = [
+    dumpOf('a', 30),
+    dumpOf('b', 20),
+    snapshotOf('c', 10),
+    dumpOf('d', 5),
+  ] as const
+  const shrunken = { ...toBackup(small), Bytes: 20, ShrunkFromBytes: 2 << 20 }
+  const Backups = [toBackup(lost), toBackup(files), shrunken, toBackup(large)]
+  cluster.addBackups('offsite', 'data', [large, small, files], { Backups })
+  const { out, err } = await cluster.dump()
+  assert.equal(out, 'a')
+  assert.match(err, /^The dump of data is 30 hours old .*: aaaaaaaa on offsite, not verified/)
+  assert.match(
+    err,
+    /dddddddd .* lacks it\n.*cccccccc .* has the files.*\n.*--at bbbbbbbb selects it/,
+  )
+  const named = await cluster.dump('--at', 'bbbbbbbb')
+  assert.equal(named.out, 'b')
+  assert.match(named.err, /backup bbbbbbbb has only 20B, after 2Mi?B before/)
+})
+
+test('after a recovery, the size of a backup that is not listed is compared too', async () => {
+  await using cluster = await startWithVolume()
+  const large = dumpOf('a', 30)
+  cluster.addBackups('offsite', 'data', [large, dumpOf('b', 5)], {
+    Backups: [{ ...toBackup(large), Bytes: 2e6 }],
+    RecoveredFolders: ['volume-data-data0000'],
+  })
+  const { out, err } = await cluster.dump()
+  assert.equal(out, 'a')
+  assert.match(err, /--at bbbbbbbb selects it/)
+})
+
+for (const [state, snapshots, Backups, message] of [
+  ['cannot be read', null, [], /cannot read the backups of data[^]*no route/],
+  ['lacks its listed backups', [], [toBackup(dumpOf('a', 1))], /cannot find the backups of data/],
+] as const) {
+  test(`a target that ${state} does not mean that there is no backup`, async () => {
+    await using cluster = await startWithVolume()
+    cluster.addBackups('offsite', 'data', snapshots && [], { Backups })
+    const { err } = await cluster.dump()
+    assert.match(err, message)
+    assert.doesNotMatch(err, /has no|--empty/)
+  })
+}
