@@ -75,7 +75,9 @@ export interface RotationContext {
 }
 
 /** The details of a node that is being admitted. */
-export interface JoiningNode extends Required<MemberAddress> {
+export interface JoiningNode extends MemberAddress {
+  readonly raftId: number
+  readonly keyDigest: string
   readonly availability: 'active' | 'pause' | 'drain'
   /** The `NodeDescription` of `src/model`, which the mesh does not interpret. */
   readonly description: JsonObject
@@ -94,6 +96,8 @@ export interface MemberAddress {
   readonly raftId?: number
   /** The digest of the node's TLS key at joining. It authenticates the node after a CA rotation. */
   readonly keyDigest?: string
+  /** It could not be dialled when it joined. Its addresses may belong to other machines. */
+  readonly isOutboundOnly?: boolean
 }
 
 /** The worker for which an object is projected. */
@@ -130,6 +134,8 @@ export interface MeshPolicy {
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns why a node with this description may not join, or null. */
   explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
+  /** Returns why a worker with this description may not join as an outbound-only node, or null. */
+  explainMissingDetours?(catalog: CatalogReader, description: JsonObject): string | null
   /** Returns the changes that add a node. `catalog` may hold settings that were prepared for it. */
   admit(node: JoiningNode, atMs: number, catalog?: CatalogReader): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */

@@ -352,9 +352,10 @@ export class LocalMeshNode implements MeshNode {
     const { registry, transport, membership } = this.#components
     const others = registry.members.filter(({ node }) => node !== this.self)
     transport.setTargets(
-      others.map(({ node, peerId, gossipAddress }) => ({
+      others.map(({ node, peerId, gossipAddress, isOutboundOnly = false }) => ({
         node,
         peerId,
+        isOutboundOnly,
         address: this.#seedProber?.addressOf(node) ?? gossipAddress,
       })),
     )

@@ -4,6 +4,7 @@ import type { DriverDeps } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { InitialRoot, MeshPolicy } from '../catalog/policy.ts'
 import type { MemberMeta } from '../membership/types.ts'
+import type { Detours } from '../transport/detours.ts'
 
 export interface MeshNodeOptions {
   readonly registration: NodeRegistration
@@ -56,6 +57,8 @@ export interface MeshNodeDeps extends DriverDeps {
   readonly disk: Disk
   readonly policy: MeshPolicy
   readonly random: Random
+  /** Without it, every node is dialled directly. */
+  readonly detours?: Detours
   /** Returns the maximum event loop delay since the last call. */
   readonly eventLoopDelayMs: () => number
   /** Must end the process. It is called when the disk or the state is no longer reliable. */

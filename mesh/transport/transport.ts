@@ -6,6 +6,8 @@ export interface DialTarget {
   readonly peerId: string
   /** `host:port` of its libp2p listener. */
   readonly address: string
+  /** `address` may belong to another machine, so a refusal says nothing about the member. */
+  readonly isOutboundOnly?: boolean
 }
 /**
  * `up`: the first connection to a node opened. `down`: the last one closed. `refused`: a redial got

@@ -95,6 +95,8 @@ export const joinReply = z.discriminatedUnion('kind', [
     nowMs: z.number(),
     /** The source address of the request, as the manager saw it. */
     yourAddress: z.string().max(300),
+    /** Which ports of the node the manager could not reach, and what follows from that. */
+    warning: z.string().max(2000).exactOptional(),
   }),
   z.object({
     kind: z.literal('refused'),

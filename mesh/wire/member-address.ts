@@ -38,4 +38,5 @@ export const memberAddress: z.ZodType<MemberAddress> = z.object({
   dataPathAddress: hostPortText,
   raftId: z.int().positive().exactOptional(),
   keyDigest: z.string().max(64).exactOptional(),
+  isOutboundOnly: z.boolean().exactOptional(),
 })

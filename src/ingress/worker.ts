@@ -16,6 +16,7 @@ import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memor
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { NetDatagrams } from './datagram/net-datagrams.ts'
+import { descriptorsOf } from './detour/broker-message.ts'
 import { capacityOf } from './limits/capacity.ts'
 import { SharedCounts } from './limits/shared-counts.ts'
 import { BucketTable } from './middleware/bucket-table.ts'
@@ -67,13 +68,11 @@ const worker = new IngressWorker(options, {
 // dies.
 process.once('uncaughtExceptionMonitor', () => worker.reportCounters())
 port.on('message', (message: ToThread) => {
+  if (message.kind === 'detour') for (const fd of descriptorsOf(message.message)) takeOver(fd)
   if (message.kind !== 'client') return worker.receive(message)
   const { client, countedPort } = message
   if (countedPort !== null) balancer.releaseReservation(countedPort)
-  // With io_uring this thread tracks the descriptor until it is closed. Otherwise Node owns it from
-  // now on.
-  if (engine === 'io_uring') resources.trackFd(client)
-  else resources.transferToNode(client)
+  takeOver(client)
   loop.adopt(client)
 })
 let last = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
@@ -87,6 +86,12 @@ systemClock.every(loadPeriodMs, () => {
 releaseMemoryWhenIdle(systemClock)
 flushCompileCache()
 send({ kind: 'loaded', fallbackReason })
+
+/** With io_uring this thread tracks the descriptor until it is closed. Otherwise Node owns it from now on. */
+function takeOver(fd: number): void {
+  if (engine === 'io_uring') resources.trackFd(fd)
+  else resources.transferToNode(fd)
+}
 
 /** An operator can change the limit of a running process with prlimit(1). */
 function followDescriptorLimit(): void {

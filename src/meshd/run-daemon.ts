@@ -10,6 +10,7 @@ import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { collectTraffic } from '#api/traffic/handlers.ts'
 import { Waker } from '#api/traffic/waker.ts'
 import { AuditLog } from '#api/recorders/audit-log.ts'
+import { connectPeers, createStreams } from '#api/server/connect-peers.ts'
 import { SnapshotHistory } from '#api/cluster/snapshot-history.ts'
 import { AdvertiseAddress, hostNetwork } from './config/advertise-address.ts'
 import { chooseRuntime } from './config/choose-runtime.ts'
@@ -23,6 +24,7 @@ import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
+import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
@@ -49,7 +51,7 @@ import { TableFeed } from '#node/state/table-feed.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
-import { connectPeers, createStreams, startApi } from './start-api.ts'
+import { startApi } from './start-api.ts'
 import { startBackups } from './start-backups.ts'
 import { startTransfers } from './start-transfers.ts'
 
@@ -168,6 +170,11 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const address = await AdvertiseAddress.choose(config, membership, preferred, log)
   const describeNode = () =>
     buildRegistration({ config, name, advertiseAddr: address.current, runtime })
+  const detours = new DaemonDetours(clock, {
+    control: { host: config.listenAddr, port: config.controlPort },
+    gossip: { host: config.listenAddr, port: config.gossipPort },
+    dataPath: { host: dataPathHostOf(config), port: config.dataPathPort },
+  })
 
   const { node, mode } = await startMeshNode(
     {
@@ -191,6 +198,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     {
       disk,
       policy: meshPolicyFor(newCluster),
+      detours,
       clock,
       random,
       log,
@@ -216,7 +224,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   await readEdgeLabels(store.view.catalog)
   const shared = { node, view: () => store.view, clock, random, log }
-  const peers = connectPeers(node, store, scope)
+  const peers = connectPeers({ ...shared, detours }, scope)
   const docker = new DockerClient(config.dockerSocket)
   const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(
@@ -237,6 +245,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     workers: config.ingressWorkers,
     engine: config.ingressEngine,
     user: daemon.ingressUser,
+    detours,
     signingKey: node.identity.libp2pPrivateKey,
     handoverTimeoutMs: config.ingressHandoverTimeout,
     logFormat: config.logFormat,
@@ -284,7 +293,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   }
 
   const { controlAddress } = describeNode()
-  const streams = createStreams(node, store)
+  const streams = createStreams({ ...shared, detours })
   const pausedForBackup = new Set<string>()
   const images = startImages(config.dataDir, { node, store, streams, disk, log })
   scope.use(shutdown.withDeadline('images', images))

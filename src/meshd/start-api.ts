@@ -1,5 +1,5 @@
 import type { TLSSocket } from 'node:tls'
-import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { nodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { ControlListener } from '#mesh/transport/control/control-listener.ts'
@@ -8,7 +8,6 @@ import { createApi, type Api } from '#api/create-api.ts'
 import { EventFile } from '#api/recorders/event-file.ts'
 import { EventLog } from '#api/recorders/event-log.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
-import { ApiDialer, requestTo } from '#api/server/api-dialer.ts'
 import {
   createApiServer,
   handOver,
@@ -16,14 +15,12 @@ import {
   maxOperatorHeaderBytes,
 } from '#api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
-import { FanOut } from '#api/server/fan-out.ts'
 import type { UsageSources } from '#node/usage/create-usage.ts'
 import type { Config } from './config/config.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '#node/ingress-control/port-status.ts'
-import { isStreamUrl, NodeStreams } from '#node/streams/node-streams.ts'
+import { isStreamUrl, type NodeStreams } from '#node/streams/node-streams.ts'
 import type { OperatorSocket } from './lifecycle/operator-socket.ts'
-import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LogTail } from '#platform/runtime/log/log-tail.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -58,8 +55,6 @@ export interface StartApiOptions {
   readonly images: RunningImages
   readonly log: Log
 }
-
-const maxStreamsPerNode = 256
 
 /**
  * Starts the API on the unix socket (operators), the control port (other nodes, joins and
@@ -171,32 +166,4 @@ export async function startApi(
   scope.defer(() => api.close())
   scope.use(options.streams)
   return Object.assign(scope.move(), { applyInitSettings: api.applyInitSettings })
-}
-
-/** Creates the clients for the APIs of other nodes. `scope` closes their connections. */
-export function connectPeers(node: MeshNode, store: ClusterStore, scope: AsyncDisposableStack) {
-  const openPool = (maxSockets?: number): ApiDeps['dialApi'] => {
-    const dialer = scope.use(new ApiDialer(node, clock, maxSockets))
-    node.onIdentity(() => dialer.renew())
-    return (to) => dialer.endpoint(to, controlAddressOf(store, to))
-  }
-  // A log stream occupies its connection, so streams get their own pool and never delay a request.
-  const pools = { dialApi: openPool(), dialStream: openPool(maxStreamsPerNode) }
-  return { ...pools, fanOut: new FanOut({ ...pools, node, view: () => store.view, clock }) }
-}
-
-/** Creates this node's streams to other nodes. `startApi` accepts theirs, and ends them. */
-export function createStreams(node: MeshNode, store: ClusterStore): NodeStreams {
-  return new NodeStreams({
-    roleOf: (peer) => nodeById(store.view.catalog, peer)?.role,
-    request: (to, path, options) => {
-      // A stream never returns its connection, so there is no pool to keep.
-      const endpoint = new ApiDialer(node, clock).endpoint(to, controlAddressOf(store, to))
-      return requestTo(endpoint, path, options)
-    },
-  })
-}
-
-function controlAddressOf(store: ClusterStore, node: NodeId): string {
-  return nodeById(store.view.catalog, node)?.mesh.ControlAddress ?? 'unknown.invalid:2377'
 }

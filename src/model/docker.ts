@@ -483,6 +483,8 @@ export interface Node {
     readonly GossipAddress: string
     readonly ControlAddress: string
     readonly DataPathAddress: string
+    /** A worker that the manager could not dial when it joined. It is reached by call-backs. */
+    readonly OutboundOnly?: true
   }
 }
 

@@ -255,9 +255,14 @@ export interface IngressStatus {
   readonly publishAddr?: string
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
-  /** Ids of live nodes whose data path this node's ingress cannot reach. */
+  /** Ids of live nodes whose data path this node's ingress cannot reach, not even by a detour. */
   readonly unreachablePeers?: readonly string[]
+  /** The ids of the peers that it reaches only by a detour → that of the relay, or its own for a call-back. */
+  readonly detours?: Readonly<Record<string, string>>
 }
+
+/** The number of detours that a node reports, so that its record stays within the size limit. */
+export const maxReportedDetours = 128
 
 /**
  * Where the tasks of a port find the client's address.

@@ -7,7 +7,8 @@
 // messages: every text and list in them is bounded.
 
 import * as z from 'zod'
-import { nodeId } from '#mesh/base/ids.ts'
+import type { HostPort } from '#mesh/base/host-port.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
@@ -27,7 +28,7 @@ import { networkDeltaSchema, networkTableSchema, validItems } from './network-ta
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 6
+export const controlRevision = 7
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -68,6 +69,15 @@ export type ToIngress =
   | { readonly kind: 'drain'; readonly task: string }
   /** The response to a `resolver-query` in Base64, or null if there is none. */
   | { readonly kind: 'resolver-response'; readonly id: number; readonly response: string | null }
+  /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
+  | { readonly kind: 'daemon-addresses'; readonly control: HostPort; readonly gossip: HostPort }
+  /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
+  | {
+      readonly kind: 'detour-request'
+      readonly id: number
+      readonly node: NodeId
+      readonly port: 'control' | 'gossip'
+    }
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   | { readonly kind: 'retire'; readonly limitMs: number }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
@@ -99,6 +109,8 @@ export type BindState = Readonly<z.infer<typeof bindState>>
 const node = z.string().transform((text) => nodeId(text))
 const port = z.int().min(1).max(65_535)
 const count = z.int().min(0)
+const hostPort = z.object({ host: z.string(), port })
+const reportedNode = z.string().max(64).pipe(node)
 
 const options: z.ZodType<ListenerConfig['options']> = z.object({
   protocol: z.enum(['tcp', 'http']),
@@ -254,6 +266,7 @@ const table = z.object({
       address: z.string(),
       isDead: z.boolean().exactOptional(),
       isLost: z.boolean().exactOptional(),
+      isOutboundOnly: z.boolean().exactOptional(),
       replacedTasks: z.array(z.string()).exactOptional(),
     }),
   ),
@@ -296,6 +309,13 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
+  z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
+  z.object({
+    kind: z.literal('detour-request'),
+    id: count,
+    node,
+    port: z.enum(['control', 'gossip']),
+  }),
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
   z.object({
     kind: z.literal('shutdown'),
@@ -375,8 +395,16 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
   /** Whether the peer's data path is reachable. */
   z.object({
     kind: z.literal('peer-status'),
-    node: z.string().max(64).pipe(node),
+    node: reportedNode,
     isReachable: z.boolean(),
+    /** The relay, if it is reachable only by a detour. For a call-back, that is this node. */
+    relay: reportedNode.exactOptional(),
+  }),
+  /** The token to present at a relay's data path port, in hexadecimal. Null if there is no relay. */
+  z.object({
+    kind: z.literal('detour-grant'),
+    id: count,
+    grant: z.object({ relay: reportedNode, token: z.string().regex(/^[0-9a-f]{32}$/) }).nullable(),
   }),
   /** The open connections of a draining task. First sent once no node routes to it any more. */
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),

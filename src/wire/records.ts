@@ -7,6 +7,7 @@ import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } fro
 import {
   maxGenericResources,
   maxPlugins,
+  maxReportedDetours,
   startConditions,
   transferStages,
   type ContainerRecord,
@@ -26,6 +27,7 @@ const maxSubnets = 256
 const maxNames = 256
 
 const text = z.string().max(maxTextLength)
+const idText = z.string().regex(/^[0-9a-z]{1,64}$/)
 const count = z.int().nonnegative()
 const portList = z.string().refine((list) => parsePortList(list) !== null)
 const targetAddress = z
@@ -166,6 +168,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   publishAddr: text.exactOptional(),
   portConflicts: boundedRecord(text, text, maxPorts),
   unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
+  detours: boundedRecord(idText, idText, maxReportedDetours).exactOptional(),
 })
 
 /**

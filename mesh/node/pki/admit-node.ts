@@ -25,6 +25,10 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
  */
 const maxClockSkewMs = 1800 * 1000
 
+const outboundOnlyNotice =
+  'the node has joined as outbound only: it is reached through connections that it opens, and cannot be promoted'
+const udpNotice = 'the node has joined, and is probed over TCP instead'
+
 export interface AdmitDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'random' | 'log'> {
   readonly catalog: () => CatalogReader
   /** A linearizable read, so that a token rotation on another manager takes effect at once. */
@@ -97,11 +101,14 @@ async function admit(
     return { ...refuse(`the cluster's data path port is ${dataPathPort}`), dataPathPort }
   }
   const unreachable = await findUnreachablePorts(request)
-  if (unreachable.length > 0) {
-    return refuse(
-      `${deps.selfName()} cannot reach ${unreachable.join(', ')}; open the port, or correct the address`,
-    )
+  const isOutboundOnly = unreachable.some(({ protocol }) => protocol === 'tcp')
+  const finding = `${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
+  const obstacle = isOutboundOnly ? explainPortsNeeded(role, request, deps) : null
+  if (obstacle !== null) {
+    return refuse(`${finding}; open the port, or correct the address; ${obstacle}`)
   }
+  const consequence = isOutboundOnly ? outboundOnlyNotice : udpNotice
+  const warning = unreachable.length > 0 ? `${finding}; ${consequence}` : null
 
   const node = nodeId(generateId(deps.random))
   const joining: JoiningNode = {
@@ -113,6 +120,7 @@ async function admit(
     raftId: raftIdOf(node),
     availability: request.availability,
     description: request.description,
+    ...(isOutboundOnly && { isOutboundOnly }),
   }
   const { clusterId, trustedPem, gossipKeys } = ca
   // Signed first, so that a failure of an external CA leaves no node in the catalog.
@@ -121,6 +129,7 @@ async function admit(
   if (result.kind === 'refused')
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
   deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')
+  if (warning !== null) deps.log.warn({ node, name: request.name }, warning)
   return {
     kind: 'accepted',
     nodeId: node,
@@ -132,6 +141,7 @@ async function admit(
     members: deps.policy.members(deps.catalog()),
     nowMs: deps.clock.nowMs(),
     yourAddress: remoteHost,
+    ...(warning !== null && { warning }),
   }
 }
 
@@ -159,11 +169,16 @@ function roleOfSecret(secret: string, ca: ClusterSecrets): NodeRole | null {
   return null
 }
 
-/**
- * An unreachable node is refused, because as a manager it would count towards the quorum without
- * voting.
- */
-async function findUnreachablePorts(request: JoinRequest): Promise<string[]> {
+/** Returns why a node cannot join without open ports, or null if it can. */
+function explainPortsNeeded(role: NodeRole, request: JoinRequest, deps: AdmitDeps): string | null {
+  if (role === 'manager') return 'a manager must accept connections, and only a worker need not'
+  return deps.policy.explainMissingDetours?.(deps.catalog(), request.description) ?? null
+}
+
+/** Returns the ports that do not reply with the request's nonce, each with a text for the operator. */
+async function findUnreachablePorts(
+  request: JoinRequest,
+): Promise<{ readonly protocol: PortAddress['protocol']; readonly text: string }[]> {
   const { nonce, controlAddress, gossipAddress, dataPathAddress } = request
   const ports: readonly PortAddress[] = [
     { protocol: 'tcp', address: controlAddress },
@@ -174,7 +189,7 @@ async function findUnreachablePorts(request: JoinRequest): Promise<string[]> {
   const reasons = await Promise.all(ports.map((port) => probePort(port, nonce)))
   return ports.flatMap(({ protocol, address }, at) => {
     const reason = reasons[at] ?? null
-    return reason === null ? [] : [`${address}/${protocol} (${reason})`]
+    return reason === null ? [] : [{ protocol, text: `${address}/${protocol} (${reason})` }]
   })
 }
 

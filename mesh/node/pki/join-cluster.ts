@@ -39,6 +39,7 @@ export async function joinCluster(
   if (joined.clockWarning !== undefined) {
     deps.log.warn(joined.clockWarning, "this machine's clock differs from the manager's")
   }
+  if (joined.accepted.warning !== undefined) deps.log.warn({}, joined.accepted.warning)
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
   const { gossipKeys, members } = joined.accepted
   await warnOfUnreachableManagers(members, deps.log)

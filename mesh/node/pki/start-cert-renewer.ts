@@ -16,7 +16,7 @@ const requestTimeoutMs = 6000
 
 export interface RenewalClientDeps extends Pick<
   MeshNodeDeps,
-  'policy' | 'clock' | 'random' | 'log'
+  'policy' | 'clock' | 'random' | 'log' | 'detours'
 > {
   readonly roles: RoleManager
   readonly registry: MemberRegistry
@@ -90,7 +90,7 @@ function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean 
 async function sendRequest(
   reason: RenewalReason,
   nextManager: () => MemberAddress | undefined,
-  { roles, clock, renewLocally }: RenewalClientDeps,
+  { roles, clock, renewLocally, detours }: RenewalClientDeps,
 ): Promise<RenewalReply | null> {
   const { identity } = roles
   const certificateRequest = createCertificateRequest(identity)
@@ -99,8 +99,10 @@ async function sendRequest(
   const manager = nextManager()
   if (manager === undefined) return null
   const { node, controlAddress, keyDigest = null } = manager
+  const target = { node, port: 'control' } as const
   try {
     return await requestRenewal({
+      detour: await detours?.request(target),
       manager: { node, keyDigest },
       address: controlAddress,
       identity,
@@ -110,6 +112,7 @@ async function sendRequest(
     })
   } catch (error) {
     if (!(error instanceof MeshError)) throw error
+    if (error.fault.code === 'control/unreachable') detours?.reportFailure(target, controlAddress)
     const fault = { ...error.fault, manager: manager.name }
     throw new MeshError(fault, { cause: error })
   }

@@ -6,6 +6,7 @@ import type { Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '../../wire/frames.ts'
 import { handshakeErrorReason } from '../../identity/tls-options.ts'
+import { connectThrough, type DetourTicket } from '../detours.ts'
 
 /** The ALPN id of the join protocol, which needs no client certificate. */
 export const joinAlpn = 'mesh-join/2'
@@ -68,6 +69,8 @@ export function readControlMessage<T>(
 export interface ControlDialOptions {
   readonly host: string
   readonly port: number
+  /** Replaces the direct dial of `host` and `port`. */
+  readonly detour?: DetourTicket | null | undefined
   readonly alpn: readonly string[]
   readonly timeoutMs: number
   readonly clock: Clock
@@ -80,11 +83,10 @@ export interface ControlDialOptions {
  * @throws MeshError `control/unreachable`.
  */
 export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
-  const { host, port, alpn, timeoutMs, clock } = options
+  const { host, port, detour, alpn, timeoutMs, clock } = options
   return new Promise((resolve, reject) => {
     const socket = connect({
-      host,
-      port,
+      ...(detour ? { socket: connectThrough(detour) } : { host, port }),
       ALPNProtocols: [...alpn],
       minVersion: 'TLSv1.3',
       rejectUnauthorized: false,

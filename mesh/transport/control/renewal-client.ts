@@ -14,6 +14,7 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
+import type { DetourTicket } from '../detours.ts'
 import {
   dialControl,
   encodeControlMessage,
@@ -30,6 +31,8 @@ export interface RenewalOptions {
   readonly manager: { readonly node: NodeId; readonly keyDigest: string | null }
   /** `host:port` of its control port. */
   readonly address: string
+  /** Replaces the direct dial of `address`. */
+  readonly detour?: DetourTicket | null | undefined
   readonly identity: NodeIdentity
   readonly request: RenewalRequest
   /** The manager performs a linearizable read before it responds. */
@@ -47,10 +50,10 @@ export interface RenewalOptions {
  *   `renewal/not-trusted`.
  */
 export async function requestRenewal(options: RenewalOptions): Promise<RenewalReply> {
-  const { address, identity, clock, timeoutMs } = options
+  const { address, detour, identity, clock, timeoutMs } = options
   const target = parseHostPort(address)
   if (target === null) throw new MeshError({ code: 'transport/bad-address', address })
-  const socket = await dialControl({ ...target, alpn: [renewAlpn], timeoutMs, clock })
+  const socket = await dialControl({ ...target, detour, alpn: [renewAlpn], timeoutMs, clock })
   try {
     const proof = authenticateManager(socket, options)
     socket.write(encodeControlMessage(options.request))

@@ -8,12 +8,16 @@ import type {
   Libp2p,
   Logger,
   MultiaddrConnection,
+  Transport,
+  Upgrader,
 } from '@libp2p/interface'
 import { ping, type Ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
+import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { HostPort } from '../../base/host-port.ts'
+import type { DetourTicket } from '../detours.ts'
 import { keepAliveIntervalMs } from './read-timeout.ts'
 import { dialTimeoutMs } from './redialer.ts'
 
@@ -36,6 +40,8 @@ export interface Libp2pHostOptions {
   readonly topics: readonly string[]
   /** Called for each new TCP connection, before any data. Returning false rejects it. */
   readonly onInbound: (connection: MultiaddrConnection) => boolean
+  /** Returns the ticket that replaces the address in the next dial of a peer, if there is one. */
+  readonly takeTicket?: (peerId: string) => DetourTicket | undefined
 }
 
 /** Creates a libp2p node with TCP, the cluster's TLS, yamux and gossipsub. It is not started. */
@@ -45,7 +51,7 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
     privateKey: privateKeyFromProtobuf(options.libp2pPrivateKey),
     addresses: { listen: [tcpMultiaddr(options.listen)] },
     logger: silentLogger,
-    transports: [tcp({ dialOpts })],
+    transports: [(components) => withDetours(tcp({ dialOpts })(components), options)],
     connectionEncrypters: [() => options.encrypter],
     streamMuxers: [yamux({ keepAliveInterval: keepAliveIntervalMs })],
     connectionManager: {
@@ -73,6 +79,25 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       pubsub: gossipsub(gossipOptions(options.topics)),
     },
   })
+}
+
+/** Lets a dial go to a relay instead. libp2p still knows the peer only by its own address. */
+function withDetours(transport: Transport, { takeTicket }: Libp2pHostOptions): Transport {
+  const dial = transport.dial.bind(transport)
+  transport.dial = (address, options) => {
+    const peerId = address.getComponents().find(({ name }) => name === 'p2p')?.value ?? ''
+    const ticket = takeTicket?.(peerId)
+    if (ticket === undefined) return dial(address, options)
+    const upgradeOutbound: Upgrader['upgradeOutbound'] = (connection, upgradeOptions) => {
+      connection.send(ticket.preface)
+      connection.remoteAddr = address
+      return options.upgrader.upgradeOutbound(connection, upgradeOptions as never)
+    }
+    // The TCP transport calls no other method of the upgrader when it dials.
+    const upgrader = { upgradeOutbound } as Upgrader
+    return dial(multiaddr(tcpMultiaddr(ticket.relay)), { ...options, upgrader })
+  }
+  return transport
 }
 
 const gossipOptions = (topics: readonly string[]): Parameters<typeof gossipsub>[0] => ({

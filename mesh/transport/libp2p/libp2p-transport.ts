@@ -14,6 +14,7 @@ import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
+import type { Detours, DetourTicket } from '../detours.ts'
 import { listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
 import type {
@@ -37,6 +38,8 @@ import { RequestClient, serveRequests } from './requests.ts'
 
 const openTimeoutMs = 2000
 const maxStreamsPerProtocol = 256
+/** Two nodes that dial each other at the same time get their connections within this time. */
+const simultaneousMs = 5000
 
 export interface Libp2pTransportOptions {
   readonly identity: NodeIdentity
@@ -54,6 +57,7 @@ export interface Libp2pTransportOptions {
 
 export interface Libp2pTransportDeps extends DriverDeps {
   readonly random: Random
+  readonly detours?: Detours
 }
 
 interface RequestChannel {
@@ -80,6 +84,10 @@ export class Libp2pTransport implements ClusterTransport {
   readonly #requestChannels = new Map<string, RequestChannel>()
   readonly #connectionListeners: ConnectionListener[] = []
   readonly #current: IdentityRef
+  /** The ticket for the dial that is starting, by peer id. */
+  readonly #tickets: Map<string, DetourTicket>
+  /** Connections whose way may not work any more. They are replaced like those with old certificates. */
+  readonly #outdated = new WeakSet<Connection>()
   #isStopped = false
 
   private constructor(
@@ -93,6 +101,7 @@ export class Libp2pTransport implements ClusterTransport {
     this.#host = components.host
     this.#tls = components.tls
     this.#guard = components.guard
+    this.#tickets = components.tickets
     const { host } = components
     this.#broadcast = new Broadcast({ ...deps, host, peers: this.#peers }, options.topics)
     this.#redialer = new Redialer({
@@ -106,10 +115,17 @@ export class Libp2pTransport implements ClusterTransport {
       self: options.identity.nodeId,
       clock: deps.clock,
       connections: () => this.#peers.byNode(),
-      certState: (connection) => this.#tls.certStateOf(connection),
+      certState: (connection) => {
+        const state = this.#tls.certStateOf(connection)
+        return state === 'valid' && this.#outdated.has(connection) ? 'expiring' : state
+      },
       dial: (node) => this.#dialReplacement(node),
       retire: (connection, node) => this.#retire(connection, node),
       close: (connection) => connection.abort(new Error('the certificate is no longer valid')),
+    })
+    deps.detours?.onChange((node, hasMoved) => {
+      if (hasMoved) this.#markOutdated(node, Infinity)
+      this.#redialer.retry(node)
     })
     host.addEventListener('connection:open', ({ detail }) => this.#onConnectionOpen(detail))
     host.addEventListener('connection:close', ({ detail }) => this.#onConnectionClose(detail))
@@ -132,8 +148,15 @@ export class Libp2pTransport implements ClusterTransport {
     const { listen, topics } = options
     const onInbound = (connection: MultiaddrConnection): boolean =>
       guard.tryAccept(connection, () => tls.hasStartedHandshake(connection))
-    const host = await createHost({ libp2pPrivateKey, listen, topics, encrypter: tls, onInbound })
-    return new Libp2pTransport(options, deps, { host, tls, current, guard })
+    const tickets = new Map<string, DetourTicket>()
+    const takeTicket = (peerId: string): DetourTicket | undefined => {
+      const ticket = tickets.get(peerId)
+      tickets.delete(peerId)
+      return ticket
+    }
+    const hostOptions = { libp2pPrivateKey, listen, topics, onInbound, takeTicket }
+    const host = await createHost({ ...hostOptions, encrypter: tls })
+    return new Libp2pTransport(options, deps, { host, tls, current, guard, tickets })
   }
 
   /**
@@ -308,9 +331,17 @@ export class Libp2pTransport implements ClusterTransport {
       return
     }
     this.#guard.markAuthenticated(connection)
+    // A connected peer dials again only if it has lost its connection, or wants to replace it.
+    this.#markOutdated(peer.nodeId, connection.timeline.open - simultaneousMs)
     if (!this.#peers.add(connection, peer)) return
     this.#redialer.onUp(peer.nodeId)
     this.#emitConnection(peer.nodeId, 'up')
+  }
+
+  #markOutdated(node: NodeId, openedBeforeMs: number): void {
+    for (const connection of this.#peers.of(node)) {
+      if (connection.timeline.open < openedBeforeMs) this.#outdated.add(connection)
+    }
   }
 
   #onConnectionClose(connection: Connection): void {
@@ -340,7 +371,7 @@ export class Libp2pTransport implements ClusterTransport {
    * Moves new frames and requests to another connection. The old streams end with their connection.
    */
   #retire(connection: Connection, node: NodeId): void {
-    this.#deps.log.info({ node }, 'connection replaced: its certificate is out of date')
+    this.#deps.log.info({ node }, 'connection replaced: its certificate or its way is out of date')
     this.#peers.retire(connection)
     for (const streams of [this.#sendStreams, this.#requestChannels]) {
       for (const key of streams.keys()) if (key.startsWith(`${node} `)) streams.delete(key)
@@ -348,7 +379,14 @@ export class Libp2pTransport implements ClusterTransport {
   }
 
   async #dial(target: DialTarget, force = false): Promise<DialOutcome> {
+    const { detours } = this.#deps
+    const { node, peerId, isOutboundOnly = false } = target
+    const port = { node, port: 'gossip' } as const
+    const ticket = (await detours?.request(port)) ?? null
+    // Such a dial would time out, and meanwhile hold up those of other members.
+    if (ticket === null && isOutboundOnly && detours?.isDirect(node) === false) return 'failed'
     try {
+      if (ticket !== null) this.#tickets.set(peerId, ticket)
       const address = await resolveAddress(target.address)
       // Without this signal, a dial can wait in libp2p's queue indefinitely.
       await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
@@ -359,7 +397,13 @@ export class Libp2pTransport implements ClusterTransport {
     } catch (error) {
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
-      return isConnectionRefused(error) ? 'refused' : 'failed'
+      if (ticket !== null || isOutboundOnly) return 'failed'
+      // A firewall that rejects is no sign that the daemon is gone.
+      if (isConnectionRefused(error)) return detours?.isNeeded(port) === true ? 'failed' : 'refused'
+      detours?.reportFailure(port, target.address)
+      return 'failed'
+    } finally {
+      this.#tickets.delete(peerId)
     }
   }
 }
@@ -374,6 +418,7 @@ interface Components {
   readonly tls: ClusterTls
   readonly guard: InboundGuard
   readonly current: IdentityRef
+  readonly tickets: Map<string, DetourTicket>
 }
 
 async function resolveAddress(address: string): Promise<string> {

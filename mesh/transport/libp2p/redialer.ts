@@ -86,6 +86,14 @@ export class Redialer {
     this.#schedule(entry, this.#deps.self < node ? 0 : yieldAfterLossMs)
   }
 
+  /** Skips the back-off of a node that has become reachable on another way. */
+  retry(node: NodeId): void {
+    const entry = this.#entries.get(node)
+    if (entry === undefined || entry.failures === 0 || this.#deps.isConnected(node)) return
+    entry.failures = 0
+    if (!entry.isDialing) this.#schedule(entry, this.#deps.self < node ? 0 : yieldMs)
+  }
+
   onUp(node: NodeId): void {
     const entry = this.#entries.get(node)
     if (entry === undefined) return

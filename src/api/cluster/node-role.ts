@@ -1,7 +1,8 @@
 // Node updates, and the checks that keep a role change from breaking the Raft quorum.
-import { nodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { nextRaftId } from '#mesh/node/consensus/raft-incarnation.ts'
+import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { clusterOf, updateCluster } from '#model/cluster/cluster.ts'
 import { explainManagerTooOld, meshVersionOf } from '#model/cluster/node-versions.ts'
@@ -31,6 +32,8 @@ export async function updateNodeSpec(
   spec: NodeSpec,
 ): Promise<void> {
   const find = ({ catalog }: ClusterView) => findObject(catalog, 'node', id, nodeNameOf)
+  const current = context.deps.view()
+  if (spec.Role === 'manager') await checkDialable(find(current), current, context.deps.node.self)
   await updateFromVersion(context, { version, find }, (node, view) => {
     const isDemotion = node.body.Spec.Role === 'manager' && spec.Role === 'worker'
     const body = withNewSpec(withSpec(node, spec, view))
@@ -38,6 +41,30 @@ export async function updateNodeSpec(
     const update: Change = { kind: 'update', object, ifVersion: node.version }
     return context.write(isDemotion ? [update, ...serializeDemotion(view)] : [update])
   })
+}
+
+/**
+ * A manager must accept connections: joins, renewals and relayed connections all arrive at it. The
+ * ports of an outbound-only node may have been opened since its join, so they are probed again.
+ *
+ * @throws ApiError 409 if a worker is reached only by call-backs, or has a closed port.
+ */
+async function checkDialable(node: Stored<Node>, view: ClusterView, self: NodeId): Promise<void> {
+  const { Spec, Mesh } = node.body
+  if (Spec.Role === 'manager') return
+  const relay = view.observed.nodes.get(self)?.detours?.[node.id]
+  if (Mesh.OutboundOnly === undefined && relay !== self) return
+  const addresses = [Mesh.ControlAddress, Mesh.GossipAddress, Mesh.DataPathAddress]
+  // A private address may belong to another machine. Only a direct tunnel shows that it is this node's.
+  const isDirect = relay === undefined && view.observed.dataPath.get(nodeId(node.id)) === true
+  const reasons = isDirect ? await Promise.all(addresses.map((at) => probeTcpConnect(at))) : []
+  const closed = addresses.filter((_address, at) => reasons[at] !== null)
+  if (closed.length === 0) return
+  throw conflict(
+    `node ${nodeNameOf(node)} can't be promoted`,
+    'it is outbound only, and a manager must accept connections from every node',
+    `promote another node, or open ${closed.join(', ')} (TCP) and try again in a minute`,
+  )
 }
 
 /**
@@ -84,7 +111,9 @@ function withSpec(node: Stored<Node>, spec: NodeSpec, view: ClusterView): Node {
     throw conflict(`node ${nodeNameOf(node)} can't be promoted`, tooOld, 'upgrade it first')
   }
   const raftId = nextRaftId(nodeId(node.id), body.Mesh.RaftId)
-  if (raftId !== null) return { ...body, Spec: spec, Mesh: { ...body.Mesh, RaftId: raftId } }
+  // `checkDialable` has found the ports of an outbound-only node open.
+  const { OutboundOnly: _mark, ...mesh } = body.Mesh
+  if (raftId !== null) return { ...body, Spec: spec, Mesh: { ...mesh, RaftId: raftId } }
   throw conflict(
     `node ${nodeNameOf(node)} has been promoted too often`,
     'it has used all of its Raft IDs',

@@ -8,12 +8,13 @@ import {
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
-import type { HostPort } from '#mesh/base/host-port.ts'
+import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
+import { connectThrough, type Detours, type DetourTicket } from '#mesh/transport/detours.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
@@ -29,9 +30,11 @@ export class ApiDialer implements Disposable {
   readonly #self: IdentitySource
   readonly #clock: Clock
   readonly #maxSockets: number
+  readonly #detours: Detours | undefined
   readonly #endpoints = new Map<NodeId, NodeEndpoint & { readonly agent: MemberAgent }>()
 
-  constructor(self: IdentitySource, clock: Clock, maxSockets = 32) {
+  constructor(self: IdentitySource, clock: Clock, maxSockets = 32, detours?: Detours) {
+    this.#detours = detours
     this.#self = self
     this.#clock = clock
     this.#maxSockets = maxSockets
@@ -45,7 +48,12 @@ export class ApiDialer implements Disposable {
     const cached = this.#endpoints.get(node)
     if (cached?.target === target) return cached
     cached?.agent.destroy()
-    const member = { self: this.#self, clock: this.#clock, expectedNode: node }
+    const member = {
+      self: this.#self,
+      clock: this.#clock,
+      expectedNode: node,
+      detours: this.#detours,
+    }
     const endpoint = { target, agent: new MemberAgent(member, this.#maxSockets) }
     this.#endpoints.set(node, endpoint)
     return endpoint
@@ -57,6 +65,12 @@ export class ApiDialer implements Disposable {
   renew(): void {
     for (const { agent } of this.#endpoints.values()) agent.retire()
     this.#endpoints.clear()
+  }
+
+  /** Like `renew`, for one node. Call it after the way to that node has changed. */
+  renewNode(node: NodeId): void {
+    this.#endpoints.get(node)?.agent.retire()
+    this.#endpoints.delete(node)
   }
 
   [Symbol.dispose](): void {
@@ -74,6 +88,7 @@ interface MemberAgentOptions {
   readonly self: IdentitySource
   readonly clock: Clock
   readonly expectedNode: NodeId
+  readonly detours: Detours | undefined
 }
 
 /** An HTTPS agent that destroys a connection unless the peer's certificate names `expectedNode`. */
@@ -93,11 +108,34 @@ class MemberAgent extends Agent {
     }
   }
 
-  override createConnection({ host = '', port = 0 }: Partial<HostPort>): TLSSocket {
+  /** A detour needs a ticket first, so its socket is passed to `callback` instead of being returned. */
+  override createConnection(
+    { host = '', port = 0 }: Partial<HostPort>,
+    callback?: (error: Error | null, socket: TLSSocket) => void,
+  ): TLSSocket | undefined {
+    const { detours, expectedNode } = this.#options
+    const target = { node: expectedNode, port: 'control' } as const
+    if (detours?.isNeeded(target) === true && callback !== undefined) {
+      void detours
+        .request(target)
+        .then((ticket) => callback(null, this.#connect(ticket ?? { host, port })))
+      return undefined
+    }
+    const socket = this.#connect({ host, port })
+    let isReached = false
+    socket.once('connect', () => (isReached = true))
+    socket.once('close', () => {
+      if (!isReached) detours?.reportFailure(target, formatHostPort({ host, port }))
+    })
+    return socket
+  }
+
+  #connect(to: HostPort | DetourTicket): TLSSocket {
     const { self, clock, expectedNode } = this.#options
     const { identity } = self
     const tlsOptions = clientTlsOptions(identity, { alpn: memberApiAlpn })
-    const socket = connect({ ...tlsOptions, host, port, timeout: 10_000 })
+    const where = 'relay' in to ? { socket: connectThrough(to) } : to
+    const socket = connect({ ...tlsOptions, ...where, timeout: 10_000 })
     socket.once('secureConnect', () => {
       const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
       if ('refused' in peer)

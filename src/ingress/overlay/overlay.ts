@@ -122,6 +122,11 @@ export class Overlay {
     for (const lanes of this.#peers.values()) lanes.retireAll()
   }
 
+  /** Replaces the lanes to one peer. Call it after the way to that peer has changed. */
+  renewPeer(node: NodeId): void {
+    this.#peers.get(node)?.retireAll()
+  }
+
   /** Returns the counters, by the name of the network. */
   counts(): (NetworkCount & { readonly id: string })[] {
     const counts = [...this.#networks.values()].map(({ name, forwarder }) => ({

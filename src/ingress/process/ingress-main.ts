@@ -160,7 +160,9 @@ export class IngressMain {
           this.#setupErrors.set(formatPort(listener), { fingerprint, error })
           this.#updateBinds()
         },
-        onPeerStatus: (node, isReachable) => this.#send({ kind: 'peer-status', node, isReachable }),
+        onPeerStatus: (node, isReachable, relay) =>
+          this.#send({ kind: 'peer-status', node, isReachable, ...(relay && { relay }) }),
+        onDetourFound: (id, grant) => this.#send({ kind: 'detour-grant', id, grant }),
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onWake: (serviceId) => this.#send({ kind: 'wake', serviceId }),
         onAccess: (batch) => this.#writeAccess(batch),
@@ -228,6 +230,10 @@ export class IngressMain {
         return this.#pool.drain(message.task)
       case 'resolver-response':
         return this.#deps.relay?.receive(message.id, message.response)
+      case 'daemon-addresses':
+        return this.#pool.setDaemonAddresses(message)
+      case 'detour-request':
+        return this.#pool.findDetour(message.id, message.node, message.port)
       case 'retire':
         return this.#retire(message.limitMs)
       case 'shutdown':
@@ -343,9 +349,7 @@ export class IngressMain {
     this.#lastBindStates = ''
     this.#sendConflicts(this.#binds.conflicts)
     if (this.#takeover === 'done') this.#send({ kind: 'taken-over' })
-    for (const [node, isReachable] of this.#pool.peerStatus) {
-      this.#send({ kind: 'peer-status', node, isReachable })
-    }
+    this.#pool.replayPeerStatus()
   }
 
   #sendReady(): void {

@@ -15,6 +15,7 @@ import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-counts.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
+import { WorkerDetours } from '../detour/worker-detours.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
 import { AccessLog } from '../http/exchange/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
@@ -103,6 +104,7 @@ export class IngressWorker {
   readonly #dialer: TlsDialer
   readonly #listeners: ListenerManager
   readonly #http: HttpConnectionManager
+  readonly #detours: WorkerDetours
   readonly #tunnelServer: TunnelServer
   readonly #tunnelPool: TunnelPool
   readonly #overlay: Overlay
@@ -126,7 +128,7 @@ export class IngressWorker {
   constructor(options: IngressWorkerOptions, deps: IngressWorkerDeps) {
     this.#options = options
     this.#deps = deps
-    const { loop, datagrams, clock, random, channels, send } = deps
+    const { loop, datagrams, clock, random, send } = deps
     const routes = this.#routes
     const tunnelDeps = { loop, clock, peers: this.#peerStats, windows: WindowPool.forWorker() }
     this.#warningThrottle = new LogThrottle(clock)
@@ -141,10 +143,12 @@ export class IngressWorker {
     })
     this.load = this.#createLoad(localDialer)
     this.#stalls = this.#createStalls()
+    this.#detours = this.#createDetours()
     this.#tunnelPool = new TunnelPool({
       ...tunnelDeps,
       random,
-      channels,
+      detours: this.#detours.dialer,
+      onWayChanged: (node) => this.#overlay.renewPeer(node),
       timeoutMs: () => tunnelTimeoutMs(routes.table),
       onReachable: () => routes.notifyWaiters(),
       onDrain: (node, task) => {
@@ -152,12 +156,14 @@ export class IngressWorker {
         routes.markRemoteDraining(node, task)
         this.#onRoutesChanged()
       },
-      onStatus: (node, isReachable) => send({ kind: 'peer-status', node, isReachable }),
+      onStatus: (node, isReachable, way) =>
+        send({ kind: 'peer-status', node, isReachable, ...(way !== 'direct' && { relay: way }) }),
       onRefused: (node, reason) => this.#warn('no tunnel to a peer', node, reason),
     })
     this.#tunnelServer = new TunnelServer({
       ...tunnelDeps,
       routes,
+      relay: this.#detours.relay,
       dialer: localDialer,
       traffic: this.#taskStats,
       admitsStream: (peer, streams) => this.load.admitsPeerStream(peer, streams),
@@ -229,6 +235,8 @@ export class IngressWorker {
       case 'rebalance':
         this.#tunnelServer.requestRedial()
         return this.#overlay.renew()
+      case 'detour':
+        return this.#detours.receive(message.message)
       case 'finish':
         return this.#finish()
       case 'retire':
@@ -240,9 +248,10 @@ export class IngressWorker {
     }
   }
 
-  /** The connections of clients, and the streams that peers have opened for theirs. */
+  /** The connections of clients, the streams that peers have opened for theirs, and their detours. */
   get openConnections(): number {
-    return this.#listeners.openConnections + this.#tunnelServer.openStreams
+    const ofPeers = this.#tunnelServer.openStreams + this.#detours.relay.openDetours
+    return this.#listeners.openConnections + ofPeers
   }
 
   /** Sends all counters to the main thread. Call it before an exit too, or the latest counts are lost. */
@@ -272,6 +281,7 @@ export class IngressWorker {
     this.#acceptors.clear()
     this.#dialer.stop()
     this.#tunnelPool.stop()
+    this.#detours.stop()
     this.#overlay.stop()
     this.#tunnelServer.destroyAll()
     this.#deps.channels.unlisten()
@@ -347,14 +357,33 @@ export class IngressWorker {
     this.#deps.send({ kind: 'wake', serviceId })
   }
 
+  #createDetours(): WorkerDetours {
+    const { loop, clock, channels, send } = this.#deps
+    return new WorkerDetours({
+      loop,
+      clock,
+      channels,
+      routes: this.#routes,
+      send: (message) => send({ kind: 'detour', message }),
+      relaysTo: (node) => this.#tunnelPool.relaysTo(node),
+      onRelayClosing: (relay) => {
+        for (const node of this.#tunnelPool.renewThrough(relay)) this.#overlay.renewPeer(node)
+      },
+    })
+  }
+
   #createOverlay(): Overlay {
-    const { loop, clock, random, channels, send } = this.#deps
+    const { loop, clock, random, send } = this.#deps
     return new Overlay({
       onWake: this.#routes.requestWake,
       loop,
       clock,
       random,
-      connect: (to, node, lane) => channels.connect(to, node, lane, packetProtocol),
+      connect: (address, node, lane) => {
+        const way = this.#tunnelPool.wayTo(node)
+        const route = { node, address, way, affinity: random.below(256) }
+        return this.#detours.dialer.connect(route, lane, packetProtocol)
+      },
       onPeerFailed: (node, reason) =>
         this.#warn('cannot send overlay packets to a peer', node, reason),
       onTapFailed: (device, code) => {
@@ -432,6 +461,7 @@ export class IngressWorker {
     this.#peerStats.keepOnly(new Set(table.peers.map((peer) => peer.node)))
     this.#onRoutesChanged()
     this.#tunnelServer.recheckPeers()
+    this.#detours.recheckPeers()
     this.#dialPeers()
     this.#deps.send({ kind: 'applied', version: table.version })
   }
@@ -490,11 +520,13 @@ export class IngressWorker {
   #listenForPeers(): void {
     if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
     this.#isListeningForPeers = true
+    this.#detours.dialer.setCallable(true)
     const spec = { ...this.#dataPath, reusePort: this.#options.isShared }
     const tunnels = this.#tunnelServer
     this.#deps.channels.listen(spec, {
       onListenFailed: (code) => tunnels.onListenFailed(code),
       onRefused: (remote, reason) => tunnels.onRefused(remote, reason),
+      onPreface: (remote, bytes, detach) => this.#detours.relay.onPreface(remote, bytes, detach),
       onAccept: (channel, peer, protocol) => {
         if (protocol === bulkProtocol) return tunnels.onAcceptBulk(channel, peer)
         return (protocol === packetProtocol ? this.#overlay : tunnels).onAccept(channel, peer)
@@ -504,6 +536,7 @@ export class IngressWorker {
 
   #stopListeningForPeers(): void {
     this.#isListeningForPeers = false
+    this.#detours.dialer.setCallable(false)
     this.#deps.channels.unlisten()
   }
 
@@ -576,6 +609,7 @@ export class IngressWorker {
 
   #reportWhenFinished(quietMs: number): void {
     const { clock, loop, send } = this.#deps
+    this.#detours.relay.announceClosing()
     let busyAtMs = clock.monotonicMs()
     this.#cancelFinishPoll()
     this.#cancelFinishPoll = clock.every(Math.max(finishPollMs, quietMs / 8), () => {

@@ -1,14 +1,19 @@
 // Messages between the ingress's main thread and its workers. Both run the same build, so unlike
 // the messages of `src/wire` these can change freely.
 
-import type { NodeId } from '#mesh/base/ids.ts'
 import type { Handoff } from '#platform/io/node/node-listeners.ts'
 import type { Engine } from '#platform/io/engine.ts'
+import type { FromBroker, ToBroker } from '../detour/broker-message.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
-import type { EdgeCredentialsMessage, WarningFields, ToIngress } from '#wire/ingress-message.ts'
+import type {
+  EdgeCredentialsMessage,
+  FromIngress,
+  WarningFields,
+  ToIngress,
+} from '#wire/ingress-message.ts'
 
 /** A full route table or a delta, forwarded as the daemon sent it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>
@@ -28,6 +33,7 @@ export type ToWorker =
   | { readonly kind: 'retire' }
   /** The last access log batch has been written, so the worker may send the next. */
   | { readonly kind: 'access-taken' }
+  | { readonly kind: 'detour'; readonly message: FromBroker }
 
 /** A message to a worker thread: `ToWorker`, or a client that another thread accepted. */
 export type ToThread =
@@ -55,7 +61,8 @@ export type FromWorker =
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly isReachable: boolean }
+  | Extract<FromIngress, { kind: 'peer-status' }>
+  | { readonly kind: 'detour'; readonly message: ToBroker }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }

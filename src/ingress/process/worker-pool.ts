@@ -3,6 +3,8 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import { Watchdog } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
+import { LogThrottle } from '#mesh/base/rate-limit.ts'
+import { nativeSockets } from '#platform/io/node/node-socket.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
@@ -12,6 +14,9 @@ import type {
   TunnelIdentity,
   WarningFields,
 } from '#wire/ingress-message.ts'
+import type { DetourGrant } from '../detour/broker-message.ts'
+import { DetourBroker, type DaemonAddresses } from '../detour/broker.ts'
+import type { DetourPort, Way } from '../detour/signal.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
@@ -52,7 +57,10 @@ export interface WorkerPoolEvents {
   onCredentialsApplied(version: number): void
   onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
-  onPeerStatus(node: NodeId, isReachable: boolean): void
+  /** `relay` is set if the peer is reachable by a detour. */
+  onPeerStatus(node: NodeId, isReachable: boolean, relay?: NodeId): void
+  /** The reply to `findDetour`. */
+  onDetourFound?(id: number, grant: DetourGrant | null): void
   onOpenConnections(task: string, open: number): void
   onWake(serviceId: string): void
   /** Resolves once the lines are written. Until then the worker buffers further lines. */
@@ -74,8 +82,8 @@ interface PoolWorker {
   applied: number
   credentialsVersion: number
   hasFinished: boolean
-  /** This worker's latest report on each peer, and on each draining task. */
-  readonly peerStatus: Map<NodeId, boolean>
+  /** This worker's latest report on each peer (null: unreachable), and on each draining task. */
+  readonly peerStatus: Map<NodeId, Way | null>
   readonly openConnections: Map<string, number>
   startedAtMs: number
   failures: number
@@ -83,6 +91,7 @@ interface PoolWorker {
   watchdog: Watchdog | null
 }
 
+const tooManyDetours = 'a node asks for more detours than it may have; denying some'
 const initialRespawnMs = 50
 /** Upper bound of the respawn back-off. It is short, because clients queue meanwhile. */
 const maxRespawnMs = 1000
@@ -114,13 +123,25 @@ export class WorkerPool {
   #credentials: EdgeCredentialsMessage | null = null
   readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
-  readonly #peerStatus = new Map<NodeId, boolean>()
+  readonly #peerStatus = new Map<NodeId, Way | null>()
+  readonly #broker: DetourBroker<PoolWorker>
   #isFinishing = false
   #isGrowthPaused = false
   #appliedByAll = 0
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options
+    const throttle = new LogThrottle(options.clock)
+    this.#broker = new DetourBroker({
+      clock: options.clock,
+      workers: () => this.#workers.filter(({ isDead, isListening }) => isListening && !isDead),
+      post: ({ handle }, message) => handle.post({ kind: 'detour', message }),
+      closeFd: (fd) => nativeSockets()?.close(fd),
+      onFound: (id, grant) => options.events.onDetourFound?.(id, grant),
+      onLimited: (peer) => {
+        if (throttle.shouldLog(peer)) options.events.onWarning(tooManyDetours, { peer })
+      },
+    })
     this.#addWorkers(1, true)
   }
 
@@ -143,8 +164,20 @@ export class WorkerPool {
     return this.#appliedByAll
   }
 
-  get peerStatus(): ReadonlyMap<NodeId, boolean> {
-    return this.#peerStatus
+  /** Repeats `onPeerStatus` for every peer that has been reported. */
+  replayPeerStatus(): void {
+    for (const [node, way] of this.#peerStatus) this.#emitPeerStatus(node, way)
+  }
+
+  setDaemonAddresses(addresses: DaemonAddresses): void {
+    this.#broker.daemon = addresses
+  }
+
+  /** Asks a worker that reaches `node` for a detour to one of its daemon's ports. */
+  findDetour(id: number, node: NodeId, port: DetourPort): void {
+    const worker = this.#workers.find(({ peerStatus }) => peerStatus.get(node))
+    if (worker === undefined) this.#options.events.onDetourFound?.(id, null)
+    else worker.handle.post({ kind: 'detour', message: { kind: 'find', id, node, port } })
   }
 
   setIdentity(identity: TunnelIdentity): void {
@@ -204,6 +237,7 @@ export class WorkerPool {
   /** Makes every worker stop accepting. `onFinished` follows when all connections have closed. */
   finish(kind: 'finish' | 'retire' = 'finish'): void {
     this.#isFinishing = true
+    this.#broker.stop()
     this.#broadcast({ kind })
     // A dead worker is no longer replaced, so it counts as finished.
     for (const worker of this.#workers) if (worker.isDead) this.#markFinished(worker)
@@ -211,6 +245,7 @@ export class WorkerPool {
 
   terminate(): void {
     this.#isFinishing = true
+    this.#broker.stop()
     for (const worker of this.#workers) {
       worker.watchdog?.[Symbol.dispose]()
       worker.handle.terminate()
@@ -301,6 +336,7 @@ export class WorkerPool {
     worker.watchdog?.[Symbol.dispose]()
     worker.watchdog = null
     worker.peerStatus.clear()
+    this.#broker.removeWorker(worker)
     this.#stats.retire(worker)
     for (const task of worker.openConnections.keys()) worker.openConnections.set(task, 0)
     for (const node of this.#peerStatus.keys()) this.#reportPeerStatus(node)
@@ -346,8 +382,13 @@ export class WorkerPool {
       case 'listener-failed':
         return events.onListenerFailed(message.listener, message.error)
       case 'peer-status':
-        worker.peerStatus.set(message.node, message.isReachable)
+        worker.peerStatus.set(
+          message.node,
+          message.isReachable ? (message.relay ?? 'direct') : null,
+        )
         return this.#reportPeerStatus(message.node)
+      case 'detour':
+        return this.#broker.receive(worker, message.message)
       case 'open-connections':
         worker.openConnections.set(message.task, message.open)
         return this.#reportOpen(message.task)
@@ -388,14 +429,19 @@ export class WorkerPool {
     this.#options.events.onApplied(version)
   }
 
-  /** A peer is reachable if any worker reaches it. */
+  /** A peer is reachable if any worker reaches it. The way is that of the first such worker. */
   #reportPeerStatus(node: NodeId): void {
     const reports = this.#workers.map((worker) => worker.peerStatus.get(node))
-    const isReachable = reports.includes(true)
+    const way = reports.find((each) => typeof each === 'string') ?? null
     if (reports.every((each) => each === undefined)) return
-    if (this.#peerStatus.get(node) === isReachable) return
-    this.#peerStatus.set(node, isReachable)
-    this.#options.events.onPeerStatus(node, isReachable)
+    if (this.#peerStatus.get(node) === way) return
+    this.#peerStatus.set(node, way)
+    this.#emitPeerStatus(node, way)
+  }
+
+  #emitPeerStatus(node: NodeId, way: Way | null): void {
+    const relay = way === null || way === 'direct' ? undefined : way
+    this.#options.events.onPeerStatus(node, way !== null, relay)
   }
 
   /** Waits until every worker has reported, because a partial sum could reach zero too early. */

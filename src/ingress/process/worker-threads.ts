@@ -4,11 +4,13 @@ import { assert } from '#mesh/base/assert.ts'
 import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Handoff } from '#platform/io/node/node-listeners.ts'
+import { nativeSockets } from '#platform/io/node/node-socket.ts'
 import { Sockets } from '#platform/kernel/sockets.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '#platform/kernel/thread-resources.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { descriptorsOf } from '../detour/broker-message.ts'
 import { SharedCounts } from '../limits/shared-counts.ts'
 import { dataPathAddress, type BindAddress } from '../listener/bind-address.ts'
 import { BucketTable } from '../middleware/bucket-table.ts'
@@ -114,6 +116,10 @@ export class WorkerThreads {
       post: (message) => {
         closeSockets(message, this.#freeSlots)
         // After the exit, the slot may already belong to a successor.
+        for (const fd of message.kind === 'detour' ? descriptorsOf(message.message) : []) {
+          if (hasExited) nativeSockets()?.close(fd)
+          else slot.resources.trackInTransit(fd)
+        }
         if (!hasExited) worker.postMessage(attachSockets(message, slot), [])
       },
       terminate: () => void worker.terminate(),

@@ -1,4 +1,9 @@
-import type { Socket } from 'node:net'
+import {
+  connect as connectTcp,
+  createServer as createTcpServer,
+  Socket,
+  type Server as TcpServer,
+} from 'node:net'
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
 import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
 import { assert } from '#mesh/base/assert.ts'
@@ -20,6 +25,7 @@ import { listenOn, nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import { DescriptorReserve } from '#platform/io/resource-exhaustion.ts'
 import { keepAliveSeconds } from '#platform/kernel/sockets.ts'
+import { detourMarker } from '#wire/detour-preface.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
@@ -33,6 +39,7 @@ import {
   type ChannelAcceptor,
   type ChannelHandler,
   type ChannelProtocol,
+  type ChannelTarget,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
@@ -46,7 +53,10 @@ export class NodeTlsChannels implements SecureChannels {
   /** Ends the handshake phase of a connection, by `connectionKey`. */
   readonly #endHandshake = new Map<string, () => void>()
   #identity: NodeIdentity | null = null
-  #server: Server | null = null
+  #server: TcpServer | null = null
+  #acceptor: ChannelAcceptor | null = null
+  /** They run the handshakes of accepted connections and of answered calls. Each is made when needed. */
+  #tlsServers: { accepted?: Server; called?: Server } = {}
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -54,12 +64,14 @@ export class NodeTlsChannels implements SecureChannels {
 
   setIdentity(identity: TunnelIdentity): void {
     this.#identity = { ...identity, libp2pPrivateKey: new Uint8Array(0) }
-    this.#server?.setSecureContext(this.#serverOptions())
+    this.#tlsServers = {}
   }
 
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
     assert(this.#server === null, 'one data path per worker')
-    const server = createServer(this.#serverOptions())
+    const server = createTcpServer()
+    this.#acceptor = acceptor
+    this.#tlsServers = {}
     server.maxConnections = maxInboundConnections
     this.#server = server
     server.on('listening', () => acceptor.onListening?.())
@@ -70,16 +82,12 @@ export class NodeTlsChannels implements SecureChannels {
       acceptor.onListenFailed(error.code ?? error.message)
     })
     server.on('connection', (socket: Socket) => {
+      socket.on('error', () => {})
+      const remote = plainHost(socket.remoteAddress)
+      const onFailed = (reason: string): void => acceptor.onRefused(remote, reason)
       if (this.#reserve.has(handleOf(socket)?.fd ?? 0)) socket.destroy()
-      else this.#admit(socket, acceptor)
-    })
-    server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
-    server.on('tlsClientError', (error, socket) => {
-      const reason = `no handshake: ${handshakeErrorReason(error)}`
-      // A joining node checks the port by connecting and closing. That is not a refusal.
-      const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
-      if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', reason)
-      socket.destroy()
+      else if (this.#admit(socket, remote, onFailed))
+        socket.once('data', (bytes: Buffer) => this.#onFirstRead(socket, bytes, acceptor))
     })
     listenOn(server, spec)
   }
@@ -90,16 +98,15 @@ export class NodeTlsChannels implements SecureChannels {
   }
 
   connect(
-    to: Address,
+    to: ChannelTarget,
     expected: NodeId,
     handler: ChannelHandler,
     protocol: ChannelProtocol = tunnelProtocol,
   ): SecureChannel {
-    const { host, port } = to
     const alpn = [protocol]
     const options = clientTlsOptions(this.#requireIdentity(), { alpn })
     // OpenSSL would reject a delegated certificate. `#authenticate` verifies the peer.
-    const socket = connect({ ...options, rejectUnauthorized: false, host, port })
+    const socket = connect({ ...options, rejectUnauthorized: false, ...transportOf(to) })
     const channel = new NodeTlsChannel(socket)
     const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
       socket.destroy(new Error('timed out'))
@@ -116,29 +123,75 @@ export class NodeTlsChannels implements SecureChannels {
     return channel
   }
 
-  /** Counts a connection against `handshakeLimits` until its handshake ends. */
-  #admit(socket: Socket, acceptor: ChannelAcceptor): void {
-    const remote = plainHost(socket.remoteAddress)
+  dialBack(relay: Address, preface: Uint8Array, source: string): void {
+    const acceptor = this.#acceptor
+    if (this.#server === null || acceptor === null) return
+    const socket = connectTcp({ ...relay, timeout: openTimeoutMs })
+    socket.on('error', () => {}).once('timeout', () => socket.destroy())
+    if (!this.#admit(socket, source, () => {})) return
+    socket.write(preface, (error) => {
+      if (error || socket.destroyed) return
+      socket.setTimeout(0)
+      const server = (this.#tlsServers.called ??= this.#createTlsServer(acceptor))
+      server.emit('connection', socket)
+    })
+  }
+
+  #onFirstRead(socket: Socket, bytes: Buffer, acceptor: ChannelAcceptor): void {
+    if (bytes[0] === detourMarker) {
+      const detach = (): number | null =>
+        nativeSockets()?.duplicate(handleOf(socket)?.fd ?? -1) ?? null
+      acceptor.onPreface?.(plainHost(socket.remoteAddress), bytes, detach)
+      return void socket.destroy()
+    }
+    socket.pause().unshift(bytes)
+    this.#tlsServers.accepted ??= this.#createTlsServer(acceptor, (remote, error) => {
+      // A joining node checks the port by connecting and closing. That is not a refusal.
+      const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
+      if (!isClosedByPeer)
+        acceptor.onRefused(remote, `no handshake: ${handshakeErrorReason(error)}`)
+    })
+    this.#tlsServers.accepted.emit('connection', socket)
+  }
+
+  /** The server does not listen. It takes sockets by its `connection` event. */
+  #createTlsServer(
+    acceptor: ChannelAcceptor,
+    onError?: (remote: string, error: Error) => void,
+  ): Server {
+    return createServer(this.#serverOptions())
+      .on('secureConnection', (socket) => this.#accept(socket, acceptor))
+      .on('tlsClientError', (error, socket) => {
+        onError?.(socket.remoteAddress ?? 'unknown', error)
+        socket.destroy()
+      })
+  }
+
+  /** Counts a connection against `handshakeLimits` until its handshake ends. False if it is refused. */
+  #admit(socket: Socket, remote: string, onFailed: (reason: string) => void): boolean {
     const refuse = (reason: string): true => {
-      acceptor.onRefused(remote, reason)
+      onFailed(reason)
       socket.destroy()
       return true
     }
     const leave = this.#handshakes.enter(remote, () =>
       refuse(`no handshake: ${handshakeRefusals.evicted}`),
     )
-    if (leave === null) return void refuse(handshakeRefusals.full)
+    if (leave === null) return !refuse(handshakeRefusals.full)
     const cancelTimeout = this.#clock.after(acceptTimeoutMs, () =>
       refuse('no handshake: timed out'),
     )
-    const key = connectionKey(socket)
+    let key = ''
     const end = (): void => {
       leave()
       cancelTimeout()
       if (this.#endHandshake.get(key) === end) this.#endHandshake.delete(key)
     }
-    this.#endHandshake.set(key, end)
+    const register = (): void => void this.#endHandshake.set((key = connectionKey(socket)), end)
+    if (socket.connecting) socket.once('connect', register)
+    else register()
     socket.once('close', end)
+    return true
   }
 
   #accept(socket: TLSSocket, acceptor: ChannelAcceptor): void {
@@ -184,8 +237,19 @@ export class NodeTlsChannels implements SecureChannels {
 }
 
 /** Identifies a connection: Node has no public link from a `TLSSocket` to the socket that it wraps. */
-const connectionKey = ({ remoteAddress, remotePort, localAddress }: Socket): string =>
-  `${remoteAddress} ${remotePort} ${localAddress}`
+const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
+  `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
+
+/** Returns the options of `tls.connect` that say where the connection leads. */
+function transportOf(to: ChannelTarget): Address | { readonly socket: Socket } {
+  if ('fd' in to) return { socket: new Socket({ fd: to.fd }) }
+  const { host, port, preface } = to
+  if (preface === undefined) return { host, port }
+  const socket = connectTcp({ host, port })
+  // TLS starts after the writes that are pending.
+  socket.write(preface)
+  return { socket }
+}
 
 class NodeTlsChannel implements SecureChannel {
   readonly #socket: TLSSocket

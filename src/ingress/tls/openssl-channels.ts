@@ -20,6 +20,7 @@ import type {
 import { headroom, slabBytes } from '#platform/kernel/arena.ts'
 import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
 import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
+import { detourMarker } from '#wire/detour-preface.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
@@ -33,6 +34,7 @@ import {
   type ChannelAcceptor,
   type ChannelHandler,
   type ChannelProtocol,
+  type ChannelTarget,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
@@ -54,6 +56,7 @@ export class OpenSslChannels implements SecureChannels {
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
   #listener: ListenerId | null = null
+  #acceptor: ChannelAcceptor | null = null
   #inboundCount = 0
 
   constructor(loop: Loop, clock: Clock) {
@@ -74,6 +77,7 @@ export class OpenSslChannels implements SecureChannels {
 
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
     assert(this.#listener === null, 'one data path per worker')
+    this.#acceptor = acceptor
     this.#listener = this.#loop.listen(spec, {
       onListening: () => acceptor.onListening?.(),
       onListenFailed: (code) => {
@@ -90,7 +94,7 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   connect(
-    to: Address,
+    to: ChannelTarget,
     expected: NodeId,
     handler: ChannelHandler,
     protocol: ChannelProtocol = tunnelProtocol,
@@ -105,13 +109,35 @@ export class OpenSslChannels implements SecureChannels {
         else handler.onOpen(peer)
       },
     })
-    channel.attach(this.#loop.connect(to, channel, openTimeoutMs))
+    if ('fd' in to) channel.adopt(this.#loop.attach(to.fd, () => channel))
+    else channel.dial(to, to.preface)
     return channel
   }
 
+  dialBack(relay: Address, preface: Uint8Array, source: string): void {
+    if (this.#listener === null || this.#acceptor === null) return
+    this.#serve(source, this.#acceptor, () => {})?.dial(relay, preface)
+  }
+
   #accept(conn: Conn, acceptor: ChannelAcceptor): ConnectionHandler | null {
-    if (this.#inboundCount === maxInboundConnections) return null
     const remote = this.#loop.remoteAddress(conn).host
+    const channel = this.#serve(remote, acceptor, (reason) => {
+      // A joining node checks the port by connecting and closing. That is not a refusal.
+      if (reason !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${reason}`)
+    })
+    channel?.adopt(conn, (bytes) =>
+      acceptor.onPreface?.(remote, bytes, () => this.#loop.detach?.(conn) ?? null),
+    )
+    return channel
+  }
+
+  /** Returns the server side of a channel, still without a connection. Null if a limit is reached. */
+  #serve(
+    remote: string,
+    acceptor: ChannelAcceptor,
+    onHandshakeFailed: (reason: string) => void,
+  ): OpenSslChannel | null {
+    if (this.#inboundCount === maxInboundConnections) return null
     const endHandshake = this.#handshakes.enter(remote, () => {
       channel.fail(handshakeRefusals.evicted)
       return true
@@ -126,10 +152,7 @@ export class OpenSslChannels implements SecureChannels {
       onBytes: () => {},
       onWritten: () => {},
       isWaiting: () => false,
-      onClosed: (reason) => {
-        // A joining node checks the port by connecting and closing. That is not a refusal.
-        if (reason !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${reason}`)
-      },
+      onClosed: onHandshakeFailed,
     }
     const channel = this.#open(handshakeHandler, {
       offered: null,
@@ -146,8 +169,6 @@ export class OpenSslChannels implements SecureChannels {
         else channel.setHandler(handler)
       },
     })
-    channel.attach(conn)
-    this.#loop.defer(() => channel.onConnected(conn))
     return channel
   }
 
@@ -230,6 +251,9 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   })
   #handler: ChannelHandler
   #conn: Conn | null = null
+  #preface: Uint8Array | undefined
+  /** Set until the first read of an accepted connection. */
+  #onPreface: ((bytes: Uint8Array) => void) | undefined
   #isConnected = false
   #isEstablished = false
   #isClosed = false
@@ -252,9 +276,17 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.#handler = handler
   }
 
-  /** Sets the connection, so that it can be closed before `onConnected` starts the handshake. */
-  attach(conn: Conn): void {
+  /** Opens the connection, and sends `preface` before the handshake. */
+  dial(to: Address, preface: Uint8Array | undefined): void {
+    this.#preface = preface
+    this.#conn = this.#loop.connect(to, this, openTimeoutMs)
+  }
+
+  /** Runs on an open connection. If that starts with `detourMarker`, `onPreface` gets its first read. */
+  adopt(conn: Conn, onPreface?: (bytes: Uint8Array) => void): void {
     this.#conn = conn
+    this.#onPreface = onPreface
+    this.#loop.defer(() => this.onConnected(conn))
   }
 
   get writeBudgetBytes(): number {
@@ -302,11 +334,14 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     if (this.#isClosed) return
     this.#conn = conn
     this.#isConnected = true
+    const preface = this.#preface
+    if (preface !== undefined) this.#loop.send(conn, this.#loop.wrap(preface), 0, preface.length)
     this.#handshake()
     this.resume()
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
+    if (this.#onPreface !== undefined) this.#checkPreface(slab, offset, length)
     if (!this.#isClosed) this.#session.feed(this.#loop.bytesOf(slab), offset, length)
     if (!this.#isClosed && !this.#isEstablished) this.#handshake()
     if (this.#isEstablished) this.#read()
@@ -334,6 +369,15 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.#isWriting = false
     // Deferred, so that the next write includes everything else from this iteration.
     this.#loop.defer(this.#reportWritten)
+  }
+
+  #checkPreface(slab: Slab, offset: number, length: number): void {
+    const onPreface = this.#onPreface
+    this.#onPreface = undefined
+    const bytes = this.#loop.bytesOf(slab).subarray(offset, offset + length)
+    if (bytes[0] !== detourMarker) return
+    onPreface?.(bytes)
+    this.destroy()
   }
 
   #failLater(reason: string): void {

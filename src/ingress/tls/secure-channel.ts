@@ -19,6 +19,12 @@ export const acceptTimeoutMs = 5000
 /** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
 export const maxInboundConnections = 8192
 
+/**
+ * What an outbound channel runs on: a new connection, which may start with a relay's preface, or a
+ * socket that is already connected. The channel owns that descriptor.
+ */
+export type ChannelTarget = (Address & { readonly preface?: Uint8Array }) | { readonly fd: number }
+
 /** Why `handshakeLimits` ended a connection, for the log. */
 export const handshakeRefusals = {
   full: 'too many unauthenticated connections',
@@ -69,6 +75,13 @@ export interface ChannelAcceptor {
   ): ChannelHandler | null
   /** A connection was closed before its peer was authenticated. */
   onRefused(remote: string, reason: string): void
+  /**
+   * A connection has started with `detourMarker`. It is closed after this call.
+   *
+   * @param bytes - Its first read, which is valid only during the call.
+   * @param detach - Returns a descriptor that keeps the connection open, or null if there is none.
+   */
+  onPreface?(remote: string, bytes: Uint8Array, detach: () => number | null): void
 }
 
 /** Opens and accepts the secure channels of one worker thread. */
@@ -84,11 +97,19 @@ export interface SecureChannels {
    * @param protocol - Default: `tunnelProtocol`.
    */
   connect(
-    to: Address,
+    to: ChannelTarget,
     expected: NodeId,
     handler: ChannelHandler,
     protocol?: ChannelProtocol,
   ): SecureChannel
+  /**
+   * Dials a relay, sends `preface`, and serves the connection like one that the listener has accepted.
+   * It does nothing without a listener. A failed handshake is not reported, because a caller that tries
+   * several ways abandons all but one.
+   *
+   * @param source - Replaces the remote address in the limits on handshakes, and in reports.
+   */
+  dialBack(relay: Address, preface: Uint8Array, source: string): void
 }
 
 /** The start of the close reason if another member answered the dial. Its node id follows. */

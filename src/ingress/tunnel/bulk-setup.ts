@@ -21,6 +21,8 @@ import type { Tunnel } from './tunnel.ts'
 
 /** The connections that each round opens. Open ones count in the peer's `ConnectionBalancer`. */
 const roundSizes = [2, 4, 8, 16, 16, 16] as const
+/** A detour names the peer's thread by its affinity, so one connection is enough. */
+const detourRoundSizes = [1] as const
 /**
  * The pause after the last round has failed, as it always does if the peer's process is being
  * replaced. Bulk streams share the tunnel meanwhile.
@@ -34,11 +36,17 @@ const maxUnattachedPerPeer = 128
 export class BulkDialer {
   readonly #deps: BulkConnectionDeps
   readonly #connect: (handler: ChannelHandler) => SecureChannel
+  readonly #roundSizes: readonly number[]
   readonly #candidates = new Set<BulkConnection>()
   #failures = 0
   #retryAtMs = 0
 
-  constructor(deps: BulkConnectionDeps, connect: (handler: ChannelHandler) => SecureChannel) {
+  constructor(
+    deps: BulkConnectionDeps,
+    connect: (handler: ChannelHandler) => SecureChannel,
+    isDetour = false,
+  ) {
+    this.#roundSizes = isDetour ? detourRoundSizes : roundSizes
     this.#deps = deps
     this.#connect = connect
   }
@@ -58,7 +66,7 @@ export class BulkDialer {
   }
 
   #dialRound(tunnel: Tunnel, attach: Uint8Array, round: number): void {
-    const size = roundSizes[round] ?? 0
+    const size = this.#roundSizes[round] ?? 0
     if (size === 0) return this.#giveUp()
     const owner: BulkOwner = {
       onOpen: (connection) => connection.sendControl(attach),

@@ -5,18 +5,24 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
+import type { DetourDialer, RelayTunnel } from '../detour/detour-dialer.ts'
+import { openFirst } from '../detour/open-first.ts'
+import { PeerWays } from '../detour/peer-ways.ts'
+import type { Way } from '../detour/signal.ts'
 import {
   bulkProtocol,
+  tunnelProtocol,
   wrongNodePrefix,
+  type ChannelHandler,
+  type ChannelProtocol,
   type SecureChannel,
-  type SecureChannels,
 } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import type { Peer } from '#wire/tables/route-table.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { BulkDialer } from './bulk-setup.ts'
-import { goawayTask } from './tunnel-frame.ts'
+import { goawayTask, relayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 
 /** The services and callbacks that all peer links of a worker share. */
@@ -24,13 +30,18 @@ export interface PeerLinkDeps {
   readonly loop: Loop
   readonly clock: Clock
   readonly random: Random
-  readonly channels: SecureChannels
+  readonly detours: Pick<
+    DetourDialer,
+    'connect' | 'callBack' | 'relaysTo' | 'addRelay' | 'removeRelay' | 'onSignal'
+  >
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
   /** How long a tunnel may be silent if its peer is not lost. */
   timeoutMs(): number
-  /** Reports a change in whether the peer's data path responds. */
-  onStatus(node: NodeId, isReachable: boolean): void
+  /** Reports a change in whether the peer's data path responds, or in the way on which it does. */
+  onStatus(node: NodeId, isReachable: boolean, way: Way): void
+  /** New tunnels to the peer take another way than the earlier ones. */
+  onWayChanged(node: NodeId): void
   /** The peer was unreachable and is now reachable. */
   onReachable(): void
   /** The peer asks that one of its tasks gets no new connections. */
@@ -45,6 +56,11 @@ const pingPeriodMs = 1000
  * retransmission. It stays open for its streams. If membership reports the peer dead, one period is enough.
  */
 const stalledMs = 3000
+/** If a third node could relay, the replacement starts earlier, because only the link may be down. */
+const stalledWithRelayMs = 2000
+/** How long one way is tried alone. After a stall, the first ways are likely to be silent too. */
+const nextWayMs = 500
+const nextWayAfterStallMs = 150
 /**
  * A node joins before its ingress listens, so failed dials to a new peer are normal for this long.
  */
@@ -69,12 +85,17 @@ const renewAfterMs = 12 * 3_600_000
 const renewAtFraction = 0.8
 
 /** What the route table says about a peer. */
-type PeerStatus = Pick<Peer, 'isDead' | 'isLost' | 'replacedTasks'>
+type PeerStatus = Pick<Peer, 'isDead' | 'isLost' | 'replacedTasks' | 'isOutboundOnly'>
 
 /** One outbound TLS connection. `tunnel` is null until the handshake completes. */
 interface PeerConnection {
   tunnel: Tunnel | null
-  channel: SecureChannel | null
+  /** Ends the attempts to open it. */
+  cancelDial: () => void
+  way: Way
+  /** Set if the peer is a relay, and the way is direct. */
+  relay: RelayTunnel | null
+  hasResponded: boolean
   /** When the unanswered PING was sent. Null if there is none. */
   pingedAtMs: number | null
   /** The last PING was answered in time. */
@@ -90,8 +111,10 @@ interface PeerConnection {
 /**
  * Maintains up to two outbound tunnels to one peer. It redials without limit, checks the tunnels
  * with PINGs, replaces them before certificates expire, and reports whether the peer is reachable.
+ * A peer that cannot be dialled is reached by a detour, until the direct way works again.
  */
 export class PeerLink {
+  readonly ways: PeerWays
   readonly #node: NodeId
   readonly #address: Address
   readonly #deps: PeerLinkDeps
@@ -105,11 +128,19 @@ export class PeerLink {
   /** Null unless a redial is scheduled. */
   #cancelRedial: (() => void) | null = null
   readonly #cancelPings: () => void
-  #reportedReachable: boolean | null = null
-  #status: PeerStatus = {}
+  /** An attempt on a shorter way. It replaces the current connections if it opens. */
+  #probe: PeerConnection | null = null
+  /** Null if the peer was reported unreachable, and undefined before the first report. */
+  #reportedWay: Way | null | undefined
+  #status: PeerStatus
   #isStopped = false
 
-  constructor(peer: { readonly node: NodeId; readonly address: Address }, deps: PeerLinkDeps) {
+  constructor(
+    peer: PeerStatus & { readonly node: NodeId; readonly address: Address },
+    deps: PeerLinkDeps,
+  ) {
+    this.ways = new PeerWays(peer.node, deps)
+    this.#status = peer
     this.#node = peer.node
     this.#address = peer.address
     this.#deps = deps
@@ -177,77 +208,125 @@ export class PeerLink {
     this.#isStopped = true
     this.#cancelPings()
     this.#cancelRedial?.()
+    this.#probe?.cancelDial()
     for (const connection of this.#allConnections()) {
-      if (connection.tunnel === null) connection.channel?.destroy()
+      if (connection.tunnel === null) connection.cancelDial()
       else connection.tunnel.destroy('the peer is no longer a member')
     }
     this.#connections.clear()
     this.#retiring.clear()
   }
 
-  #connect(): void {
-    const { loop, channels, clock, windows } = this.#deps
-    const nowMs = clock.nowMs()
+  #connect(delayMs = nextWayMs): void {
+    this.#connections.add(this.#open(this.ways.forDial(this.#status, this.#failures), delayMs))
+  }
+
+  #open(ways: readonly Way[], delayMs: number): PeerConnection {
+    const { clock, random, detours } = this.#deps
     const connection: PeerConnection = {
       tunnel: null,
-      channel: null,
+      cancelDial: () => {},
+      way: 'direct',
+      relay: null,
+      hasResponded: false,
       pingedAtMs: null,
       isResponsive: false,
       pingSequence: 0,
-      renewAtMs: nowMs + renewAfterMs,
+      renewAtMs: clock.nowMs() + renewAfterMs,
       notAfterMs: Number.POSITIVE_INFINITY,
       isSuperseded: false,
     }
-    this.#connections.add(connection)
-    const traffic = this.#traffic
-    const bulkDialer = new BulkDialer({ loop, clock, traffic, limits: tunnelLimits }, (handler) =>
-      channels.connect(this.#address, this.#node, handler, bulkProtocol),
+    const route = { node: this.#node, address: this.#address, affinity: random.below(256) }
+    const connect = (way: Way, handler: ChannelHandler, protocol: ChannelProtocol): SecureChannel =>
+      detours.connect({ ...route, way }, handler, protocol)
+    connection.cancelDial = openFirst(
+      { clock, ways, delayMs, connect: (way, handler) => connect(way, handler, tunnelProtocol) },
+      {
+        onOpen: ({ notAfterMs }, channel, way) => {
+          const remainingMs = notAfterMs - clock.nowMs()
+          connection.notAfterMs = notAfterMs
+          const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
+          connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
+          connection.way = way
+          if (connection === this.#probe) this.#adoptProbe(connection)
+          this.#startTunnel(connection, channel, (handler) => connect(way, handler, bulkProtocol))
+        },
+        onBytes: (bytes, length) => connection.tunnel?.receive(bytes, length),
+        onWritten: () => connection.tunnel?.onWritten(),
+        isWaiting: () => connection.tunnel?.isWaiting === true,
+        onClosed: (reason) => {
+          if (connection === this.#probe) this.#probe = null
+          else if (connection.tunnel === null) this.#onLost(connection, reason)
+          else connection.tunnel.onChannelClosed(reason)
+        },
+      },
     )
-    const channel = channels.connect(this.#address, this.#node, {
-      onOpen: ({ notAfterMs }) => {
-        const remainingMs = notAfterMs - clock.nowMs()
-        connection.notAfterMs = notAfterMs
-        const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
-        connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
-        const tunnel: Tunnel = new Tunnel(
-          { loop, clock, channel, isDialer: true, traffic, windows },
-          {
-            onStream: () => {},
-            onFlow: () => {},
-            onDropped: () => {},
-            onPong: (sequence) => this.#onPong(connection, sequence),
-            onDrain: (task) => this.#onDrain(connection, task),
-            onBulkNeeded: () => bulkDialer.start(tunnel),
-            onClosed: (reason) => {
-              bulkDialer.cancel()
-              this.#onLost(connection, reason)
-            },
-          },
-        )
-        connection.tunnel = tunnel
-        this.#ping(connection)
-      },
-      onBytes: (bytes, length) => connection.tunnel?.receive(bytes, length),
-      onWritten: () => connection.tunnel?.onWritten(),
-      isWaiting: () => connection.tunnel?.isWaiting === true,
-      onClosed: (reason) => {
-        if (connection.tunnel === null) this.#onLost(connection, reason)
-        else connection.tunnel.onChannelClosed(reason)
-      },
-    })
-    connection.channel = channel
+    return connection
   }
 
-  #onDrain(connection: PeerConnection, task: string): void {
-    if (task !== goawayTask) this.#deps.onDrain(this.#node, task)
-    else if (!connection.isSuperseded) this.renew()
+  #startTunnel(
+    connection: PeerConnection,
+    channel: SecureChannel,
+    connectBulk: (handler: ChannelHandler) => SecureChannel,
+  ): void {
+    const { loop, clock, windows, detours } = this.#deps
+    const traffic = this.#traffic
+    const bulkDeps = { loop, clock, traffic, limits: tunnelLimits }
+    const bulkDialer = new BulkDialer(bulkDeps, connectBulk, connection.way !== 'direct')
+    const tunnel: Tunnel = new Tunnel(
+      { loop, clock, channel, isDialer: true, traffic, windows },
+      {
+        onStream: () => {},
+        onFlow: () => {},
+        onDropped: () => {},
+        onPong: (sequence) => this.#onPong(connection, sequence),
+        onDrain: (task) => {
+          if (task === relayTask) this.#addRelay(connection, tunnel)
+          else if (task !== goawayTask) this.#deps.onDrain(this.#node, task)
+          else if (!connection.isSuperseded) this.renew()
+        },
+        onSignal: (payload) => {
+          if (connection.relay !== null) detours.onSignal(connection.relay, payload)
+        },
+        onBulkNeeded: () => bulkDialer.start(tunnel),
+        onClosed: (reason) => {
+          bulkDialer.cancel()
+          if (connection.relay !== null) detours.removeRelay(connection.relay)
+          this.#onLost(connection, reason)
+        },
+      },
+    )
+    connection.tunnel = tunnel
+    this.#ping(connection)
+  }
+
+  #addRelay(connection: PeerConnection, tunnel: Tunnel): void {
+    if (connection.way !== 'direct' || connection.relay !== null) return
+    const isResponsive = (): boolean => connection.isResponsive
+    connection.relay = { node: this.#node, address: this.#address, tunnel, isResponsive }
+    this.#deps.detours.addRelay(connection.relay)
+  }
+
+  #probeShorterWays({ way, isSuperseded }: PeerConnection): void {
+    if (way === 'direct' || isSuperseded || this.#probe !== null) return
+    const ways = this.ways.forProbe(way, this.#status)
+    if (ways.length > 0) this.#probe = this.#open(ways, nextWayMs)
+  }
+
+  #adoptProbe(probe: PeerConnection): void {
+    this.#probe = null
+    for (const connection of this.#connections) connection.isSuperseded = true
+    this.#connections.add(probe)
   }
 
   #onLost(connection: PeerConnection, reason: string): void {
     this.#retiring.delete(connection)
     if (!this.#connections.delete(connection) || this.#isStopped) return
     const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
-    if (!isStarting || reason.startsWith(wrongNodePrefix)) this.#deps.onRefused(this.#node, reason)
+    // The private address of an outbound-only peer may belong to another machine on this network.
+    const isWrongNode = reason.startsWith(wrongNodePrefix)
+    const isReported = isWrongNode ? this.#status.isOutboundOnly !== true : !isStarting
+    if (isReported) this.#deps.onRefused(this.#node, reason)
     if (this.#currentConnections().length > 0) return this.#reportStatus()
     this.#failures += 1
     // The first loss may be a restart, so the peer is unreachable only if the redial fails too.
@@ -296,15 +375,22 @@ export class PeerLink {
   /** Open streams are left to TCP until the peer is lost. Dials fail, so that they try another task. */
   #handleSilence(connection: PeerConnection): void {
     const { tunnel } = connection
-    if (tunnel === null || !this.#isStalled(connection)) return
-    if (this.#status.isLost === true) return tunnel.destroy('PING timed out, and the node is lost')
-    if (silentMs(connection, this.#deps.clock.monotonicMs()) >= this.#deps.timeoutMs())
-      return tunnel.destroy('PING timed out')
-    if (!connection.isSuperseded) {
-      connection.isSuperseded = true
-      if (this.#currentConnections().length === 0) this.#connect()
+    if (tunnel === null || connection.isResponsive) return
+    const forMs = silentMs(connection, this.#deps.clock.monotonicMs())
+    if (!this.#isStalled(connection)) {
+      if (forMs >= stalledWithRelayMs && this.ways.hasRelay) this.#replaceSilent(connection)
+      return
     }
+    if (this.#status.isLost === true) return tunnel.destroy('PING timed out, and the node is lost')
+    if (forMs >= this.#deps.timeoutMs()) return tunnel.destroy('PING timed out')
+    this.#replaceSilent(connection)
     tunnel.abortDialsAnd(this.#status.replacedTasks ?? [])
+  }
+
+  #replaceSilent(connection: PeerConnection): void {
+    if (connection.isSuperseded) return
+    connection.isSuperseded = true
+    if (this.#currentConnections().length === 0) this.#connect(nextWayAfterStallMs)
   }
 
   #leastQueued(hasCapacity: (tunnel: Tunnel) => boolean): Tunnel | undefined {
@@ -334,7 +420,12 @@ export class PeerLink {
     connection.isResponsive = true
     this.#quietUntilMs = 0
     this.#failures = 0
+    const isFirst = !connection.hasResponded
+    connection.hasResponded = true
+    const isNewWay = isFirst && !connection.isSuperseded && this.ways.setCurrent(connection.way)
+    if (isNewWay) this.#deps.onWayChanged(this.#node)
     if (!connection.isSuperseded) this.#retireSuperseded()
+    this.#probeShorterWays(connection)
     this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
   }
@@ -359,18 +450,18 @@ export class PeerLink {
   }
 
   #closeIfIdle(connection: PeerConnection): void {
-    const { tunnel, channel } = connection
+    const { tunnel } = connection
     if (tunnel !== null && tunnel.openStreams + tunnel.openFlows > 0) return
     this.#retiring.delete(connection)
-    if (tunnel === null) channel?.destroy()
+    if (tunnel === null) connection.cancelDial()
     else tunnel.destroy('replaced')
   }
 
   #reportStatus(): void {
-    const isReachable = this.isReachable
-    if (isReachable === this.#reportedReachable) return
-    this.#reportedReachable = isReachable
-    this.#deps.onStatus(this.#node, isReachable)
+    const way = this.isReachable ? this.ways.current : null
+    if (way === this.#reportedWay) return
+    this.#reportedWay = way
+    this.#deps.onStatus(this.#node, way !== null, way ?? 'direct')
   }
 }
 

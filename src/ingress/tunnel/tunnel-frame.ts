@@ -8,6 +8,7 @@
 import type { HostPort } from '#mesh/base/host-port.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { copyBytes, readUint32, writeUint32 } from '#platform/io/byte-buffer.ts'
+import { signalBytes } from '../detour/signal.ts'
 import type { DialRequest } from '../upstream/local-dialer.ts'
 import { encodeIp, decodeIp } from '../listener/proxy-protocol.ts'
 
@@ -17,8 +18,8 @@ export const frameHeaderBytes = 8
 export const maxFramePayloadBytes = 64 * 1024
 
 /**
- * The type codes. PING, PONG, DRAIN, DROPPED, NEED_BULK and ATTACH use stream 0; all others name a
- * stream. `bulk-setup.ts` and `bulk-streams.ts` describe the last four.
+ * The type codes. PING, PONG, DRAIN, DROPPED, NEED_BULK, ATTACH and SIGNAL use stream 0; all others name
+ * a stream. `bulk-setup.ts` and `bulk-streams.ts` describe 13 to 16, and `../detour/signal.ts` SIGNAL.
  */
 export const frameType = {
   open: 1,
@@ -37,6 +38,7 @@ export const frameType = {
   attach: 14,
   flush: 15,
   flushed: 16,
+  signal: 17,
 } as const
 
 /** The size of the payload of ATTACH. */
@@ -53,6 +55,12 @@ export const goawayTask = '.goaway'
  * clients, so it chooses the stalled streams that end. Version 0.6 ignores it, like any unknown task.
  */
 export const pressureTask = '.pressure'
+
+/**
+ * DRAIN for this name is the greeting of a relay: the accepting side understands SIGNAL. Version 0.6
+ * ignores the greeting, but would close the tunnel for a SIGNAL.
+ */
+export const relayTask = '.relay'
 
 /** A value of `frameType`. */
 export type FrameType = (typeof frameType)[keyof typeof frameType]
@@ -97,12 +105,14 @@ const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {
   [frameType.attach]: [bulkTokenBytes, bulkTokenBytes],
   [frameType.flush]: [0, 0],
   [frameType.flushed]: [0, 0],
+  [frameType.signal]: [signalBytes, signalBytes],
 }
 
 const isConnectionFrame = (type: number): boolean =>
   (type >= frameType.ping && type <= frameType.dropped) ||
   type === frameType.needBulk ||
-  type === frameType.attach
+  type === frameType.attach ||
+  type === frameType.signal
 
 /** A partial DATA payload is delivered once this much of it has arrived. */
 const minDataPartBytes = 4 * 1024

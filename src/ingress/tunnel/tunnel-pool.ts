@@ -4,6 +4,7 @@ import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import { parseAddress } from '#platform/io/loop.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
+import type { Way } from '../detour/signal.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
 /**
@@ -31,11 +32,12 @@ export class TunnelPool {
       this.#addresses.delete(node)
       link.stop()
     }
-    for (const [node, text] of wanted) {
+    for (const peer of peers) {
+      const { node, address: text } = peer
       const address = parseAddress(text)
       if (address === null || this.#links.has(node)) continue
       this.#addresses.set(node, text)
-      this.#links.set(node, new PeerLink({ node, address }, this.#deps))
+      this.#links.set(node, new PeerLink({ ...peer, address }, this.#deps))
     }
     for (const peer of peers) this.#links.get(peer.node)?.setStatus(peer)
   }
@@ -47,6 +49,23 @@ export class TunnelPool {
 
   isReachable(node: NodeId): boolean {
     return this.#links.get(node)?.isReachable ?? false
+  }
+
+  /** The way of the newest tunnel to `node` that has responded, or else `direct`. */
+  wayTo(node: NodeId): Way {
+    return this.#links.get(node)?.ways.current ?? 'direct'
+  }
+
+  /** See `PeerWays.relays`. */
+  relaysTo(node: NodeId): NodeId[] {
+    return this.#links.get(node)?.ways.relays() ?? []
+  }
+
+  /** Replaces the tunnels that pass through `relay`, and returns their peers. */
+  renewThrough(relay: NodeId): NodeId[] {
+    const affected = [...this.#links].filter(([, link]) => link.ways.current === relay)
+    for (const [, link] of affected) link.renew()
+    return affected.map(([node]) => node)
   }
 
   countStreamsTo(node: NodeId): number {

@@ -10,6 +10,7 @@ import type {
 } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { tunnelTimeoutMs } from '#wire/tables/route-table.ts'
+import type { DetourRelay } from '../detour/detour-relay.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
@@ -17,7 +18,7 @@ import type { RouteIndex } from '../upstream/route-index.ts'
 import { BulkAcceptor } from './bulk-setup.ts'
 import type { WindowPool } from './flow-control.ts'
 import { acceptInboundFlow, type TunnelFlow } from './tunnel-flow.ts'
-import { goawayTask, pressureTask } from './tunnel-frame.ts'
+import { goawayTask, pressureTask, relayTask } from './tunnel-frame.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
 
@@ -30,6 +31,8 @@ export interface TunnelServerDeps {
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
+  /** Without it, this node is no relay. */
+  readonly relay?: Pick<DetourRelay, 'addTunnel'>
   /** Whether this node has room for another stream or flow of a peer that has `streams`. */
   admitsStream(peer: NodeId, streams: number): boolean
   onListenFailed(code: string): void
@@ -99,12 +102,14 @@ export class TunnelServer implements ChannelAcceptor {
     const reason = this.#refusalReason(peer)
     if (reason !== null) {
       // Before its first table, a starting node knows no peer, and the peer dials again.
-      if (this.#deps.routes.table !== null) this.#deps.onRefused(peer, reason)
+      // A node dials itself if a peer behind another router has the same private address.
+      const { table } = this.#deps.routes
+      if (table !== null && table.self !== peer) this.#deps.onRefused(peer, reason)
       return null
     }
     this.#deps.onPeerConnected(peer)
     const { loop, clock, peers, windows } = this.#deps
-    const tunnel = new Tunnel(
+    const tunnel: Tunnel = new Tunnel(
       { loop, clock, channel, isDialer: false, traffic: peers.of(peer), windows },
       {
         onStream: (request, stream) => this.#onStream(inbound, request, stream),
@@ -113,12 +118,15 @@ export class TunnelServer implements ChannelAcceptor {
         onPong: () => {},
         onDrain: () => {},
         onBulkNeeded: () => {},
+        onSignal: (payload) => relayed?.onSignal(payload),
         onClosed: (reason, isViolation) => {
+          relayed?.onClosed()
           this.#tunnels.delete(inbound)
           if (isViolation) this.#deps.onRefused(peer, reason)
         },
       },
     )
+    const relayed = this.#deps.relay?.addTunnel({ node: peer, notAfterMs, tunnel })
     const inbound: InboundTunnel = {
       peer,
       notAfterMs,
@@ -129,6 +137,7 @@ export class TunnelServer implements ChannelAcceptor {
     this.#tunnels.add(inbound)
     // After a long iteration data may still be unread, so the sweep runs after the pending reads.
     this.#cancelSweep ??= clock.every(sweepMs, () => loop.defer(() => this.#sweep()))
+    if (relayed !== undefined) loop.defer(() => tunnel.drain(relayTask))
     if (this.#isRetired) loop.defer(() => tunnel.drain(goawayTask))
     return {
       onOpen: () => {},

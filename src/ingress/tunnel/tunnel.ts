@@ -67,6 +67,12 @@ export interface TunnelHandler {
   onDrain(task: string): void
   /** Dialling side: one of the sides has a bulk stream, and the tunnel has no bulk connection. */
   onBulkNeeded(): void
+  /**
+   * The payload of a SIGNAL frame, which is valid only during the call.
+   *
+   * @throws MeshError `tunnel/malformed`, which counts as a violation.
+   */
+  onSignal?(payload: Uint8Array): void
   /** The last event. `isViolation` is set if the peer broke the protocol. */
   onClosed(reason: string, isViolation: boolean): void
 }
@@ -188,6 +194,11 @@ export class Tunnel implements StreamHost {
     this.sendControl(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
   }
 
+  /** Requires a peer that understands SIGNAL. See `relayTask`. */
+  sendSignal(payload: Uint8Array): void {
+    this.sendControl(encodeTunnelFrame(0, frameType.signal, payload))
+  }
+
   /** Makes `connection` the bulk connection. Returns false if there is one, or the tunnel is closed. */
   attachBulk(connection: BulkConnection): boolean {
     return !this.#isClosed && this.#bulk.attach(connection)
@@ -295,6 +306,8 @@ export class Tunnel implements StreamHost {
         if (this.#isDialer) return this.#abortForViolation('ATTACH from the accepting side')
         this.bulkToken = Buffer.from(payloadOf(frame))
         return
+      case frameType.signal:
+        return this.#handler.onSignal?.(payloadOf(frame))
       case frameType.open:
         return this.#receiveOpen(frame)
       case frameType.flush:

@@ -17,7 +17,7 @@ import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } fr
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
-import { explainJoinSkew } from './node-versions.ts'
+import { explainJoinSkew, explainMissingDetours } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
 import { grantsOf, scopeOf } from './projection.ts'
 import { withNewSpec } from './spec-version.ts'
@@ -44,6 +44,7 @@ export const meshPolicy: MeshPolicy = {
   dataPathPort: (catalog) => clusterOf(catalog)?.body.DataPathPort ?? null,
   bootstrap: (ca, firstNode, atMs) => bootstrap({}, ca, firstNode, atMs),
   explainRefusal: explainJoinSkew,
+  explainMissingDetours,
   admit: (joiner, _atMs, catalog) => admit(joiner, catalog),
   forceNewCluster,
   gossipKeys,
@@ -173,6 +174,7 @@ function newNode(joiner: JoiningNode): Node {
       GossipAddress: joiner.gossipAddress,
       ControlAddress: joiner.controlAddress,
       DataPathAddress: joiner.dataPathAddress,
+      ...(joiner.isOutboundOnly === true && { OutboundOnly: true }),
     },
   }
 }
@@ -193,6 +195,7 @@ function memberAddress(node: NodeView): MemberAddress {
     dataPathAddress: node.mesh.DataPathAddress,
     raftId: node.mesh.RaftId,
     keyDigest: node.mesh.KeyDigest,
+    ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
   }
 }
 

@@ -40,6 +40,21 @@ export function explainManagerTooOld(catalog: CatalogReader, version: string): s
   return `the node runs meshd ${version}, and every manager a newer version (${describeVersion(first)})`
 }
 
+/** The first release with detours. Delete the checks that use it in 0.9. */
+const detoursSince = '0.7'
+
+/** Returns why detours would not work between a joining node and all others, or null. */
+export function explainMissingDetours(
+  catalog: CatalogReader,
+  { MeshVersion: version }: JsonObject,
+): string | null {
+  const isOld = typeof version === 'string' && isOlderRelease(version, detoursSince)
+  const older = isOld ? 'the node runs an earlier one' : nodesOlderThan(catalog, detoursSince)[0]
+  return older === undefined
+    ? null
+    : `a worker without open ports needs meshd ${detoursSince} on every node, but ${older}`
+}
+
 /** Returns why the version of a joining node does not fit the nodes that are up, or null. */
 export function explainJoinSkew(
   catalog: CatalogReader,
@@ -52,6 +67,10 @@ export function explainJoinSkew(
   )
   if (distant !== undefined) {
     return `the node runs meshd ${version}, but ${describeVersion(distant)}; ${skewRule}`
+  }
+  const outboundOnly = nodeBodies(catalog).find(({ Mesh }) => Mesh.OutboundOnly)
+  if (outboundOnly !== undefined && isOlderRelease(version, detoursSince)) {
+    return `the node runs meshd ${version}, which cannot reach the outbound-only node ${outboundOnly.Description.Hostname}; upgrade it first`
   }
   const tooOld = role === 'manager' ? explainManagerTooOld(catalog, version) : null
   return tooOld && `${tooOld}; upgrade it, or join it as a worker`

@@ -2,7 +2,7 @@
 
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { IngressStatus, Observed } from '#model/observed.ts'
+import { maxReportedDetours, type IngressStatus, type Observed } from '#model/observed.ts'
 import type { IngressSupervisor } from './ingress-supervisor.ts'
 import { closedPortReasons } from './port-status.ts'
 
@@ -30,7 +30,7 @@ export function watchIngressStatus(
   deps: IngressStatusDeps,
 ): () => void {
   const { publishAddr } = deps
-  const dataPath = new DataPathMonitor(deps.observed)
+  const dataPath = new DataPathMonitor(deps.observed, (node) => ingress.relayTo(node))
   const report = (): void => {
     deps.onStatus({
       ingressReady: ingress.pid !== null,
@@ -38,6 +38,7 @@ export function watchIngressStatus(
       portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
       unreachablePeers: dataPath.unreachablePeers,
+      detours: dataPath.detours,
     })
   }
   ingress.onStatusChange(report)
@@ -48,13 +49,27 @@ export function watchIngressStatus(
   })
 }
 
-/** Finds the live peers whose data path this node's ingress cannot reach. */
+/** Finds the live peers whose data path this node's ingress cannot reach, or only by a detour. */
 export class DataPathMonitor {
   readonly #observed: IngressStatusDeps['observed']
+  readonly #relayTo: (node: NodeId) => NodeId | undefined
   #failures = new Map<NodeId, number>()
+  /** The last relay of each peer that is not reached directly, and for how many checks that has been so. */
+  #detours = new Map<NodeId, { readonly relay: NodeId; readonly checks: number }>()
 
-  constructor(observed: IngressStatusDeps['observed']) {
+  constructor(
+    observed: IngressStatusDeps['observed'],
+    relayTo: (node: NodeId) => NodeId | undefined = () => undefined,
+  ) {
     this.#observed = observed
+    this.#relayTo = relayTo
+  }
+
+  /** See `IngressStatus.detours`. */
+  get detours(): Record<string, string> {
+    const lasting = [...this.#detours].filter(([, { checks }]) => checks >= minFailures)
+    const entries = lasting.map(([node, { relay }]) => [node, relay] as const)
+    return Object.fromEntries(entries.slice(0, maxReportedDetours))
   }
 
   /** Sorted, so that an unchanged set is not published again. */
@@ -74,5 +89,14 @@ export class DataPathMonitor {
       failures.set(node, (this.#failures.get(node) ?? 0) + 1)
     }
     this.#failures = failures
+    const before = this.#detours
+    this.#detours = new Map()
+    for (const [node, isReachable] of dataPath) {
+      const last = before.get(node)
+      // A late PONG must not make a detour look like the direct way.
+      const isLate = !isReachable && (failures.get(node) ?? minFailures) < minFailures
+      const relay = isLate ? last?.relay : this.#relayTo(node)
+      if (relay !== undefined) this.#detours.set(node, { relay, checks: (last?.checks ?? 0) + 1 })
+    }
   }
 }

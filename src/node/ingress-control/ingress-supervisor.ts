@@ -23,6 +23,7 @@ import {
 } from '#wire/ingress-message.ts'
 import { diffSettings } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
+import type { DaemonDetours } from './daemon-detours.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { followNameFiles, removeIngressFiles, writeIngressPid } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
@@ -39,6 +40,8 @@ export interface IngressSupervisorOptions
   readonly handoverTimeoutMs?: number
   /** A secret of this node that no ingress knows. Without one, no network table is inherited. */
   readonly signingKey?: Uint8Array
+  /** It gets the ways and the tokens of the active ingress. */
+  readonly detours?: DaemonDetours
 }
 
 /** The active ingress process, for the doctor. */
@@ -248,7 +251,9 @@ export class IngressSupervisor {
     if (table.peers !== this.#table?.peers) {
       const peers = new Set(table.peers.map((peer) => peer.node))
       for (const node of this.#peerStatus.keys()) {
-        if (!peers.has(node)) this.#peerStatus.delete(node)
+        if (peers.has(node)) continue
+        this.#peerStatus.delete(node)
+        this.#options.detours?.remove(node)
       }
     }
     this.#table = table
@@ -294,6 +299,11 @@ export class IngressSupervisor {
   onPeerStatus(listener: (node: NodeId, isReachable: boolean) => void): void {
     this.#peerListeners.push(listener)
     for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
+  }
+
+  /** See `DaemonDetours.relayTo`. */
+  relayTo(node: NodeId): NodeId | undefined {
+    return this.#options.detours?.relayTo(node)
   }
 
   /** Calls `listener` when an ingress connects, and when `engine` or `portConflicts` change. */
@@ -429,6 +439,13 @@ export class IngressSupervisor {
     if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
     this.#standby.schedule()
     this.#appliedVersion = 0
+    this.#options.detours?.attach({
+      table: () => this.#table,
+      send: (message) => {
+        link.send(message)
+        return this.#link === link
+      },
+    })
     link.setHandler({
       onMessage: (message) => this.#receive(link, message),
       onClosed: (reason) => this.#onLinkClosed(link, reason),
@@ -492,7 +509,9 @@ export class IngressSupervisor {
         this.#bindStates = message.states
         return
       case 'peer-status':
-        return this.#onPeerStatus(message.node, message.isReachable)
+        return this.#onPeerStatus(message)
+      case 'detour-grant':
+        return this.#options.detours?.onGrant(message)
       case 'open-connections':
         return this.#drains.reportOpenConnections(link, message.task, message.open)
       case 'counters':
@@ -520,8 +539,9 @@ export class IngressSupervisor {
     if (this.#statusReports.take(this.#options.clock.monotonicMs())) this.#notifyStatus()
   }
 
-  #onPeerStatus(node: NodeId, isReachable: boolean): void {
+  #onPeerStatus({ node, isReachable, relay }: Extract<LinkMessage, { kind: 'peer-status' }>): void {
     if (!this.#peerStatus.has(node) && !this.#isPeer(node)) return
+    this.#options.detours?.setWay(node, isReachable, relay)
     this.#peerStatus.set(node, isReachable)
     for (const listener of this.#peerListeners) listener(node, isReachable)
   }

@@ -354,6 +354,7 @@ function derivePeers(input: RouteInput): Peer[] {
         hostname: node.hostname,
         address,
         ...(isDead && { isDead }),
+        ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
         ...(health === 'lost' && { isLost: true }),
         ...(replacedTasks.length > 0 && { replacedTasks }),
       }

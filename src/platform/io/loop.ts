@@ -30,6 +30,15 @@ export interface Loop {
   stopAccepting(): void
   /** Takes over a socket that another thread accepted. It is reset if its port has no listener. */
   adopt(fd: number): void
+  /** Takes over a connected socket, which starts paused. `createHandler` is called before this returns. */
+  attach(fd: number, createHandler: (conn: Conn) => ConnectionHandler): Conn
+  /**
+   * Gives up an accepted connection without closing it. Call it from its first `onReceive`, when no
+   * further read is under way. No event follows. Only `RingLoop` has this method.
+   *
+   * @returns A descriptor for `attach` in any thread. Null, with no effect, if that is not possible.
+   */
+  detach?(conn: Conn): number | null
   /**
    * Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`.
    *

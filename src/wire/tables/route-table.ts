@@ -160,6 +160,8 @@ export interface Peer {
   readonly isDead?: boolean
   /** It has been silent for `lostAfterMs`. Its silent tunnels are closed, which resets their streams. */
   readonly isLost?: boolean
+  /** It could not be dialled when it joined, so a call-back is tried first. */
+  readonly isOutboundOnly?: boolean
   /** Its tasks that were replaced before it is lost, by `mesh.reschedule`. Their streams are reset. */
   readonly replacedTasks?: readonly string[]
 }

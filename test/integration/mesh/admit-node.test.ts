@@ -31,11 +31,11 @@ async function requestOf(host: string): Promise<Request> {
   }
 }
 
-async function workerJoinClient(cluster: RealNodes) {
+async function joinClient(cluster: RealNodes, role: 'manager' | 'worker' = 'worker') {
   const ca = meshPolicy.clusterCa(cluster.get(1).view)
   assert.ok(ca !== null)
   const digest = caDigest(ca.caCertificatePem)
-  const token = formatJoinToken({ caDigest: digest, secret: ca.joinSecrets.worker })
+  const token = formatJoinToken({ caDigest: digest, secret: ca.joinSecrets[role] })
   const to = { token, host: cluster.hostOf(1), port: 2377, timeoutMs: 10_000 }
   return (request: unknown, clock = systemClock) =>
     requestJoin({ ...to, clock, request: request as Request })
@@ -49,13 +49,14 @@ const refusedFor = (reason: RegExp) => (error: unknown) => {
 test('refuses a false address, name, clock or CSR, and ignores a claimed role', async () => {
   await using cluster = new RealNodes()
   await cluster.bootstrap()
-  const join = await workerJoinClient(cluster)
+  const join = await joinClient(cluster)
   const unreachable = (node: number) => new RegExp(`cannot reach ${cluster.hostOf(node)}:2377/tcp`)
   const honest = await requestOf(cluster.hostOf(2))
 
-  await assert.rejects(join(honest), refusedFor(unreachable(2)))
+  const joinAsManager = await joinClient(cluster, 'manager')
+  await assert.rejects(joinAsManager(honest), refusedFor(unreachable(2)))
   const elsewhere = await requestOf(cluster.hostOf(1))
-  await assert.rejects(join(elsewhere), refusedFor(unreachable(1)))
+  await assert.rejects(joinAsManager(elsewhere), refusedFor(unreachable(1)))
   const remote = await requestOf('192.0.2.7')
   await assert.rejects(join(remote), refusedFor(/advertises the loopback address/))
   const { nonce: _, ...withoutNonce } = honest
@@ -81,13 +82,36 @@ test('refuses a false address, name, clock or CSR, and ignores a claimed role', 
   scope.use(await startReachabilityResponder({ ...ports, nonce }))
   const description = { Hostname: 'n1', Spec: { Role: 'manager' }, Platform: 'linux', Engine: 7 }
   const { accepted } = await join({ ...honest, role: 'manager', description })
-  assert.equal(accepted.role, 'worker')
+  assert.deepEqual([accepted.role, accepted.warning], ['worker', undefined])
   const stored = cluster.get(1).view.get('node', accepted.nodeId)
   assert.ok(stored !== undefined)
   const { Spec, Description } = stored.body as unknown as Node
   assert.equal(Spec.Role, 'worker')
   assert.equal(Description.Hostname, 'n2')
   assert.deepEqual(nodeView(stored).platform, { os: '', architecture: '' })
+})
+
+test('admits a worker with closed ports as outbound only, and blocked UDP with a warning', async () => {
+  await using cluster = new RealNodes('127.0.52')
+  await cluster.bootstrap()
+  const join = await joinClient(cluster)
+  const markOf = (id: string) =>
+    nodeView(cluster.get(1).view.get('node', id) ?? assert.fail()).mesh.OutboundOnly
+  const old = { ...(await requestOf(cluster.hostOf(2))), description: { MeshVersion: '0.6.0' } }
+  await assert.rejects(join(old), refusedFor(/cannot reach .*needs meshd 0\.7 on every node/))
+
+  const { accepted } = await join(await requestOf(cluster.hostOf(2)))
+  assert.match(accepted.warning ?? '', /cannot reach .*:4789\/tcp .*outbound only/)
+  assert.equal(markOf(accepted.nodeId), true)
+  await assert.rejects(join(old), refusedFor(/cannot reach the outbound-only node n2/))
+
+  const ports = { host: cluster.hostOf(3), tcpPorts: [2377, 7946, 4789], udpPort: 7947 }
+  await using scope = new AsyncDisposableStack()
+  scope.use(await startReachabilityResponder({ ...ports, nonce }))
+  const joinAsManager = await joinClient(cluster, 'manager')
+  const manager = (await joinAsManager(await requestOf(cluster.hostOf(3)))).accepted
+  assert.match(manager.warning ?? '', /cannot reach [^,]*:7946\/udp [^,]*; the node has joined/)
+  assert.equal(markOf(manager.nodeId), undefined)
 })
 
 test('without a quorum, the refusal names the unreachable managers and allows a retry', async () => {
@@ -98,7 +122,7 @@ test('without a quorum, the refusal names the unreachable managers and allows a 
     await node.transferLeadership()
     return second.node.leader().isSelf
   })
-  const join = await workerJoinClient(cluster)
+  const join = await joinClient(cluster)
   await second.stop()
 
   const honest = await requestOf('127.0.50.3')

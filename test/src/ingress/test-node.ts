@@ -1,3 +1,4 @@
+import { closeSync } from 'node:fs'
 import type { AdmissionLimits } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -5,6 +6,8 @@ import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { TcpMemory } from '#platform/io/tcp-memory.ts'
+import type { DetourGrant } from '#ingress/detour/broker-message.ts'
+import { DetourBroker } from '#ingress/detour/broker.ts'
 import { bindKey, type BindAddress } from '#ingress/listener/bind-address.ts'
 import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { IngressWorker } from '#ingress/process/ingress-worker.ts'
@@ -24,6 +27,12 @@ import { buildTable, type TableSpec } from './test-routes.ts'
 /** The limit on UDP flows of each node. */
 export const testMaxFlows = 100
 
+/** A token that is never used must not keep the test's process alive. */
+function afterUnreferenced(delayMs: number, action: () => void): () => void {
+  const timer = setTimeout(action, delayMs).unref()
+  return () => clearTimeout(timer)
+}
+
 /** An `IngressWorker` in the test's thread, on its own loopback address. */
 export class TestNode {
   readonly identity: NodeIdentity
@@ -32,6 +41,17 @@ export class TestNode {
   readonly messages: FromWorker[] = []
   readonly worker: IngressWorker
   readonly loop: Loop
+  /** The replies to `find`, by their id. */
+  readonly grants = new Map<number, DetourGrant | null>()
+  /** Stands in for the main thread, whose messages also arrive in a later iteration. */
+  readonly broker = new DetourBroker<TestNode>({
+    clock: { ...systemClock, after: afterUnreferenced },
+    workers: () => [this],
+    post: (_node, message) => setImmediate(() => this.worker.receive({ kind: 'detour', message })),
+    closeFd: closeSync,
+    onFound: (id, grant) => this.grants.set(id, grant),
+    onLimited: () => {},
+  })
   /** What the worker sees of the kernel. Other tests share the real figures. */
   readTcpMemory = (): TcpMemory | null => null
   #addresses: readonly BindAddress[] = []
@@ -74,7 +94,10 @@ export class TestNode {
         capacity: testCapacity,
         buckets: new BucketTable(BucketTable.allocateMemory(64)),
         readTcpMemory: () => this.readTcpMemory(),
-        send: (message) => this.messages.push(message),
+        send: (message) => {
+          if (message.kind === 'detour') this.broker.receive(this, message.message)
+          else this.messages.push(message)
+        },
       },
     )
     this.worker.receive({ kind: 'identity', identity })
@@ -110,6 +133,14 @@ export class TestNode {
     return this.messages
       .filter((message) => message.kind === 'peer-status')
       .findLast((message) => message.node === peer)?.isReachable
+  }
+
+  /** The last reported way to a peer: `direct`, the id of a relay, or null if there is none. */
+  wayTo(peer: NodeId): string | null {
+    const status = this.messages
+      .filter((message) => message.kind === 'peer-status')
+      .findLast((message) => message.node === peer)
+    return status?.isReachable === true ? (status.relay ?? 'direct') : null
   }
 
   /** The warnings so far, as `message: reason`. */

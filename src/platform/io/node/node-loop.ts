@@ -102,6 +102,13 @@ export class NodeLoop implements Loop {
     this.#accept(openHandle(fd), null)
   }
 
+  attach(fd: number, createHandler: (conn: Conn) => ConnectionHandler): Conn {
+    const connection = this.#add(openHandle(fd), noopHandler)
+    connection.markConnected(fd)
+    connection.handler = createHandler(connection.conn)
+    return connection.conn
+  }
+
   connect(
     to: Address,
     handler: ConnectionHandler,

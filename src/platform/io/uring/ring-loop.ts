@@ -147,6 +147,25 @@ export class RingLoop implements Loop, RingEvents {
     this.#scheduler.nextIteration(() => this.#listeners.adopt(fd, false))
   }
 
+  attach(fd: number, createHandler: (conn: Conn) => ConnectionHandler): Conn {
+    const connection = this.#add(fd, noopHandler)
+    connection.isConnected = true
+    connection.isEmpty = false
+    this.#keepalive.add(connection.conn)
+    connection.handler = createHandler(connection.conn)
+    return connection.conn
+  }
+
+  detach(conn: Conn): number | null {
+    const connection = this.#connections.find(conn)
+    if (connection === null || connection.hasPendingOps) return null
+    const fd = this.#sockets.duplicate(connection.fd)
+    if (fd === null) return null
+    connection.isDetached = true
+    this.#closer.teardown(connection)
+    return fd
+  }
+
   connect(
     to: Address,
     handler: ConnectionHandler,
@@ -218,7 +237,7 @@ export class RingLoop implements Loop, RingEvents {
     if (source === null || target === null || source.splice !== null) return
     if (target.errno !== 0) return
     // With `maxUnsentBytes`, a splice takes about 10 % more CPU time. 0 restores the system's default.
-    if (!target.wasSpliceTarget) this.#sockets.limitUnsent(target.fd, 0)
+    if (!target.wasSpliceTarget && !target.isUnsentLimited) this.#sockets.limitUnsent(target.fd, 0)
     target.wasSpliceTarget = true
     source.splice = { target, onSpliced, pipe: null, isLast: false }
   }

@@ -6,7 +6,7 @@ import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { DialRequest } from '#ingress/upstream/local-dialer.ts'
 import { PeerLink } from '#ingress/tunnel/peer-link.ts'
-import type { ChannelHandler, SecureChannel, SecureChannels } from '#ingress/tls/secure-channel.ts'
+import type { ChannelHandler, SecureChannel } from '#ingress/tls/secure-channel.ts'
 import { WindowPool } from '#ingress/tunnel/flow-control.ts'
 import { PeerStatsMap, type PeerStats } from '#ingress/stats/traffic-stats.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '#ingress/tunnel/tunnel-frame.ts'
@@ -69,17 +69,21 @@ class FakeChannel implements SecureChannel {
   }
 }
 
-class FakeChannels implements SecureChannels {
+/** Only the direct way exists. */
+class FakeChannels {
   readonly channels: FakeChannel[] = []
+  readonly callBack = null
   isResponsive = true
 
-  setIdentity(): void {}
+  relaysTo = (): never[] => []
 
-  listen(): void {}
+  addRelay(): void {}
 
-  unlisten(): void {}
+  removeRelay(): void {}
 
-  connect(_to: unknown, _expected: unknown, handler: ChannelHandler): SecureChannel {
+  onSignal(): void {}
+
+  connect(_route: unknown, handler: ChannelHandler): SecureChannel {
     const channel = new FakeChannel(handler, () => this.isResponsive)
     this.channels.push(channel)
     return channel
@@ -108,7 +112,8 @@ beforeEach(() => {
     {
       loop,
       clock,
-      channels,
+      detours: channels,
+      onWayChanged: () => {},
       peers,
       windows: WindowPool.forWorker(),
       random: new SeededRandom(1),

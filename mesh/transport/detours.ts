@@ -1,0 +1,39 @@
+import { connect, type Socket } from 'node:net'
+import type { HostPort } from '../base/host-port.ts'
+import type { NodeId } from '../base/ids.ts'
+
+/** A port of another node's daemon. */
+export interface DaemonPort {
+  readonly node: NodeId
+  readonly port: 'control' | 'gossip'
+}
+
+/** Permits one connection. A socket to `relay` that starts with `preface` leads to the peer's port. */
+export interface DetourTicket {
+  readonly relay: HostPort
+  readonly preface: Uint8Array
+}
+
+/**
+ * Connections to nodes that cannot be dialled. They are plain TCP, so the usual handshake still
+ * authenticates the peer. Probes must not use them, because a detour connects whatever a firewall does.
+ */
+export interface Detours {
+  /** Whether the node's data path responds to a direct dial. */
+  isDirect(node: NodeId): boolean
+  /** Whether a detour is known to exist, and a direct dial is likely to fail. */
+  isNeeded(target: DaemonPort): boolean
+  /** Resolves with null if no detour is needed, or no relay grants one. It never rejects. */
+  request(target: DaemonPort): Promise<DetourTicket | null>
+  /** A direct dial of `address` has failed without a refusal. Detours are then used until it works. */
+  reportFailure(target: DaemonPort, address: string): void
+  /** Calls `listener` when a node becomes reachable, and with `hasMoved` when its way has changed. */
+  onChange(listener: (node: NodeId, hasMoved: boolean) => void): void
+}
+
+/** Starts to connect through a relay. `tls.connect` can take the socket at once. */
+export function connectThrough({ relay, preface }: DetourTicket): Socket {
+  const socket = connect({ ...relay, noDelay: true })
+  socket.write(preface)
+  return socket
+}

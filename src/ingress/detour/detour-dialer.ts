@@ -1,0 +1,196 @@
+import type { NodeId } from '#mesh/base/ids.ts'
+import { TokenBucket } from '#mesh/base/rate-limit.ts'
+import type { Address } from '#platform/io/loop.ts'
+import { encodePreface } from '#wire/detour-preface.ts'
+import type {
+  ChannelHandler,
+  ChannelProtocol,
+  ChannelTarget,
+  SecureChannel,
+  SecureChannels,
+} from '../tls/secure-channel.ts'
+import type { DetourContext, DetourReply } from './detour-requests.ts'
+import type { DetourGrant } from './broker-message.ts'
+import { decodeSignal, encodeSignal } from './signal.ts'
+import type { DetourRequest, SignalSink, Way } from './signal.ts'
+
+/** A direct outbound tunnel whose peer has sent the greeting of a relay. */
+export interface RelayTunnel {
+  readonly node: NodeId
+  readonly address: Address
+  readonly tunnel: SignalSink
+  isResponsive(): boolean
+}
+
+/** Where a channel leads. */
+export interface ChannelRoute {
+  readonly node: NodeId
+  /** Its data path. */
+  readonly address: Address
+  readonly way: Way
+  /** See `DetourRequest`. */
+  readonly affinity: number
+}
+
+export interface DetourDialerDeps extends DetourContext {
+  readonly channels: Pick<SecureChannels, 'connect'>
+  /** Null before the first route table. */
+  self(): NodeId | null
+  onRelayClosing(relay: NodeId): void
+}
+
+const signalBurst = 4096
+const signalsPerSecond = 1000
+
+/** One worker's part of a caller. It also tells the relays whether this node answers calls. */
+export class DetourDialer {
+  readonly #deps: DetourDialerDeps
+  /** Oldest first. Each has a limit on its signals, which bounds the main thread's queue. */
+  readonly #relays = new Map<RelayTunnel, TokenBucket>()
+  readonly #closing = new WeakSet<RelayTunnel>()
+  #isCallable = false
+
+  constructor(deps: DetourDialerDeps) {
+    this.#deps = deps
+  }
+
+  /** The way of a call-back. Null before the first route table. */
+  get callBack(): NodeId | null {
+    return this.#deps.self()
+  }
+
+  /** Returns the nodes that can be asked for a detour to `callee`. */
+  relaysTo(callee: NodeId): NodeId[] {
+    const usable = [...this.#relays.keys()].filter(
+      (one) => one.node !== callee && one.isResponsive(),
+    )
+    return [...new Set(usable.map(({ node }) => node))]
+  }
+
+  /** Returns the data path address of a relay, or undefined if there is no direct tunnel to it. */
+  addressOf(relay: NodeId): Address | undefined {
+    return [...this.#relays.keys()].findLast(({ node }) => node === relay)?.address
+  }
+
+  addRelay(relay: RelayTunnel): void {
+    this.#relays.set(relay, new TokenBucket(signalBurst, signalsPerSecond))
+    if (this.#isCallable) relay.tunnel.sendSignal(encodeSignal({ kind: 'offer' }))
+  }
+
+  removeRelay(relay: RelayTunnel): void {
+    this.#relays.delete(relay)
+  }
+
+  setCallable(isCallable: boolean): void {
+    if (isCallable === this.#isCallable) return
+    this.#isCallable = isCallable
+    const signal = encodeSignal({ kind: isCallable ? 'offer' : 'withdraw' })
+    for (const { tunnel } of this.#relays.keys()) tunnel.sendSignal(signal)
+  }
+
+  /** @throws MeshError `tunnel/malformed` */
+  onSignal(from: RelayTunnel, payload: Uint8Array): void {
+    const { requests, clock } = this.#deps
+    const signal = decodeSignal(payload)
+    if (this.#relays.get(from)?.take(clock.monotonicMs()) !== true) return
+    const relay = from.node
+    if (signal?.kind === 'grant') requests.reply(relay, signal.id, { token: signal.token })
+    else if (signal?.kind === 'deny') requests.reply(relay, signal.id, null)
+    else if (signal?.kind === 'closing') this.#onClosing(from)
+    else if (signal?.kind === 'call')
+      this.#deps.send({ kind: 'called', call: { ...signal, relay } })
+  }
+
+  /** Like `SecureChannels.connect`, on the given way. */
+  connect(route: ChannelRoute, handler: ChannelHandler, protocol: ChannelProtocol): SecureChannel {
+    const { channels, requests } = this.#deps
+    const { node, address, way, affinity } = route
+    if (way === 'direct') return channels.connect(address, node, handler, protocol)
+    const id = this.#request(way, { node, port: 'data-path', affinity }, true, (reply) => {
+      const target = this.#targetOf(way, reply)
+      if (target === null) handler.onClosed('no relay reaches it')
+      else channel.inner = channels.connect(target, node, handler, protocol)
+    })
+    const channel = new DetourChannel(() => requests.cancel(id))
+    return channel
+  }
+
+  /** Asks the relays in turn for a token, with which the daemon connects by itself. */
+  find(
+    relays: readonly NodeId[],
+    request: DetourRequest,
+    onDone: (grant: DetourGrant | null) => void,
+  ): void {
+    const [relay, ...others] = relays
+    if (relay === undefined) return onDone(null)
+    this.#request(relay, request, false, (reply) => {
+      if (reply !== null && 'token' in reply) onDone({ relay, token: reply.token })
+      else this.find(others, request, onDone)
+    })
+  }
+
+  /** Only the first one counts, so that a relay cannot make this node dial without end. */
+  #onClosing(relay: RelayTunnel): void {
+    if (this.#closing.has(relay)) return
+    this.#closing.add(relay)
+    this.#deps.onRelayClosing(relay.node)
+  }
+
+  #targetOf(relay: NodeId, reply: DetourReply): ChannelTarget | null {
+    if (reply === null || 'fd' in reply) return reply
+    const address = this.addressOf(relay)
+    return address === undefined ? null : { ...address, preface: encodePreface(reply.token) }
+  }
+
+  /** `onReply` is never called before this returns the id of the request. */
+  #request(
+    relay: NodeId,
+    request: DetourRequest,
+    wantsSocket: boolean,
+    onReply: (reply: DetourReply) => void,
+  ): number {
+    const { requests, loop } = this.#deps
+    if (relay === this.callBack) {
+      const id = requests.add(null, onReply)
+      const { node: callee, port, affinity } = request
+      this.#deps.send({ kind: 'request', id, caller: relay, callee, port, affinity, wantsSocket })
+      return id
+    }
+    const id = requests.add(relay, onReply)
+    const via = [...this.#relays.keys()].findLast((one) => one.node === relay && one.isResponsive())
+    if (via === undefined) loop.defer(() => requests.reply(relay, id, null))
+    else via.tunnel.sendSignal(encodeSignal({ kind: 'detour', id, ...request }))
+    return id
+  }
+}
+
+/** A channel whose connection starts once the relay has replied. */
+class DetourChannel implements SecureChannel {
+  inner: SecureChannel | null = null
+  readonly #cancelRequest: () => void
+
+  constructor(cancelRequest: () => void) {
+    this.#cancelRequest = cancelRequest
+  }
+
+  get writeBudgetBytes(): number {
+    return this.inner?.writeBudgetBytes ?? 0
+  }
+
+  write(bytes: Uint8Array, length: number): void {
+    this.inner?.write(bytes, length)
+  }
+
+  pause(): void {
+    this.inner?.pause()
+  }
+
+  resume(): void {
+    this.inner?.resume()
+  }
+
+  destroy(): void {
+    if (this.inner === null) this.#cancelRequest()
+    else this.inner.destroy()
+  }
+}

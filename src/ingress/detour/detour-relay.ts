@@ -1,0 +1,165 @@
+import { RateLimiter } from '#mesh/base/admission-limits.ts'
+import { assert } from '#mesh/base/assert.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
+import { DownstreamSocket, type SocketCounters } from '#platform/io/socket-stream.ts'
+import { decodePreface } from '#wire/detour-preface.ts'
+import type { DetourContext } from './detour-requests.ts'
+import type { DetourEnd, DetourParties, FromBroker } from './broker-message.ts'
+import { decodeSignal, encodeSignal, type DetourRequest, type SignalSink } from './signal.ts'
+
+/** Receives the events of an inbound tunnel. */
+interface RelayedTunnel {
+  onSignal(payload: Uint8Array): void
+  onClosed(): void
+}
+
+/** The dialling side of an inbound tunnel. */
+interface RelayClient {
+  readonly node: NodeId
+  /** When its certificate expires. */
+  readonly notAfterMs: number
+  readonly tunnel: SignalSink
+  /** Its requests that the broker has not replied to yet. */
+  requests: number
+  offers: number
+}
+
+/**
+ * What may wait unsent in a socket that carries a detour onwards. The sender's `WriteBudget` sees only
+ * the first hop, so a queue must soon show there.
+ */
+const maxRelayedUnsentBytes = 64 * 1024
+/** These bound the main thread's queue. A node offers again only after it has bound its port again. */
+const maxRequestsPerTunnel = 256
+const maxOffersPerTunnel = 16
+/** Connections with a preface are not authenticated until the broker has seen their token. */
+const prefaceRates = {
+  burst: { total: 8192, perAddress: 2048 },
+  perSecond: { total: 2000, perAddress: 400 },
+}
+
+/** Returns counters for sockets whose traffic is not reported. */
+export const unreportedCounters = (): SocketCounters => ({
+  opened: 0,
+  open: 0,
+  failed: 0,
+  bytesIn: 0,
+  bytesOut: 0,
+})
+
+/** One worker's part of a relay: the signals of inbound tunnels, and the copying of joined connections. */
+export class DetourRelay {
+  readonly #context: DetourContext
+  readonly #prefaces: RateLimiter
+  /** Those that have sent a signal, and so understand them. */
+  readonly #clients = new Set<RelayClient>()
+  /** The tunnels on which each node answers calls, oldest first. */
+  readonly #offers = new Map<NodeId, RelayClient[]>()
+  readonly #joined = new Map<BidirectionalCopy, DetourParties>()
+  readonly #traffic = unreportedCounters()
+
+  constructor(context: DetourContext) {
+    this.#context = context
+    this.#prefaces = new RateLimiter(prefaceRates, context.clock)
+  }
+
+  /** The detours that a stopping process waits for. A daemon replaces its gossip connection by itself. */
+  get openDetours(): number {
+    return [...this.#joined.values()].filter(({ port }) => port !== 'gossip').length
+  }
+
+  /** Adds a tunnel that a member has dialled. The caller sends the greeting. */
+  addTunnel(peer: Pick<RelayClient, 'node' | 'notAfterMs' | 'tunnel'>): RelayedTunnel {
+    const client = { ...peer, requests: 0, offers: 0 }
+    return {
+      onSignal: (payload) => {
+        const signal = decodeSignal(payload)
+        this.#clients.add(client)
+        if (signal?.kind === 'detour') this.#onRequest(client, signal.id, signal)
+        else if (signal?.kind === 'offer') this.#setOffer(client, true)
+        else if (signal?.kind === 'withdraw') this.#setOffer(client, false)
+      },
+      onClosed: () => {
+        this.#clients.delete(client)
+        this.#setOffer(client, false)
+      },
+    }
+  }
+
+  /** See `ChannelAcceptor.onPreface`. */
+  onPreface(remote: string, bytes: Uint8Array, detach: () => number | null): void {
+    const preface = decodePreface(bytes)
+    const fd = preface !== null && this.#prefaces.take(remote) ? detach() : null
+    if (preface === null || fd === null) return
+    this.#context.send({ kind: 'arrived', token: preface.token, end: { fd, rest: preface.rest } })
+  }
+
+  /** The newest tunnel is the one that works after the callee's router has forgotten the others. */
+  call({ caller, callee, ...call }: Extract<FromBroker, { kind: 'call' }>): void {
+    const client = this.#offers.get(callee)?.at(-1)
+    client?.tunnel.sendSignal(encodeSignal({ ...call, node: caller }))
+  }
+
+  join({ id, ends, ...parties }: Extract<FromBroker, { kind: 'join' }>): void {
+    const copy = new BidirectionalCopy(
+      { left: this.#attach(ends[0]), right: this.#attach(ends[1]) },
+      {
+        onFinished: () => {
+          this.#joined.delete(copy)
+          this.#context.send({ kind: 'closed', id })
+        },
+      },
+    )
+    this.#joined.set(copy, parties)
+    copy.start()
+  }
+
+  /** Resets the detours of which one end is not a member any more. */
+  keepOnly(isMember: (node: NodeId) => boolean): void {
+    for (const [copy, { caller, callee }] of this.#joined) {
+      if (!isMember(caller) || !isMember(callee)) copy.reset('reset')
+    }
+  }
+
+  /** Asks the callers to move their detours to another relay, or to this node's next process. */
+  announceClosing(): void {
+    for (const { tunnel } of this.#clients) tunnel.sendSignal(encodeSignal({ kind: 'closing' }))
+  }
+
+  #attach({ fd, rest }: DetourEnd): DownstreamSocket {
+    const { loop } = this.#context
+    let socket: DownstreamSocket | undefined
+    const conn = loop.attach(fd, (id) => (socket = new DownstreamSocket(loop, id, this.#traffic)))
+    assert(socket !== undefined, 'the loop creates the handler at once')
+    loop.limitUnsent(conn, maxRelayedUnsentBytes)
+    if (rest.length > 0) socket.unshift(rest)
+    return socket
+  }
+
+  #onRequest(client: RelayClient, id: number, { node, port, affinity }: DetourRequest): void {
+    const { clock, requests } = this.#context
+    const deny = (): void => client.tunnel.sendSignal(encodeSignal({ kind: 'deny', id }))
+    if (client.requests >= maxRequestsPerTunnel || clock.nowMs() > client.notAfterMs) return deny()
+    client.requests += 1
+    const ownId = requests.add(null, (reply) => {
+      client.requests -= 1
+      if (reply === null || !('token' in reply)) return deny()
+      client.tunnel.sendSignal(encodeSignal({ kind: 'grant', id, token: reply.token }))
+    })
+    const parties = { caller: client.node, callee: node, port }
+    this.#context.send({ kind: 'request', id: ownId, ...parties, affinity, wantsSocket: false })
+  }
+
+  #setOffer(client: RelayClient, isOffered: boolean): void {
+    const { node } = client
+    const before = this.#offers.get(node) ?? []
+    if (before.includes(client) === isOffered) return
+    if (isOffered && ++client.offers > maxOffersPerTunnel) return
+    const after = isOffered ? [...before, client] : before.filter((other) => other !== client)
+    if (after.length === 0) this.#offers.delete(node)
+    else this.#offers.set(node, after)
+    if (isOffered || after.length === 0)
+      this.#context.send({ kind: 'callable', node, isCallable: isOffered })
+  }
+}

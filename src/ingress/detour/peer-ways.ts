@@ -1,0 +1,97 @@
+import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { Peer } from '#wire/tables/route-table.ts'
+import type { DetourDialer } from './detour-dialer.ts'
+import type { Way } from './signal.ts'
+
+export interface PeerWaysDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly detours: Pick<DetourDialer, 'callBack' | 'relaysTo'>
+}
+
+type WayHints = Pick<Peer, 'isDead' | 'isOutboundOnly'>
+
+/** The third nodes that one attempt asks. The next attempt asks others. */
+const relaysPerAttempt = 3
+/** A way that is unlikely to work is part of only one attempt in this many. */
+const unlikelyPeriod = 4
+const initialProbeMs = 1000
+const maxProbeMs = 5000
+/** Such a peer can be dialled only from its own network, so a later success is unlikely. */
+const maxOutboundOnlyProbeMs = 60_000
+
+/** Chooses the ways on which one worker dials one peer, and remembers the one that worked last. */
+export class PeerWays {
+  readonly #node: NodeId
+  readonly #deps: PeerWaysDeps
+  #current: Way | null = null
+  #nextRelay = 0
+  #probes = 0
+  #probeAtMs = 0
+
+  constructor(node: NodeId, deps: PeerWaysDeps) {
+    this.#node = node
+    this.#deps = deps
+  }
+
+  /** The way of the newest tunnel that has responded. Before the first one, it is `direct`. */
+  get current(): Way {
+    return this.#current ?? 'direct'
+  }
+
+  /** Whether a third node could stand in for a silent link. */
+  get hasRelay(): boolean {
+    return this.#deps.detours.relaysTo(this.#node).length > 0
+  }
+
+  /** A new tunnel has responded. Returns whether `current` has changed. */
+  setCurrent(way: Way): boolean {
+    const isChanged = way !== this.current
+    this.#current = way
+    if (isChanged) {
+      this.#probes = 0
+      this.#probeAtMs = this.#deps.clock.monotonicMs() + initialProbeMs
+    }
+    return isChanged
+  }
+
+  /** Returns the relays to ask, in order: the current one, this node, and some others. */
+  relays(): NodeId[] {
+    const { detours } = this.#deps
+    const all = detours.relaysTo(this.#node)
+    const start = this.#nextRelay % Math.max(1, all.length)
+    this.#nextRelay = start + relaysPerAttempt
+    const others = [...all.slice(start), ...all.slice(0, start)].slice(0, relaysPerAttempt)
+    const ways = new Set<Way>([this.current, detours.callBack ?? 'direct', ...others])
+    return [...ways].filter((way): way is NodeId => way !== 'direct')
+  }
+
+  /**
+   * Returns the ways for a new tunnel, in the order in which to try them.
+   *
+   * @param failures - The attempts that have failed since a tunnel last responded.
+   */
+  forDial({ isDead, isOutboundOnly }: WayHints, failures: number): Way[] {
+    const triesAll = failures % unlikelyPeriod === unlikelyPeriod - 1
+    const skipsDetours = isDead === true && failures >= unlikelyPeriod && !triesAll
+    const skipsDirect = isOutboundOnly === true && this.#current !== 'direct' && !triesAll
+    if (skipsDirect) return this.relays()
+    if (skipsDetours) return ['direct']
+    return [...new Set<Way>([this.current, 'direct', ...this.relays()])]
+  }
+
+  /** Returns the ways that are shorter than `way`, if it is time to try them again. */
+  forProbe(way: Way, { isOutboundOnly }: WayHints): Way[] {
+    if (way === 'direct') return []
+    const { clock, random, detours } = this.#deps
+    const nowMs = clock.monotonicMs()
+    if (nowMs < this.#probeAtMs) return []
+    const maxMs = isOutboundOnly === true ? maxOutboundOnlyProbeMs : maxProbeMs
+    this.#probeAtMs = nowMs + jitterMs(backoffMs(++this.#probes, initialProbeMs, maxMs), random)
+    const { callBack } = detours
+    return callBack === null || way === callBack ? ['direct'] : ['direct', callBack]
+  }
+}

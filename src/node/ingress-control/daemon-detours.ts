@@ -1,0 +1,175 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
+import type { DaemonPort, Detours, DetourTicket } from '#mesh/transport/detours.ts'
+import { encodePreface } from '#wire/detour-preface.ts'
+import type { FromIngress, ToIngress } from '#wire/ingress-message.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
+
+/** The addresses on which this node listens. A host may be a wildcard. */
+export interface OwnAddresses {
+  readonly control: HostPort
+  readonly gossip: HostPort
+  readonly dataPath: HostPort
+}
+
+/** The active ingress, as far as detours need it. */
+export interface DetourIngress {
+  table(): RouteTable | null
+  /** Returns false if no ingress is connected. */
+  send(message: ToIngress): boolean
+}
+
+type GrantMessage = Extract<FromIngress, { kind: 'detour-grant' }>
+
+interface PeerWay {
+  /** Undefined for the direct way. */
+  relay: NodeId | undefined
+  isReachable: boolean
+  /** The way that the listeners know. */
+  announced: NodeId | undefined
+  cancelAnnouncement: () => void
+  /** The ports whose direct dial has failed although the data path responds. */
+  readonly blocked: Map<DaemonPort['port'], { readonly address: string; isProbing: boolean }>
+}
+
+/** The ingress waits 2 s for each relay that is silent. */
+const grantTimeoutMs = 2500
+/** A way must last this long before connections move, because a detour may win while a peer starts. */
+const settleMs = 1000
+
+/**
+ * The daemon's `Detours`. The ingress knows the way to each peer, and obtains the tokens. It is not
+ * trusted with addresses: it names a relay, and the address comes from the daemon's own table.
+ */
+export class DaemonDetours implements Detours {
+  readonly #clock: Clock
+  readonly #own: OwnAddresses
+  readonly #ways = new Map<NodeId, PeerWay>()
+  readonly #requests = new Map<number, (grant: GrantMessage['grant']) => void>()
+  readonly #listeners: Parameters<Detours['onChange']>[0][] = []
+  #ingress: DetourIngress | null = null
+  #lastId = 0
+
+  constructor(clock: Clock, own: OwnAddresses) {
+    this.#clock = clock
+    this.#own = own
+  }
+
+  /** Uses a newly connected ingress, and tells it where the daemon listens. */
+  attach(ingress: DetourIngress): void {
+    this.#ingress = ingress
+    const { control, gossip } = this.#own
+    ingress.send({ kind: 'daemon-addresses', control: local(control), gossip: local(gossip) })
+  }
+
+  /** The relay of a peer that is reachable only by a detour. For a call-back, that is this node. */
+  relayTo(node: NodeId): NodeId | undefined {
+    const way = this.#ways.get(node)
+    return way?.isReachable === true ? way.relay : undefined
+  }
+
+  /** Records a `peer-status` message. */
+  setWay(node: NodeId, isReachable: boolean, relay: NodeId | undefined): void {
+    const way = this.#ways.get(node)
+    if (way === undefined && !isReachable) return
+    const known = this.#ways.getOrInsert(node, {
+      relay,
+      isReachable: false,
+      announced: relay,
+      cancelAnnouncement: () => {},
+      blocked: new Map(),
+    })
+    const wasReachable = known.isReachable
+    known.isReachable = isReachable
+    known.cancelAnnouncement()
+    if (!isReachable) return
+    known.relay = relay
+    if (!wasReachable) this.#emit(node, false)
+    if (relay === known.announced) return
+    known.cancelAnnouncement = this.#clock.after(settleMs, () => {
+      known.announced = relay
+      this.#emit(node, true)
+    })
+  }
+
+  /** Forgets a node that has left the cluster. */
+  remove(node: NodeId): void {
+    this.#ways.get(node)?.cancelAnnouncement()
+    this.#ways.delete(node)
+  }
+
+  onGrant({ id, grant }: GrantMessage): void {
+    this.#requests.get(id)?.(grant)
+  }
+
+  isDirect(node: NodeId): boolean {
+    const way = this.#ways.get(node)
+    return way?.isReachable === true && way.relay === undefined
+  }
+
+  isNeeded({ node, port }: DaemonPort): boolean {
+    const way = this.#ways.get(node)
+    if (way === undefined) return false
+    // A late PONG makes a peer unreachable for a moment, and a direct dial is no better then.
+    if (way.relay !== undefined || way.blocked.has(port)) return true
+    return (
+      this.#ingress?.table()?.peers.some((it) => it.isOutboundOnly && it.node === node) === true
+    )
+  }
+
+  async request(target: DaemonPort): Promise<DetourTicket | null> {
+    if (!this.isNeeded(target)) return null
+    this.#probeBlocked(target)
+    const id = ++this.#lastId
+    const { node, port } = target
+    if (this.#ingress?.send({ kind: 'detour-request', id, node, port }) !== true) return null
+    const { promise, resolve } = Promise.withResolvers<GrantMessage['grant']>()
+    this.#requests.set(id, resolve)
+    const cancelTimeout = this.#clock.after(grantTimeoutMs, () => resolve(null))
+    const grant = await promise
+    cancelTimeout()
+    this.#requests.delete(id)
+    const relay = grant && this.#addressOf(grant.relay)
+    return grant && relay && { relay, preface: encodePreface(grant.token) }
+  }
+
+  reportFailure(target: DaemonPort, address: string): void {
+    if (!this.isDirect(target.node)) return
+    this.#ways.get(target.node)?.blocked.getOrInsert(target.port, { address, isProbing: false })
+    this.#probeBlocked(target)
+  }
+
+  onChange(listener: (node: NodeId, hasMoved: boolean) => void): void {
+    this.#listeners.push(listener)
+  }
+
+  #emit(node: NodeId, hasMoved: boolean): void {
+    for (const listener of this.#listeners) listener(node, hasMoved)
+  }
+
+  /** A blocked port is probed whenever it is used, so it needs no timer. */
+  #probeBlocked({ node, port }: DaemonPort): void {
+    const blocked = this.#ways.get(node)?.blocked
+    const entry = blocked?.get(port)
+    if (entry === undefined || entry.isProbing) return
+    entry.isProbing = true
+    void probeTcpConnect(entry.address).then((reason) => {
+      entry.isProbing = false
+      if (reason === null) blocked?.delete(port)
+    })
+  }
+
+  #addressOf(relay: NodeId): HostPort | null {
+    const table = this.#ingress?.table()
+    if (relay === table?.self) return local(this.#own.dataPath)
+    return parseHostPort(table?.peers.find(({ node }) => node === relay)?.address ?? '')
+  }
+}
+
+/** Returns the address at which this machine reaches one of its listeners. `::` also accepts IPv4. */
+const local = ({ host, port }: HostPort): HostPort => ({
+  host: host === '0.0.0.0' || host === '::' ? '127.0.0.1' : host,
+  port,
+})
