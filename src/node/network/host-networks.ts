@@ -36,7 +36,7 @@ import {
   lockOverlays,
 } from './host-support.ts'
 import type { TapOwner } from './link-plan.ts'
-import { syncLinks, wrongSysctls } from './links.ts'
+import { hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults } from './host-faults.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
@@ -357,7 +357,13 @@ export class HostNetworks implements Disposable {
     this.#hasRemovalFailed = false
     const needed = neededNetworks(table)
     const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
-    for (const network of keepsBridges ? [] : outdatedNetworks(table, listed)) {
+    // A network whose bridge was deleted is created again. With containers, `syncLinks` restores it.
+    const broken = listed.filter(
+      ({ overlay, device }) => overlay?.node === table.self && !hasDevice(device ?? ''),
+    )
+    for (const network of keepsBridges
+      ? []
+      : new Set([...outdatedNetworks(table, listed), ...broken])) {
       if (await this.#remove(network)) existing = existing.filter((other) => other !== network)
     }
     const failures = new Map<string, NetworkFailure>()

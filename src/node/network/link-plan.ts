@@ -6,6 +6,7 @@ export interface HostLink {
   readonly ifname: string
   readonly address?: string
   readonly master?: string
+  readonly ifalias?: string
   readonly flags: readonly string[]
   readonly addr_info?: readonly { readonly local?: string }[]
   readonly linkinfo?: {
@@ -37,6 +38,9 @@ export interface WantedLinks {
   readonly vips: readonly string[]
 }
 
+/** Marks a bridge that replaces a deleted one. The engine does not remove it with its network. */
+const restoredAlias = 'restored-by-meshd'
+
 /**
  * Returns the commands for `ip -batch` that lead from the current links to the wanted ones.
  *
@@ -52,17 +56,42 @@ export function planLinks(
   const commands = links
     .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
     .map(({ ifname }) => `link delete ${ifname}`)
+  const bridges = new Set(networks.map(({ id }) => bridgeDevice(id)))
+  for (const { ifname, ifalias } of links) {
+    if (ifalias !== restoredAlias || bridges.has(ifname)) continue
+    const isInUse = links.some((link) => link.master === ifname && !isTapDevice(link.ifname))
+    if (!isInUse) commands.push(`link delete ${ifname}`)
+  }
   for (const { id } of networks) {
     const bridge = bridgeDevice(id)
     const tap = tapDevice(id)
-    if (!byName.has(bridge)) continue
-    // With br_netfilter, a task's packet to its own VIP is bridged back to the port it came from.
-    const hairpins = links
-      .filter(({ ifname, master }) => master === bridge && ifname !== tap)
-      .filter(({ linkinfo }) => linkinfo?.info_slave_data?.hairpin !== true)
-      .map(({ ifname }) => `link set ${ifname} type bridge_slave hairpin on`)
-    commands.push(...deviceCommands(id, byName, tapOwner), ...hairpins)
+    const detached = links.filter(({ master, ifalias }) => !master && ifalias === bridge)
+    // Without containers, the engine may be removing the network.
+    if (!byName.has(bridge) && detached.length === 0) continue
+    if (!byName.has(bridge)) {
+      commands.push(
+        `link add ${bridge} type bridge`,
+        `link set ${bridge} alias ${restoredAlias} up`,
+      )
+    }
+    const ports = links.filter(({ ifname, master }) => master === bridge && ifname !== tap)
+    commands.push(
+      ...deviceCommands(id, byName, tapOwner),
+      ...detached.map(({ ifname }) => `link set ${ifname} master ${bridge}`),
+      ...[...ports, ...detached].flatMap((port) => portCommands(port, bridge)),
+    )
   }
+  return commands
+}
+
+function portCommands({ ifname, ifalias, linkinfo }: HostLink, bridge: string): string[] {
+  const commands: string[] = []
+  // With br_netfilter, a task's packet to its own VIP is bridged back to the port it came from.
+  if (linkinfo?.info_slave_data?.hairpin !== true) {
+    commands.push(`link set ${ifname} type bridge_slave hairpin on`)
+  }
+  // If the bridge is deleted, nothing else shows which one the container was on.
+  if (ifalias === undefined) commands.push(`link set ${ifname} alias ${bridge}`)
   return commands
 }
 

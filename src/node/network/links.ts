@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { bridgeDevice } from '#model/network.ts'
@@ -44,14 +45,17 @@ export async function syncLinks(
     // Once more, for the TAP devices that are new.
     if (script !== '') await setSysctls(networks)
     if (error !== null && attempt === maxAttempts) throw new Error(error)
-    // A new address brings routes that the next plan deletes.
-    const isComplete = error === null && !script.includes('address add')
+    // A new bridge needs its address, and that brings routes that the next plan deletes.
+    const isComplete = error === null && !/^(?:address|link) add /m.test(script)
     if (isComplete || attempt === maxAttempts) {
       const names = new Set(state.links.map(({ ifname }) => ifname))
       return networks.map(({ id }) => id).filter((id) => !names.has(bridgeDevice(id)))
     }
   }
 }
+
+/** Whether this network namespace has a device. `/sys` may show those of another one. */
+export const hasDevice = (name: string): boolean => existsSync(`/proc/sys/net/ipv4/conf/${name}`)
 
 async function readState(run: RunCommand): Promise<RoutingState> {
   const [links, { output, error }, mainRoutes] = await Promise.all([

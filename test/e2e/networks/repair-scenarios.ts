@@ -98,18 +98,19 @@ export const repairScenarios: readonly Scenario[] = [
     },
   },
   {
-    name: 'a deleted route or policy rule and a changed sysctl are repaired',
+    name: 'a deleted route, policy rule or bridge and a changed sysctl are repaired',
     longReason: 'variant-in-ci',
     async run(fixture) {
       const [, second] = fixture.machines
       await using pair = await startPair(fixture, 'drift')
       const marks = '/proc/sys/net/ipv4/conf/mb-*/src_valid_mark'
-      const state = () => onHost(second, `ip rule; ip route show table 7947; cat ${marks}`)
+      const state = () => onHost(second, `ip rule; ip route show table 7947; cat ${marks} || true`)
       const before = await state()
       for (const change of [
         'ip route flush table 7947',
         'ip rule delete pref 80',
         `echo 0 | tee ${marks}`,
+        'for each in $(ls /proc/sys/net/ipv4/conf | grep ^mb-); do ip link delete $each; done',
       ]) {
         await onHost(second, change)
         await waitFor(`${change} is undone`, async () => (await state()) === before)

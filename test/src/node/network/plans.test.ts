@@ -77,10 +77,25 @@ test('links are planned from what exists, and foreign devices are left alone', (
       `tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`,
       `link set ${tap} master ${bridge} up`,
       'link set veth1 type bridge_slave hairpin on',
+      `link set veth1 alias ${bridge}`,
     ],
   )
   const complete = [link(bridge, { address: bridgeMac }), link(tap, { master: bridge })]
   assert.deepEqual(planLinks(wanted, complete), [])
+})
+
+test('a deleted bridge is restored only for its containers, and removed after them', () => {
+  assert.deepEqual(planLinks(wanted, [link(tap), link('veth9')]), [])
+  const commands = planLinks(wanted, [link(tap), link('veth1', { ifalias: bridge }), link('veth9')])
+  assert.equal(commands[0], `link add ${bridge} type bridge`)
+  assert.deepEqual(
+    commands.filter((command) => command.includes(' master ')),
+    [`link set ${tap} master ${bridge} up`, `link set veth1 master ${bridge}`],
+  )
+  const restored = link(bridge, { ifalias: 'restored-by-meshd' })
+  assert.deepEqual(planLinks([], [restored, link('veth1', { master: bridge })]), [])
+  assert.deepEqual(planLinks([], [restored]), [`link delete ${bridge}`])
+  assert.deepEqual(planLinks([], [link(bridge)]), [])
 })
 
 const selectors = [
