@@ -8,8 +8,8 @@ import type { HomeStore } from './kept-mounts.ts'
 import { withSilentNodes } from './survey.ts'
 
 /**
- * Records what the homes report: the key of a marker, that a setup has ended, or that a volume is
- * shared after all. A machine that has joined again under a new id gets its volumes back.
+ * Records what the homes report: the key of a marker, the first data, that a setup has ended, or that a
+ * volume is shared after all. A machine that has joined again under a new id gets its volumes back.
  *
  * @param leadsSinceMs - The time of this leader's first pass.
  */
@@ -21,7 +21,7 @@ export function followRecords(store: HomeStore, leadsSinceMs: number): void {
     const { home } = volume
     if (home === null) followImport(store, volume)
     else if (store.node(home) === undefined) followClaims(store, volume)
-    else followHome(store, volume, home)
+    else followHome(store, store.volumes.replace(volume, withHistory(store, volume, home)), home)
   }
 }
 
@@ -30,6 +30,13 @@ function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
   const { Device: before, ...body } = volume
   const Device = deviceInSpecs(catalog, volume)
   return Device === before ? volume : { ...body, ...(Device !== undefined && { Device }) }
+}
+
+/** A record from before the current epoch may describe data that an operator has given up. */
+function withHistory(reader: HomeReader, { id, name, epoch, body }: VolumeView, home: NodeId): Volume {
+  const { hasData = false, marker, isOpaque } = volumeRecordOf(reader, home, name) ?? {}
+  const isCurrent = isOpaque ? body.Setup === undefined : marker?.id === id && marker.epoch >= epoch
+  return hasData && isCurrent && !body.HasHadData ? { ...body, HasHadData: true } : body
 }
 
 function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void {

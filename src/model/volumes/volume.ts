@@ -34,6 +34,8 @@ export interface Volume extends TransferFields {
   readonly Device?: string
   /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
   readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }
+  /** A home has reported data in it, since an operator last chose to start empty. It may be empty now. */
+  readonly HasHadData?: true
   /** It comes from a snapshot, and its home has not reported since. A later epoch may exist. */
   readonly IsRestored?: true
   /** The workers whose answer the survey no longer waits for. */
@@ -170,5 +172,6 @@ export function adoptedVolume(
   setup: NonNullable<Volume['Setup']>,
 ): Volume {
   const { Transfer: _cancelled, IsShared: _shared, FormerHost: _imported, ...rest } = body
-  return { ...rest, Home: home, Epoch: body.Epoch + 1, Setup: setup }
+  const { HasHadData: _forgotten, ...empty } = rest
+  return { ...(setup === 'empty' ? empty : rest), Home: home, Epoch: body.Epoch + 1, Setup: setup }
 }
