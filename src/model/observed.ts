@@ -180,6 +180,10 @@ export interface VolumeRecord {
   readonly marker?: VolumeMarker
   /** Absent for a marker of version 0.6, which has no secret. */
   readonly proof?: MarkerProof
+  /** It is empty or missing, and not the folder in which this node saw the data of this marker. */
+  readonly isOtherFolder?: true
+  /** A transfer wrote the marker, and this node has not seen it succeed. With epoch 0, data is being replaced. */
+  readonly isUnconfirmed?: true
   /** The space that its data takes on disk. Absent until it is measured. */
   readonly sizeBytes?: number
   /** It lies on a network or FUSE file system, or has another driver. */

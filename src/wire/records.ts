@@ -103,6 +103,8 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   sizeBytes: count.exactOptional(),
   marker: z.object({ id: text, epoch: count }).exactOptional(),
   proof: z.object({ key: z.string().regex(markerKeyPattern), signature: text }).exactOptional(),
+  isOtherFolder: z.literal(true).exactOptional(),
+  isUnconfirmed: z.literal(true).exactOptional(),
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
   isOpaque: z.literal(true).exactOptional(),

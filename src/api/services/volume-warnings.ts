@@ -1,4 +1,5 @@
 // Warnings for a spec whose tasks would not all run alone on the data that the operator expects.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { listOf } from '#model/diagnosis/report.ts'
@@ -6,8 +7,9 @@ import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { modeView, type ServiceView } from '#model/service.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
-import { namedMountsOf } from '#model/volumes/users.ts'
+import { namedMountsOf, wantsTasks } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
+import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 
 /** @param service - The service as it will be stored. */
@@ -43,7 +45,18 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
       `backups store the output of mesh.backup.dump in place of the files of ${listOf([...dumped])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
     )
   }
-  return [...new Set(warnings)]
+  return [...new Set([...warnings, ...writerWarnings(view, service)])]
+}
+
+function writerWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+  if (service.mode.kind === 'replicated' && service.mode.replicas === 0) return []
+  const conflict = findWriterConflict(catalog, service)
+  if (conflict !== null) return [withRemedy(`its tasks wait: ${conflict.reason}`, conflict.hint)]
+  const others = otherWritersOf(catalog, service).filter(wantsTasks)
+  return [...Map.groupBy(others, ({ mount }) => mount.source)].map(([name, writers]) => {
+    const names = listOf([...new Set(writers.map((it) => it.service.name))])
+    return `volume ${name} is also written by ${names}. Two programs that write the same files corrupt a database; mount it read-only where a service only reads`
+  })
 }
 
 const isShared = (view: ClusterView, name: string): boolean =>

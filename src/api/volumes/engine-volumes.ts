@@ -1,9 +1,15 @@
 // Removes and prunes the volumes of this node's engine.
+import { mkdir, readdir, unlink } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import type { PrunedVolumes } from '#model/responses/objects.ts'
 import { taskById } from '#model/task.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
+import { dataRootOf } from '#node/containers/docker/docker-client.ts'
+import { emptyFolder, removeTree } from '#node/copy/programs.ts'
+import { classifyFolder } from '#node/volumes/set-aside.ts'
+import { volumePaths } from '#node/volumes/volume-files.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict } from '../server/api-error.ts'
 import { formatFilters, matchesLabelFilter, parseFilters } from '../server/filters.ts'
@@ -45,9 +51,16 @@ export async function removeEngineVolume(context: ApiContext, name: string): Pro
   const { engine, deps } = context
   if (engine === null) return
   const startedMs = deps.clock.monotonicMs()
+  let isDetached = false
   for (;;) {
     const { status, message } = await engine.delete(`/volumes/${name}`, removalTimeoutMs)
     if (status === 204 || status === 404) return
+    if (status === 500 && !isDetached) {
+      isDetached = true
+      const outcome = await detachFolder(engine, name)
+      if (outcome === 'emptied') return
+      if (outcome === 'unlinked') continue
+    }
     const what = `volume ${name} was not removed`
     if (status !== 409) throw new ApiError({ status, code: 'api/unavailable', what, why: message })
     const users = await releaseVolume(context, engine, name)
@@ -59,6 +72,39 @@ export async function removeEngineVolume(context: ApiContext, name: string): Pro
     }
     await sleep(deps.clock, retryDelayMs)
   }
+}
+
+/**
+ * The engine cannot remove an unused volume whose `_data` is a link or a mount point. A link goes, and
+ * the folder outside the engine's root stays. A mount point stays as an empty volume without a marker.
+ *
+ * @returns Null if it is neither, so that the engine's error has another cause.
+ */
+async function detachFolder(
+  engine: LocalEngine,
+  name: string,
+): Promise<'unlinked' | 'emptied' | null> {
+  const info = await engine.optionalJson('/info')
+  const volume = await engine.optionalJson(`/volumes/${name}`)
+  // The engine itself mounts a volume with options on `_data`.
+  if (
+    info === null ||
+    volume?.['Driver'] !== 'local' ||
+    Object.keys(volume['Options'] ?? {}).length > 0
+  )
+    return null
+  const paths = volumePaths(dataRootOf(info), name)
+  const kind = await classifyFolder(paths)
+  if (kind === 'plain') return null
+  if (kind !== 'mount-point') {
+    await unlink(paths.data)
+    await mkdir(paths.data)
+    return 'unlinked'
+  }
+  await emptyFolder(paths.data, new AbortController().signal)
+  for (const entry of await readdir(paths.directory))
+    if (entry !== basename(paths.data)) await removeTree(join(paths.directory, entry))
+  return 'emptied'
 }
 
 /** Returns the containers that will not release the volume by themselves. */

@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { generateId, nodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
+import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -26,7 +27,7 @@ const requestSchema = z.strictObject({ Node: z.string().min(1) })
 
 /**
  * `POST /mesh/volumes/{reference}/move`. It returns once the move is in the catalog. A move to the
- * volume's own home cancels one that is in progress.
+ * volume's own home cancels a move or a restore that is in progress.
  */
 export async function moveVolume(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
@@ -40,7 +41,10 @@ export async function moveVolume(context: ApiContext, request: RequestContext): 
     const group = groupOf(view.catalog, volume)
     const Volumes = group.volumes.map(({ name }) => name)
     if (running?.Source.Kind === 'node' && running.To === To) return { ID: running.Id, Volumes }
-    if (To === volume.home && running?.Source.Kind !== 'backup') {
+    // A home of version 0.6 cannot undo a restore.
+    const destination = running && nodeById(view.catalog, running.To)
+    const isFinal = running?.Phase === 'installing' && destination && explainOldNode(destination)
+    if (To === volume.home && !isFinal) {
       if (running !== undefined) await context.write(cancelChanges(view, running.Id, now))
       return { ID: '', Volumes }
     }

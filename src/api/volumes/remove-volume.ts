@@ -59,8 +59,8 @@ export async function removeOwnCopy(context: ApiContext, request: RequestContext
 }
 
 /**
- * `DELETE /volumes/{name}`. It removes a kept volume at its home, wherever that is. If this node has
- * another copy with data, it removes only that one, as the engine would.
+ * `DELETE /volumes/{name}`. On its home, it ends a kept volume. Any other node refuses it: what the
+ * engine lists there may hold a copy that was set aside, and a response of 204 could not say what remains.
  */
 export async function removeDockerVolume(
   context: ApiContext,
@@ -72,28 +72,26 @@ export async function removeDockerVolume(
   // Volumes without a home stay removable without a quorum.
   const fresh = context.isManager ? await context.linearizableView().catch(() => null) : null
   const view = fresh ?? context.localView()
-  const homes = volumesNamed(view.catalog, name).filter(({ home }) => home !== null)
-  const own = homes.find(({ home }) => home === self)
-  const record = view.observed.volumes.get(self)?.get(name)
-  const isUsed = homes.some((volume) => usesOf(view, name, volume).some(wantsTasks))
-  // An empty volume, such as a move leaves behind, goes together with the home.
-  const isLocal = record?.exists === true && (record.hasData || isUsed || !context.isManager)
-  if (own === undefined && (homes.length === 0 || isLocal)) {
-    if (fresh === null || !isLocal || volumesNamed(view.catalog, name).length === 0)
-      return engine.forward(req, res)
+  const named = volumesNamed(view.catalog, name)
+  const exists = view.observed.volumes.get(self)?.get(name)?.exists === true
+  if (named.every(({ home }) => home === null)) {
+    if (fresh === null || !exists || named.length === 0) return engine.forward(req, res)
     await removeCopies(context, view, name, [self])
-  } else {
-    if (!context.isManager) {
-      throw unavailable(
-        `volume ${name} was not removed`,
-        'it has a home in the cluster, which only a manager can end',
-        `run \`docker volume rm ${name}\` or \`meshctl volume rm ${name}\` on a manager`,
-      )
-    }
-    const current = fresh ?? (await context.linearizableView())
-    const volume = own ?? onlyHome(view, { name, node: null, homes })
-    if (volume !== undefined) await removeHome(context, current, volume, false)
+    return void res.writeHead(204).end()
   }
+  const what = `volume ${name} was not removed`
+  const whole = `\`meshctl volume rm ${name}\` on a manager removes the volume with its data`
+  const current = context.isManager ? (fresh ?? (await context.linearizableView())) : view
+  const homes = volumesNamed(current.catalog, name)
+  const own = homes.find(({ home }) => home === self)
+  if (own === undefined) {
+    const places = homes.flatMap(({ home }) => (home === null ? [] : nameOfNode(current, home)))
+    const local = `\`meshctl volume rm ${name}@${nameOfNode(current, self)}\` removes only what this node has; `
+    throw conflict(what, `its home is ${listOf(places)}`, `${exists ? local : ''}${whole}`)
+  }
+  if (!context.isManager)
+    throw unavailable(what, 'it has a home in the cluster, which only a manager can end', whole)
+  await removeHome(context, current, own, false)
   res.writeHead(204).end()
 }
 

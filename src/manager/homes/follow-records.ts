@@ -33,7 +33,11 @@ function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
 }
 
 /** A record from before the current epoch may describe data that an operator has given up. */
-function withHistory(reader: HomeReader, { id, name, epoch, body }: VolumeView, home: NodeId): Volume {
+function withHistory(
+  reader: HomeReader,
+  { id, name, epoch, body }: VolumeView,
+  home: NodeId,
+): Volume {
   const { hasData = false, marker, isOpaque } = volumeRecordOf(reader, home, name) ?? {}
   const isCurrent = isOpaque ? body.Setup === undefined : marker?.id === id && marker.epoch >= epoch
   return hasData && isCurrent && !body.HasHadData ? { ...body, HasHadData: true } : body
@@ -47,7 +51,7 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
   const { Setup, IsRestored: _confirmed, ...body } = volume.body
   const hasKey = marker?.id === id && marker.epoch >= epoch && proof !== undefined
   const keyed = hasKey ? { ...body, MarkerKey: { Epoch: epoch, Key: proof.key } } : body
-  const isMarked = marker?.id === id && marker.epoch === epoch
+  const isMarked = marker?.id === id && marker.epoch === epoch && record.isUnconfirmed !== true
   if (Setup === undefined) {
     if (hasKey) reader.volumes.replace(volume, keyed)
   } else if (!record.exists) {

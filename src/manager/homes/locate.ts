@@ -6,7 +6,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
-import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
+import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
 import { claimsOf, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
@@ -24,8 +24,7 @@ export interface VolumeProblem extends FilterRejection {
     | 'down'
     | 'drained'
     | 'removed'
-    | 'deleted'
-    | 'outdated'
+    | DataFault['kind']
 }
 
 /** Where the data of a volume is. */
@@ -140,7 +139,13 @@ function listNames(nodes: readonly NodeView[]): string {
   return names.join(', ') + (nodes.length > names.length ? ' and others' : '')
 }
 
-const needsBackup: ReadonlySet<string> = new Set(['down', 'removed', 'deleted', 'outdated'])
+const needsBackup: ReadonlySet<string> = new Set([
+  'down',
+  'removed',
+  'deleted',
+  'outdated',
+  'unmounted',
+])
 
 /** The reason that a task shows. If the data may be lost, it says what a restore would bring back. */
 export function describeWait(

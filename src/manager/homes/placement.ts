@@ -2,11 +2,12 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
-import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { newestFirst, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
+import { findWriterConflict } from '#model/volumes/writers.ts'
 import type { DataPlacement, FilterRejection } from '../scheduler/filters.ts'
 import { nodesForGroup, stackCompleteAtMs } from './first-home.ts'
 import { nameOf, usersOf, volumeRecordOf } from './home-store.ts'
@@ -33,6 +34,8 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     return null
   // Which services can share a home is known only once this one has a node at all.
   if (!store.nodes().some((node) => suitsAll(node, [service]))) return null
+  const writer = checkOtherWriters(store, service)
+  if (writer !== null) return waitFor(writer)
   const kept = keptMountsOf(store, task, service)
   const checks = avoidHomes(store, task, service, kept)
   let preferred = lastNodeOf(store, task, service)
@@ -70,6 +73,22 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   if (home === undefined) return { check, preferred }
   const reason = `volume ${home.volume} is on ${home.node.name}`
   return { check, preferred, home: { node: home.node.id, reason, hint: moveHint(home.volume) } }
+}
+
+/** No event tells a waiting service that the task of another has ended. */
+const writerRecheckMs = 2000
+
+/** Returns why a service must not begin to write to a volume, or null. */
+export function checkOtherWriters(store: HomeStore, service: ServiceView): FilterRejection | null {
+  const { catalog } = store
+  const conflict = findWriterConflict(catalog, service, (id) => {
+    // A pass has only the tasks of the services in its scope.
+    const tasks = store.tasksOf(id)
+    return tasks.length > 0 ? tasks : tasksOfService(catalog, id)
+  })
+  if (conflict === null) return null
+  if (conflict.isTransient) store.requeueAt(service.id, store.nowMs + writerRecheckMs)
+  return { reason: conflict.reason, hint: conflict.hint }
 }
 
 /** Returns the nodes in both lists, or else the first list that has any. */

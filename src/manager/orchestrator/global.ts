@@ -2,6 +2,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
 import { seenFromSlot, type TaskView } from '#model/task.ts'
+import { checkOtherWriters } from '../homes/placement.ts'
 import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
 import { notActive, type TaskRequirements } from '../scheduler/filters.ts'
 import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
@@ -36,9 +37,12 @@ export function reconcileGlobal(
   const { mayReplace } = selectSlotsToReplace(changeSet, after, slots)
   const resumed = isUpdateSuspended(changeSet, after) && { isUpdate: true }
   const missing: NodeRejection[] = []
+  const writer = checkOtherWriters(changeSet, after)
   for (const { slot, node } of slots) {
     const [old] = slot.dirty
-    const rejection = scheduler.checkNode(node, { ...requirementsOf(after), replaces: old })
+    const rejection: NodeRejection | null = writer
+      ? { filter: 'volume', ...writer }
+      : scheduler.checkNode(node, { ...requirementsOf(after), replaces: old })
     const create: CreateTask = (options) => {
       if (rejection !== null) missing.push(rejection)
       if (rejection !== null || changeSet.isFull) return null

@@ -2,6 +2,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import {
   completeTransfer,
@@ -24,6 +25,9 @@ type Step =
 
 /** Tasks stay stopped for at most this long, or for twice the time of the pre-copy. */
 const minHoldLimitMs = 15 * 60_000
+/** Into a mount point or a link, an installation copies both the former and the new data. */
+const installFactor = 4
+const maxUnbegunMs = 60 * 60_000
 const firstRetryMs = 15_000
 const maxRetryMs = 60 * 60_000
 
@@ -56,14 +60,16 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const { transfer, volumes } = running
   const { To, Phase, Source, Cause } = transfer
   const record = transferRecordOf(store.observed, transfer)
-  if (store.node(To) === undefined) return fail('the destination was removed')
-  if (store.node(To)?.runtime !== 'docker')
-    return fail(`${nameOf(store, To)} has no container engine`)
+  const destination = store.node(To)
+  if (destination === undefined) return fail('the destination was removed')
+  if (destination.runtime !== 'docker') return fail(`${nameOf(store, To)} has no container engine`)
   if (record?.stage === 'failed') return fail(record.error, record.isSourceFault)
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
-  // The home may have begun to replace its data, so only it can end this.
-  if (Phase === 'installing' && volumes.some(({ home }) => home === To))
-    return { kind: isInstalled ? 'complete' : 'wait' }
+  if (Phase === 'installing' && volumes.some(({ home }) => home === To)) {
+    if (isInstalled) return { kind: 'complete' }
+    // A home of version 0.6 cannot undo what it has begun, so only it can end this.
+    if (explainOldNode(destination) !== null) return { kind: 'wait' }
+  }
   if (isGone(store, To)) return fail(`${nameOf(store, To)} is down`)
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
   if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
@@ -74,6 +80,8 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   if (Phase === 'copying') {
     if (Cause === 'drain' && home !== null && store.node(home)?.availability !== 'drain')
       return fail('the drain has ended')
+    if (record === undefined && isIgnored(store, transfer))
+      return fail(`${nameOf(store, To)} has not begun it`)
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
   } else if (hasHeldTooLong(store, transfer)) {
     return fail('it kept the tasks stopped for too long')
@@ -107,9 +115,24 @@ const isUnused = (store: TransferStore, { id, home }: VolumeView): boolean =>
   isGone(store, home) ||
   store.tasksOn(home).every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(id))
 
-function hasHeldTooLong(store: TransferStore, { StartedAt, HeldAt = '' }: Transfer): boolean {
+/** A destination that runs other transfers lets this one wait. It ends by itself those that stall. */
+function isIgnored(store: TransferStore, { To, StartedAt }: Transfer): boolean {
+  const { nodes, transfers } = store.observed
+  // A new leader may not have the records of that node yet.
+  if (!nodes.has(To) || (transfers?.get(To)?.size ?? 0) > 0) return false
+  const startedAtMs = parseRfc3339(StartedAt) ?? 0
+  store.requeueAt(null, startedAtMs + maxUnbegunMs)
+  return Math.abs(store.nowMs - startedAtMs) >= maxUnbegunMs
+}
+
+function hasHeldTooLong(
+  store: TransferStore,
+  { StartedAt, HeldAt = '', Phase }: Transfer,
+): boolean {
   const heldAtMs = parseRfc3339(HeldAt) ?? 0
-  const limitMs = Math.max(minHoldLimitMs, 2 * (heldAtMs - (parseRfc3339(StartedAt) ?? 0)))
+  const copyMs = heldAtMs - (parseRfc3339(StartedAt) ?? 0)
+  const limitMs =
+    Math.max(minHoldLimitMs, 2 * copyMs) * (Phase === 'installing' ? installFactor : 1)
   store.requeueAt(null, heldAtMs + limitMs)
   // A time far in the future comes from a wrong clock.
   return Math.abs(store.nowMs - heldAtMs) >= limitMs

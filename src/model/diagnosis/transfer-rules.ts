@@ -23,7 +23,10 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       if (!isHeld && !isIdle) return []
       const minutes = Math.floor(ageOf(HeldAt ?? StartedAt) / 60_000)
       const what = isHeld ? 'has kept its tasks stopped' : 'has copied nothing'
-      const cancel = Cause === 'move' ? `; \`meshctl volume move ${Name} ${Home}\` cancels it` : ''
+      const cancel =
+        Cause === 'drain' || Home === ''
+          ? ''
+          : `; \`meshctl volume move ${Name} ${Home}\` cancels it`
       const Problem = `volume ${Name} ${what} for ${minutes} minutes (${Summary})`
       const Remedy = `check that ${To} is up, and read its log${cancel}`
       return [{ Severity: isHeld ? 'error' : 'warning', Nodes: [To], Problem, Remedy }]

@@ -4,6 +4,7 @@ import { tasksOfService } from '../task.ts'
 import { isHomeRemoved } from './survivors.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
+import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
 
 /** A problem of a volume, in the shape of the doctor's findings. */
 export interface VolumeFinding {
@@ -38,7 +39,39 @@ export function findProblems(
 ): VolumeFinding[] {
   // A transfer stops tasks and fills another node on purpose.
   if (examined.volume.body.Transfer !== undefined) return []
-  return [...checkStart(view, examined, findObstacle), ...checkStrayCopies(view, examined)]
+  const writers = checkWriters(view, examined)
+  const isWaiting = writers.some(({ Severity }) => Severity === 'error')
+  const start = checkStart(view, examined, findObstacle)
+  // The pending task of a duplicate has no other problem.
+  const isExplained = isWaiting && findObstacle(view, examined.volume) === null
+  return [...(isExplained ? [] : start), ...writers, ...checkStrayCopies(view, examined)]
+}
+
+/** Reports a duplicate that waits, or else one that already runs, as after an upgrade. */
+function checkWriters(
+  { catalog }: ClusterView,
+  { volume, home, uses }: ExaminedVolume,
+): VolumeFinding[] {
+  const Nodes = home === '' ? [] : [home]
+  const services = [...new Set(uses.filter(wantsTasks).map(({ service }) => service))]
+  if (services.length < 2) return []
+  for (const service of services) {
+    const conflict = findWriterConflict(catalog, service)
+    if (conflict?.volume !== volume.name || conflict.isTransient) continue
+    const Problem = `${service.name} cannot start a task: ${conflict.reason}`
+    return [{ Severity: 'error', Nodes, Problem, Remedy: conflict.hint }]
+  }
+  const lasting = services.filter(({ mode }) => !mode.kind.endsWith('job'))
+  for (const service of lasting.toReversed()) {
+    const other = otherWritersOf(catalog, service).find(
+      (it) => it.isDuplicate && it.mount.source === volume.name && lasting.includes(it.service),
+    )
+    if (other === undefined) continue
+    const { reason, hint: Remedy } = describeDuplicate(other)
+    const Problem = `${service.name} is a second writer, which corrupts a database: ${reason}`
+    return [{ Severity: 'warning', Nodes, Problem, Remedy }]
+  }
+  return []
 }
 
 function checkStart(

@@ -51,8 +51,6 @@ export interface Volume extends TransferFields {
    * `as-is` it takes the volume that it has, or creates one. With `empty` it sets existing data aside.
    */
   readonly Setup?: 'as-is' | 'empty'
-  /** The home has reported data. */
-  readonly HasHadData?: true
   /** A backup with the method `stop` waits for the tasks to stop, or is copying. */
   readonly IsHeldForBackup?: true
 }
@@ -130,24 +128,44 @@ export const createVolume = (id: string, body: Volume): Change => ({
 
 /** Why the copy at a volume's home is not the valid one. */
 export interface DataFault {
-  readonly kind: 'deleted' | 'outdated'
+  readonly kind: 'deleted' | 'outdated' | 'unmounted' | 'incomplete'
   readonly text: string
   readonly hint: string
 }
 
 /**
  * Compares the marker at the home with the catalog. A higher epoch is valid, because a transfer writes
- * the marker before the catalog.
+ * the marker before the catalog, and a catalog can come from a snapshot.
  */
 export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFault | null {
   const { id, name, epoch } = volume
   const { marker, exists, isOpaque } = record
   if (exists && record.isShared === true && isOnSharedStorage(volume.body)) return null
+  const ofFolder = marker?.id === id ? findFolderFault(volume, record) : null
+  if (ofFolder !== null) return ofFolder
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
   const hint = `meshctl volume restore ${name}; meshctl volume adopt ${name} takes another copy, or --empty`
   if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
   return { kind: 'deleted', text, hint }
+}
+
+/** The marker lies beside the folder, so it does not prove that the data is in it. */
+function findFolderFault(
+  { name, epoch, body }: VolumeView,
+  record: VolumeRecord,
+): DataFault | null {
+  const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
+  if (record.isUnconfirmed === true && record.marker?.epoch !== epoch) {
+    const text = `a failed restore of volume ${name} is not undone yet`
+    return { kind: 'incomplete', text, hint: `wait, or see that node's log; ${otherwise}` }
+  }
+  if (record.isOtherFolder !== true) return null
+  // The text reaches the catalog, so it has no path from a record.
+  const folder = body.Device ?? (record.device ? 'its device' : `volumes/${name}/_data`)
+  const text = `volume ${name} is empty, because ${folder} is not the folder that had its data`
+  const hint = `mount its disk, and the task starts by itself; ${otherwise}`
+  return { kind: 'unmounted', text, hint }
 }
 
 /** Whether meshd leaves a volume's data alone: it neither moves, backs up nor restores it. */

@@ -96,10 +96,15 @@ export async function removeTree(
   if (found === undefined) return
   if (!found.isDirectory()) return unlink(path)
   await rmdir(path).catch(async () => {
-    const job = { access: 'change', write: [path] } as const
-    await runCopyProgram('find', [path, '-xdev', '-mindepth', '1', '-delete'], { signal, job })
+    await emptyFolder(path, signal)
     await rmdir(path)
   })
+}
+
+/** Like `removeTree`, but the folder itself stays. It may be a mount point or a link. */
+export function emptyFolder(path: string, signal: AbortSignal): Promise<void> {
+  const job = { access: 'change', write: [path] } as const
+  return runCopyProgram('find', ['-H', path, '-xdev', '-mindepth', '1', '-delete'], { signal, job })
 }
 
 const maxReserveBytes = 1024 ** 3

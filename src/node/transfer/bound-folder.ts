@@ -1,7 +1,7 @@
-// Restores a volume with `o=bind`. Its folder belongs to the operator, so it is never renamed or emptied.
+// Restores a volume with `o=bind`. Its folder belongs to the operator, so none of its files is removed.
 import { opendir } from 'node:fs/promises'
-import { copyFault, diskUsage, syncFileSystem, usableBytes } from '../copy/programs.ts'
-import { runPass } from '../copy/rsync.ts'
+import { copyFault, diskUsage, emptyFolder, usableBytes } from '../copy/programs.ts'
+import { copyContent } from '../volumes/set-aside.ts'
 
 /**
  * A missing folder is not created, because it may be on a disk that is not mounted.
@@ -18,14 +18,17 @@ export async function requireEmptyFolder(folder: string, node: string): Promise<
 }
 
 /**
- * Copies a restored backup into the folder, and flushes it. It can be repeated.
+ * Copies a restored backup into an empty folder, and flushes it. After a failure it is empty again.
  *
  * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
  */
 export async function fillFolder(from: string, folder: string, signal: AbortSignal): Promise<void> {
-  const missingBytes = (await diskUsage(from, signal)) - (await diskUsage(folder, signal))
-  if (missingBytes > Math.max(0, await usableBytes(folder)))
+  if ((await diskUsage(from, signal)) > Math.max(0, await usableBytes(folder)))
     throw copyFault(`the disk of ${folder} has too little space`)
-  await runPass('pre-copy', { folder: from }, folder, { signal })
-  await syncFileSystem(folder, signal)
+  try {
+    await copyContent(from, folder, signal)
+  } catch (error) {
+    await emptyFolder(folder, new AbortController().signal)
+    throw error
+  }
 }

@@ -1,7 +1,6 @@
 // The work of the destination for one transfer, from the first check to the installed copy.
 import { lstat, mkdir } from 'node:fs/promises'
 import type * as z from 'zod'
-import { sleep } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { nodeById } from '#model/node.ts'
@@ -23,7 +22,9 @@ import {
   writeMarker,
   type VolumePaths,
 } from '../volumes/volume-files.ts'
-import { fillFolder, requireEmptyFolder } from './bound-folder.ts'
+import { identifyData } from '../volumes/volume-folder.ts'
+import { requireEmptyFolder } from './bound-folder.ts'
+import { prepareUndo, replaceData, requireInstallable, undoInstall } from './install.ts'
 import {
   descriptionSchema,
   finalCopySchema,
@@ -31,12 +32,12 @@ import {
   type TransferContext,
 } from './transfer-context.ts'
 import {
-  installIncoming,
+  copyPath,
   readState,
-  setAside,
   unlessMissing,
   writeState,
   type DestinationState,
+  type UndoRecord,
 } from './transfer-files.ts'
 
 /** A request to restore a backup into an empty folder. */
@@ -75,7 +76,6 @@ const maxResponseBytes = 1024 * 1024
 const spaceCheckPeriodMs = 250
 const minCatchUpMs = 5000
 const maxCatchUps = 3
-const installRetryMs = 10_000
 
 /** Refuses a link or a file that another node or a backup has put in the place of `incoming`. */
 async function requireRealFolder({ volume, paths }: Part): Promise<void> {
@@ -124,7 +124,8 @@ export class IncomingTransfer {
   async #move(parts: readonly Part[]): Promise<void> {
     const { report } = this.#deps
     // The leader may already have the report of an earlier daemon, so its result must stay as it is.
-    if (this.#transfer.Phase !== 'copying' || (await this.#stepsOf(parts)).includes('installing'))
+    const hasBegun = (await this.#stepsOf(parts)).some((step) => step?.startsWith('install'))
+    if (this.#transfer.Phase !== 'copying' || hasBegun)
       throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the move`)
     await requireRsync().catch((error: unknown) => {
       throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
@@ -152,6 +153,7 @@ export class IncomingTransfer {
     // This leaves little to flush while the tasks are stopped.
     await this.#sync(parts)
     await this.#catchUp(parts, startedMs)
+    await this.#requireInstallable(parts)
     report({ stage: 'copied', copiedBytes: totalBytes })
     await this.#waitForPhase('stopping')
     await this.#copyChanges(parts, 'stop')
@@ -190,26 +192,21 @@ export class IncomingTransfer {
   }
 
   async #restore(parts: readonly Part[]): Promise<void> {
-    const { report, clock, signal } = this.#deps
     const steps = await this.#stepsOf(parts)
-    if (steps.some((step) => step !== 'copied' && step !== 'installing')) {
+    // The leader may already have the report of an earlier daemon.
+    if (steps.includes('installed')) return this.#saveInstalled(parts)
+    if (steps.includes('installing')) {
+      await this.#undo(parts)
+      throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the restore`)
+    }
+    if (steps.some((step) => step !== 'copied')) {
       if (this.#transfer.Phase !== 'copying') throw copyFault('the restored data has disappeared')
       await this.#fill(parts)
     }
-    report({ stage: 'copied' })
+    await this.#requireInstallable(parts)
+    this.#deps.report({ stage: 'copied' })
     await this.#waitForPhase('installing')
-    for (;;) {
-      try {
-        return await this.#install(parts)
-      } catch (error) {
-        // Once it has begun to replace the data of a home, the only way is forward.
-        const isInPlace = parts.some(({ volume }) => volume.home === this.#deps.self)
-        if (!isInPlace || !(await this.#stepsOf(parts)).includes('installing')) throw error
-        report({ error: describeFault(error) })
-      }
-      await sleep(clock, installRetryMs, signal)
-      signal.throwIfAborted()
-    }
+    await this.#install(parts)
   }
 
   async #fill(parts: readonly Part[]): Promise<void> {
@@ -358,39 +355,80 @@ export class IncomingTransfer {
     })
   }
 
-  /** It can be repeated after a crash at any point. */
+  async #requireInstallable(parts: readonly Part[]): Promise<void> {
+    for (const part of parts)
+      await requireInstallable({ ...part, device: await this.#deviceOf(part) }, this.#signal)
+  }
+
+  /** Replaces the data of all volumes, or of none. After an abort or a crash, the sweep undoes it. */
   async #install(parts: readonly Part[]): Promise<void> {
-    const { clock, log, self } = this.#deps
+    const { self, signal, onChanged } = this.#deps
     const steps = await this.#stepsOf(parts)
-    const isPending = []
-    const devices = []
+    const plans = []
     for (const [at, part] of parts.entries()) {
       const { volume, paths } = part
-      isPending[at] = (await lstat(paths.incoming).catch(unlessMissing(null))) !== null
-      if (isPending[at]) await requireRealFolder(part)
-      if (steps[at] === null || (!isPending[at] && steps[at] !== 'installing'))
+      const hasCopy = (await lstat(paths.incoming).catch(unlessMissing(null))) !== null
+      if (steps[at] === null || !hasCopy)
         throw copyFault(`the copy of volume ${volume.name} has disappeared`)
+      await requireRealFolder(part)
       await this.#requireUnused(volume)
-      const device = (devices[at] = await this.#deviceOf(part))
-      if (device !== undefined && steps[at] !== 'installing')
-        await requireEmptyFolder(device, this.#nameOf(self))
+      const device = await this.#deviceOf(part)
+      if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
+      const undo = await prepareUndo({ paths, device }, await this.#asidePathOf(part), signal)
+      plans.push({ ...part, undo })
     }
-    this.#deps.signal.throwIfAborted()
-    for (const [at, part] of parts.entries()) {
-      const { volume, paths } = part
-      await this.#save(part, 'installing')
-      const device = devices[at]
-      if (device !== undefined) await fillFolder(paths.incoming, device, this.#deps.signal)
-      else if (isPending[at]) {
-        const marker = await readMarker(paths)
-        const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
-        const kind = isOld || volume.home === self ? 'old' : 'kept'
-        const path = await setAside(paths, kind, clock.nowMs())
-        if (path !== null) log.warn({ volume: volume.name, path }, 'earlier data was set aside')
-        await installIncoming(paths)
+    signal.throwIfAborted()
+    try {
+      // With these markers no task starts, even if the leader ends the transfer now.
+      for (const plan of plans) {
+        await this.#save(plan, 'installing', plan.undo)
+        await writeMarker(plan.paths, { id: plan.volume.id, epoch: 0 }, { isUnconfirmed: true })
       }
-      await writeMarker(paths, { id: volume.id, epoch: volume.epoch + 1 })
-      this.#deps.onChanged(volume.name)
+      signal.throwIfAborted()
+      for (const { paths, undo } of plans) await replaceData(paths, undo, signal)
+      for (const { volume, paths, undo } of plans) {
+        const folder = await identifyData(undo.fixed?.path ?? paths.data)
+        const marker = { id: volume.id, epoch: volume.epoch + 1 }
+        await writeMarker(paths, marker, { folder, isUnconfirmed: true })
+      }
+      await this.#saveInstalled(parts)
+    } catch (error) {
+      if (!signal.aborted) await this.#undo(parts)
+      throw error
+    } finally {
+      for (const { volume } of parts) onChanged(volume.name)
+    }
+  }
+
+  /** Data that never was a copy of this volume does not expire. */
+  async #asidePathOf({ volume, paths }: Part): Promise<string> {
+    const { clock, self } = this.#deps
+    const marker = await readMarker(paths)
+    const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
+    return copyPath(paths, isOld || volume.home === self ? 'old' : 'kept', clock.nowMs())
+  }
+
+  async #saveInstalled(parts: readonly Part[]): Promise<void> {
+    for (const part of parts)
+      await this.#save(part, 'installed', (await readState(part.paths))?.undo)
+  }
+
+  /** What fails here is left to the sweep. Until that succeeds, the marker keeps the tasks waiting. */
+  async #undo(parts: readonly Part[]): Promise<void> {
+    const { signal, log, onChanged } = this.#deps
+    // A restart must not take a volume for installed while another is being undone.
+    const begun = []
+    for (const part of parts) {
+      const { transferId, step, undo } = (await readState(part.paths)) ?? {}
+      if (transferId !== this.#transfer.Id || undo === undefined) continue
+      if (step === 'installed') await this.#save(part, 'installing', undo)
+      begun.push({ ...part, undo })
+    }
+    for (const { volume, paths, undo } of begun) {
+      await undoInstall(paths, undo, signal).catch((error: unknown) =>
+        log.error({ volume: volume.name, reason: describeFault(error) }, 'cannot undo a transfer'),
+      )
+      onChanged(volume.name)
     }
   }
 
@@ -409,9 +447,9 @@ export class IncomingTransfer {
     )
   }
 
-  #save({ volume, paths }: Part, step: DestinationState['step']): Promise<void> {
+  #save({ volume, paths }: Part, step: DestinationState['step'], undo?: UndoRecord): Promise<void> {
     const ids = { transferId: this.#transfer.Id, volumeId: volume.id, node: this.#deps.self }
-    return writeState(paths, { ...ids, index: this.#index, epoch: volume.epoch + 1, step })
+    return writeState(paths, { ...ids, index: this.#index, epoch: volume.epoch + 1, step, undo })
   }
 
   async #sync(parts: readonly Part[]): Promise<void> {

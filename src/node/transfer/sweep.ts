@@ -1,18 +1,19 @@
 // Removes what transfers leave in a volume's directory, once the catalog shows that it is safe.
-import { readdir, rename, rm, stat } from 'node:fs/promises'
+import { readdir, rename, rm } from 'node:fs/promises'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { volumeById, volumesNamed } from '#model/volumes/volume.ts'
+import { findDataFault, volumeById, volumesNamed } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
+import { isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
 import { readMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import { undoInstall } from './install.ts'
 import type { TransferContext } from './transfer-context.ts'
 import {
   copyPath,
   hasEntries,
   listOldCopies,
+  outgoingPath,
   readState,
-  setAside,
   statePath,
-  unlessMissing,
   type DestinationState,
 } from './transfer-files.ts'
 
@@ -21,7 +22,7 @@ const oldCopyKeptMs = 7 * 86_400_000
 /**
  * Sweeps one volume, to which no transfer may be writing.
  *
- * @returns False if the catalog is not recent enough to decide.
+ * @returns False if it must be repeated soon: the catalog is not recent enough, or a disk is missing.
  */
 export async function sweepVolume(
   context: TransferContext,
@@ -34,39 +35,45 @@ export async function sweepVolume(
   if (catalog.get('node', context.self) === undefined) return false
   // A catalog that was read from disk can be older than the transfer.
   if (state?.node === context.self && catalog.index <= state.index) return false
-  const wasIncoming = state !== null && (await endTransfer(context, state, paths, signal))
-  const wasMoved = await retireMovedCopy(context, name, paths)
+  const outcome = state && (await endTransfer(context, { name, state, paths }, signal))
+  if (outcome === 'undecided') return false
+  const wasIncoming = outcome === 'ended'
+  const wasMoved = await retireMovedCopy(context, name, paths, signal)
   if (wasIncoming || wasMoved) context.onChanged(name)
   const hasExpired = await expireOldCopies(context, name, paths, signal)
   if (wasIncoming || hasExpired) await removeIfEmpty(context, name, paths)
   return true
 }
 
+/** Returns `undecided` while an undo waits for its disk. */
 async function endTransfer(
-  { view, self, clock }: TransferContext,
-  state: DestinationState,
-  paths: VolumePaths,
+  { view, self, clock, log }: TransferContext,
+  { name, state, paths }: { name: string; state: DestinationState; paths: VolumePaths },
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<'ended' | 'running' | 'undecided'> {
   const volume = volumeById(view().catalog, state.volumeId)
-  if (volume?.body.Transfer?.Id === state.transferId) return false
-  const isInstalled =
-    state.step === 'installing' && (await stat(paths.incoming).catch(unlessMissing(null))) === null
+  if (volume?.body.Transfer?.Id === state.transferId) return 'running'
   const last = volume?.body.LastTransfer
+  const isEarlier = (volume?.epoch ?? Infinity) < state.epoch
   const hasFailed =
-    last?.Id === state.transferId
-      ? last.Error !== undefined
-      : (volume?.epoch ?? Infinity) < state.epoch
-  if (isInstalled && hasFailed && volume?.home !== self) {
-    // The leader gave up first, so the home has the valid copy.
-    await setAside(paths, 'old', clock.nowMs())
-    await rm(paths.marker, { force: true })
+    state.step !== 'installed' ||
+    (last?.Id === state.transferId ? last.Error !== undefined : isEarlier)
+  // In a later epoch of this home, an operator has chosen the data.
+  const isChosen = volume?.home === self && !isEarlier
+  if (state.undo !== undefined && hasFailed && !isChosen) {
+    if (state.step === 'installed' && volume?.home !== self) {
+      // The leader gave up first. This copy is complete, and the home may never return.
+      await setAside(paths, copyPath(paths, 'old', clock.nowMs()), signal)
+      await rm(paths.marker, { force: true })
+    } else if (await undoInstall(paths, state.undo, signal)) {
+      log.warn({ volume: name }, 'a transfer that has failed was undone')
+    } else return 'undecided'
   }
-  // Without `incoming`, the state `installing` would mean that `_data` came from this transfer.
-  if (state.step === 'installing') await rm(statePath(paths))
-  await removeTree(paths.incoming, signal)
+  if (state.undo !== undefined) await rm(statePath(paths))
+  for (const path of [paths.incoming, outgoingPath(paths), partialCopyPath(paths)])
+    await removeTree(path, signal)
   await rm(statePath(paths), { force: true })
-  return true
+  return 'ended'
 }
 
 /** Only a copy that a move has read completely. After a failover, the old home may have newer data. */
@@ -74,6 +81,7 @@ async function retireMovedCopy(
   { view, self, engine, clock, log }: TransferContext,
   name: string,
   paths: VolumePaths,
+  signal: AbortSignal,
 ): Promise<boolean> {
   const marker = await readMarker(paths)
   const isMoved = (): boolean => {
@@ -83,9 +91,10 @@ async function retireMovedCopy(
   }
   if (marker === null || !isMoved()) return false
   if ((await engine.usersOf([name])).some(({ isWriter }) => isWriter) || !isMoved()) return false
-  const path = await setAside(paths, 'old', clock.nowMs())
+  const path = copyPath(paths, 'old', clock.nowMs())
+  const hadData = await setAside(paths, path, signal)
   await rm(paths.marker, { force: true })
-  if (path !== null) log.info({ volume: name, path }, 'the old copy is kept for seven days')
+  if (hadData) log.info({ volume: name, path }, 'the old copy is kept for seven days')
   return true
 }
 
@@ -102,12 +111,13 @@ async function expireOldCopies(
   if (misdated !== undefined) await rename(misdated.path, copyPath(paths, 'old', clock.nowMs()))
   const expired = copies.filter(({ atMs }) => clock.nowMs() - atMs >= oldCopyKeptMs)
   const { catalog, observed } = view()
-  const isSafe = volumesNamed(catalog, name).every(
-    ({ id, home }) =>
-      home === null ||
-      (isPresent(presenceOf(observed, home)) &&
-        observed.volumes.get(home)?.get(name)?.marker?.id === id),
-  )
+  const isSafe = volumesNamed(catalog, name).every((volume) => {
+    const { id, home } = volume
+    if (home === null) return true
+    const record = observed.volumes.get(home)?.get(name)
+    const hasData = record?.marker?.id === id && findDataFault(volume, record) === null
+    return hasData && isPresent(presenceOf(observed, home))
+  })
   if (!isSafe) return false
   for (const { path } of expired) {
     await removeTree(path, signal)
@@ -123,6 +133,8 @@ async function removeIfEmpty(
 ): Promise<void> {
   if ((await readdir(paths.directory)).length > 1 || (await hasEntries(paths.data))) return
   if (volumesNamed(view().catalog, name).some(({ home }) => home === self)) return
+  // The operator's mount point or link is there for the next move.
+  if (await isFixedFolder(paths)) return
   // The engine keeps it if a container refers to it.
   await engine.remove(name).catch(() => {})
 }

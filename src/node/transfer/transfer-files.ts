@@ -1,9 +1,28 @@
 // The files of transfers in a volume's directory: the destination's state, and copies that were set aside.
-import { mkdir, opendir, readdir, readFile, rename, rmdir, unlink } from 'node:fs/promises'
+import { opendir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { isRealFolder, replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
+import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
+
+const undoSchema = z.object({
+  /** The former content of `meshd.json`. */
+  marker: z
+    .object({
+      marker: z.object({ id: z.string(), epoch: z.number() }),
+      secret: z.string().nullable(),
+      folder: z.string().optional(),
+      isUnconfirmed: z.literal(true).optional(),
+    })
+    .nullable(),
+  /** The name under which the former data lies in the volume's directory, once it is set aside. */
+  aside: z.string(),
+  /** The folder whose content is replaced, if `_data` is not renamed. */
+  fixed: z.object({ path: z.string(), identity: z.string().nullable() }).optional(),
+})
+
+/** What is needed to undo an installation. */
+export type UndoRecord = z.infer<typeof undoSchema>
 
 const stateSchema = z.object({
   transferId: z.string(),
@@ -14,8 +33,10 @@ const stateSchema = z.object({
   index: z.number(),
   /** The epoch that the transfer begins. */
   epoch: z.number(),
-  /** `copied`: `incoming` is on the disk. `installing`: if it is missing, it has become `_data`. */
-  step: z.enum(['copying', 'copied', 'installing']),
+  /** `copied`: `incoming` is on the disk. `installed`: all volumes of the transfer have their new data. */
+  step: z.enum(['copying', 'copied', 'installing', 'installed']),
+  /** From the step `installing` on. Version 0.6 wrote none. */
+  undo: undoSchema.optional(),
 })
 
 /** The content of `transfer.json`, by which the destination continues or cleans up after a restart. */
@@ -33,32 +54,12 @@ export async function readState(paths: VolumePaths): Promise<DestinationState | 
 export const writeState = (paths: VolumePaths, state: DestinationState): Promise<void> =>
   replaceFile(statePath(paths), JSON.stringify(state))
 
-/** The path of a copy that is set aside at this time. */
+/** The path of a copy that is set aside at this time. An `old` one expires, and a `kept` one does not. */
 export const copyPath = ({ directory }: VolumePaths, kind: 'old' | 'kept', atMs: number): string =>
   join(directory, `${kind}-${new Date(atMs).toISOString().replaceAll(':', '')}`)
 
-/**
- * Leaves an empty `_data`. What it held is renamed, so that no container can mount it.
- *
- * @param kind - An `old` copy expires. A `kept` one stays until an operator removes it.
- * @returns The new path, or null if there was no data.
- */
-export async function setAside(
-  paths: VolumePaths,
-  kind: 'old' | 'kept',
-  nowMs: number,
-): Promise<string | null> {
-  const path = (await hasEntries(paths.data)) ? copyPath(paths, kind, nowMs) : null
-  if (path !== null) await rename(paths.data, path)
-  await mkdir(paths.data, { recursive: true })
-  return path
-}
-
-/** Renames `incoming` to `_data`, which must be an empty folder, or an operator's link to one. */
-export async function installIncoming(paths: VolumePaths): Promise<void> {
-  await ((await isRealFolder(paths.data)) ? rmdir : unlink)(paths.data)
-  await rename(paths.incoming, paths.data)
-}
+/** Holds a former `_data` that had no data, for as long as an undo may need it. */
+export const outgoingPath = ({ directory }: VolumePaths): string => join(directory, 'outgoing')
 
 /** Lists the `old` copies, with the time at which each was set aside. */
 export async function listOldCopies({

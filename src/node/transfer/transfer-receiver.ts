@@ -4,6 +4,7 @@ import { describeFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import { transferRecordKey, type TransferRecord } from '#model/observed.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
@@ -25,6 +26,9 @@ interface Job {
   readonly ended: AbortController
   record: TransferRecord
   publishedAtMs: number
+  readonly startedAtMs: number
+  /** When its record last changed. */
+  progressAtMs: number
   /** Resolves once nothing writes for this job any more. */
   done: Promise<void>
 }
@@ -34,6 +38,8 @@ const maxCopies = 2
 const progressPeriodMs = 500
 const sweepPeriodMs = 10 * 60_000
 const sweepRetryMs = 5000
+/** A transfer fails without progress for this long, or for as long as it has run before. */
+const minStallMs = 30 * 60_000
 const maxErrorLength = 600
 const anonymousName = /^[0-9a-f]{64}$/
 
@@ -68,6 +74,7 @@ export class TransferReceiver implements AsyncDisposable {
     )
     this.#scope.defer(
       deps.clock.every(sweepRetryMs, () => {
+        this.#failStalled()
         if (deps.clock.monotonicMs() >= this.#listingDueMs) void this.#sweeps.run()
       }),
     )
@@ -104,6 +111,19 @@ export class TransferReceiver implements AsyncDisposable {
     }
   }
 
+  /** The leader limits the phases in which tasks are stopped. It then ends the job with its transfer. */
+  #failStalled(): void {
+    const { view, clock } = this.#deps
+    for (const [id, job] of this.#jobs) {
+      const idleMs = clock.monotonicMs() - job.progressAtMs
+      if (idleMs < Math.max(minStallMs, job.progressAtMs - job.startedAtMs)) continue
+      const running = transfersOf(view().catalog).find(({ transfer }) => transfer.Id === id)
+      if (running?.transfer.Phase !== 'copying') continue
+      const error = `it has made no progress for ${Math.floor(idleMs / 60_000)} minutes`
+      this.#report(id, job, { stage: 'failed', error })
+    }
+  }
+
   #isBusy(name: string): boolean {
     return this.#sweeping === name || this.#unswept.has(name) || this.#hasJob(name)
   }
@@ -118,6 +138,8 @@ export class TransferReceiver implements AsyncDisposable {
       ended: new AbortController(),
       record: { stage: 'preparing', copiedBytes: 0, totalBytes: 0, error: '' },
       publishedAtMs: -Infinity,
+      startedAtMs: this.#deps.clock.monotonicMs(),
+      progressAtMs: this.#deps.clock.monotonicMs(),
       done: Promise.resolve(),
     }
     this.#jobs.set(transfer.Id, job)
@@ -135,7 +157,10 @@ export class TransferReceiver implements AsyncDisposable {
 
   #report(id: string, job: Job, change: Partial<TransferRecord>): void {
     const { clock, publish } = this.#deps
+    // The leader may have acted on a failure already.
+    if (job.record.stage === 'failed') return
     const record = { ...job.record, ...change }
+    if (!jsonEqual(record, job.record)) job.progressAtMs = clock.monotonicMs()
     job.record = { ...record, error: truncateProblem(record.error, maxErrorLength) }
     const isProgress = change.stage === undefined && change.error === undefined
     if (isProgress && clock.monotonicMs() - job.publishedAtMs < progressPeriodMs) return
@@ -163,7 +188,7 @@ export class TransferReceiver implements AsyncDisposable {
       this.#listingDueMs = clock.monotonicMs() + sweepPeriodMs
       const entries = await readdir(`${dataRoot}/volumes`, { withFileTypes: true }).catch(() => [])
       for (const entry of entries)
-        if (entry.isDirectory() && !anonymousName.test(entry.name)) this.#unswept.add(entry.name)
+        if (!entry.isFile() && !anonymousName.test(entry.name)) this.#unswept.add(entry.name)
     }
     for (const name of this.#unswept) {
       this.#unswept.delete(name)

@@ -5,7 +5,7 @@ import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
-import { volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { findDataFault, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
 import {
@@ -19,7 +19,8 @@ import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import type { StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
-import { readMarker, volumePaths } from '../volumes/volume-files.ts'
+import { volumePaths } from '../volumes/volume-files.ts'
+import { readFolder } from '../volumes/volume-folder.ts'
 import {
   transferService,
   type descriptionSchema,
@@ -150,11 +151,11 @@ export class TransferSender implements Disposable {
     return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
   }
 
-  /** A volume that was deleted and created again must not become the valid copy elsewhere. */
-  async #validFolder({ id, name, epoch }: VolumeView): Promise<string> {
+  /** A volume that was created again, or whose disk is not mounted, must not become the valid copy elsewhere. */
+  async #validFolder(volume: VolumeView): Promise<string> {
+    const { name } = volume
     const paths = volumePaths(await this.#context.engine.dataRoot(), name)
-    const marker = await readMarker(paths)
-    if (marker?.id === id && marker.epoch >= epoch) return paths.data
+    if (findDataFault(volume, (await readFolder(paths)).record) === null) return paths.data
     throw copyFault(`the data of volume ${name} is missing`, `meshctl volume inspect ${name}`)
   }
 

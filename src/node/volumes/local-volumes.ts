@@ -1,5 +1,5 @@
 // Reads and marks this node's volumes, through the engine and in its data root.
-import { access, constants, mkdir, opendir, readFile, realpath, rename } from 'node:fs/promises'
+import { access, constants, realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -9,8 +9,16 @@ import { storageOfDriver } from '#model/volumes/mounts.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { EngineVolumes } from '../containers/engine-volumes.ts'
-import { isOnSharedFileSystem } from './mount-table.ts'
-import { readMarkerFile, volumePaths, writeMarker, type VolumePaths } from './volume-files.ts'
+import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'
+import { setAside } from './set-aside.ts'
+import {
+  readMarkerFile,
+  volumePaths,
+  writeMarker,
+  writeMarkerFile,
+  type MarkerFile,
+} from './volume-files.ts'
+import { hasData, identifyData, readFolder } from './volume-folder.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
 export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
@@ -20,12 +28,14 @@ export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
   look(name: string, device?: string): Promise<VolumeRecord>
   /** Writes the marker, with a new secret. */
   mark(name: string, marker: VolumeMarker): Promise<void>
+  /** Notes in the marker of a valid copy which folder has the data, and that its transfer has succeeded. */
+  confirm(name: string, record: VolumeRecord): Promise<void>
   /**
-   * Renames `_data` to `suffix` beside it, and leaves an empty directory.
+   * Moves the data to `suffix` beside `_data`, and leaves an empty directory.
    *
    * @throws MeshError `engine/refused` while a container uses the volume.
    */
-  setAside(name: string, suffix: string): Promise<void>
+  setAside(name: string, suffix: string, signal: AbortSignal): Promise<void>
 }
 
 const maxCachedProofs = 1000
@@ -65,35 +75,40 @@ export class DiskVolumes implements LocalVolumes {
     if (await isShared(device?.startsWith('/') ? device : paths.data, root)) return shared
     const opaque = (await isWritable(dirname(paths.directory))) ? null : { isOpaque: true as const }
     if (!exists)
-      return { exists, hasData: device !== undefined && (await hasEntries(device)), ...opaque }
+      return { exists, hasData: device !== undefined && (await hasData(device)), ...opaque }
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
-    const marked = await this.#readMarker(paths)
-    const hasData = await hasEntries(device ?? paths.data)
-    return { exists, hasData, ...marked, ...options }
+    const { record, file } = await readFolder(paths, device)
+    return { ...record, ...this.#prove(file), ...options }
   }
 
-  async #readMarker(paths: VolumePaths): Promise<Pick<VolumeRecord, 'marker' | 'proof'>> {
-    const file = await readMarkerFile(paths)
-    if (file === null) return {}
+  #prove(file: MarkerFile | null): Pick<VolumeRecord, 'proof'> {
+    if (!file?.secret) return {}
     const { marker, secret } = file
-    if (secret === null) return { marker }
     const content = JSON.stringify(file)
     const proof = this.#proofs.get(content) ?? proveMarker(this.#node, marker, secret)
     this.#proofs.set(content, proof)
-    return { marker, proof }
+    return { proof }
   }
 
   async mark(name: string, marker: VolumeMarker): Promise<void> {
     await writeMarker(volumePaths(await this.#engine.dataRoot(), name), marker)
   }
 
-  async setAside(name: string, suffix: string): Promise<void> {
+  async confirm(name: string, { device }: VolumeRecord): Promise<void> {
+    const paths = volumePaths(await this.#engine.dataRoot(), name)
+    const file = await readMarkerFile(paths)
+    if (file === null) return
+    const folder = (await identifyData(device ?? paths.data, file.folder)) ?? file.folder
+    if (folder === file.folder && file.isUnconfirmed !== true) return
+    await writeMarkerFile(paths, { marker: file.marker, secret: file.secret, folder })
+  }
+
+  async setAside(name: string, suffix: string, signal: AbortSignal): Promise<void> {
     if ((await this.#engine.usersOf([name])).length > 0)
       throw engineFault('engine/refused', 'a running container still uses it')
-    const { directory, data } = volumePaths(await this.#engine.dataRoot(), name)
-    await rename(data, join(directory, suffix))
-    await mkdir(data, { mode: 0o755 })
+    const paths = volumePaths(await this.#engine.dataRoot(), name)
+    await setAside(paths, join(paths.directory, suffix), signal)
   }
 }
 
@@ -102,7 +117,7 @@ export class DiskVolumes implements LocalVolumes {
  * data root belongs to one engine, so its volumes are not shared even if it lies on such a system.
  */
 async function isShared(path: string, dataRoot: string): Promise<boolean> {
-  const table = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
+  const table = await readMountTable()
   if (path.startsWith(`${dataRoot}/`) && isOnSharedFileSystem(table, dataRoot)) return false
   if (isOnSharedFileSystem(table, path)) return true
   return isOnSharedFileSystem(table, await realpath(path).catch(() => path))
@@ -113,13 +128,3 @@ const isWritable = (path: string): Promise<boolean> =>
     () => true,
     () => false,
   )
-
-/** What cannot be listed, such as a block device, counts as having data. */
-async function hasEntries(path: string): Promise<boolean> {
-  try {
-    for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
-    return false
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code !== 'ENOENT'
-  }
-}

@@ -1,10 +1,19 @@
 // Finds the file system of a path in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
+import { readFile } from 'node:fs/promises'
 import { parseMountInfo } from '#model/formats/mount-info.ts'
 
 const networkTypes =
   /^(?:nfs4?|cifs|smb3|ceph|glusterfs|lustre|gfs2|ocfs2|afs|beegfs|gpfs|pvfs2|fuse(?:\..+)?)$/
 /** FUSE file systems that combine local disks. */
 const localFuseTypes: ReadonlySet<string> = new Set(['fuse.fuse-overlayfs', 'fuse.mergerfs'])
+
+/** Returns the mounts that this process sees, or none if they cannot be read. */
+export const readMountTable = (): Promise<string> =>
+  readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
+
+/** @param path - Absolute, and without links. Its device number would not show a bind mount. */
+export const isMountPoint = (mountInfo: string, path: string): boolean =>
+  parseMountInfo(mountInfo).some(({ point }) => point === path)
 
 /** Whether an absolute path lies on a file system that other machines can mount too. */
 export function isOnSharedFileSystem(mountInfo: string, path: string): boolean {

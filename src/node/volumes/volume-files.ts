@@ -25,9 +25,13 @@ export function volumePaths(dataRoot: string, name: string): VolumePaths {
 }
 
 /** The content of `meshd.json`. The secret never leaves the node; version 0.6 wrote none. */
-interface MarkerFile {
+export interface MarkerFile {
   readonly marker: VolumeMarker
   readonly secret: string | null
+  /** The identity of the folder in which the data was last seen; see `identifyFolder`. */
+  readonly folder?: string | undefined
+  /** See `VolumeRecord.isUnconfirmed`. */
+  readonly isUnconfirmed?: true | undefined
 }
 
 /**
@@ -37,10 +41,16 @@ interface MarkerFile {
  */
 export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | null> {
   try {
-    const { id, epoch, secret } = parseJsonObject(await readFile(paths.marker, 'utf8')) ?? {}
+    const { id, epoch, secret, folder, isUnconfirmed } =
+      parseJsonObject(await readFile(paths.marker, 'utf8')) ?? {}
     if (typeof id !== 'string' || typeof epoch !== 'number') return null
     const isValid = typeof secret === 'string' && markerKeyPattern.test(secret)
-    return { marker: { id, epoch }, secret: isValid ? secret : null }
+    return {
+      marker: { id, epoch },
+      secret: isValid ? secret : null,
+      folder: typeof folder === 'string' ? folder : undefined,
+      isUnconfirmed: isUnconfirmed === true || undefined,
+    }
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
     throw error
@@ -51,9 +61,19 @@ export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | n
 export const readMarker = async (paths: VolumePaths): Promise<VolumeMarker | null> =>
   (await readMarkerFile(paths))?.marker ?? null
 
-/** Replaces the marker atomically, with a new secret. It survives a power cut once this resolves. */
-export const writeMarker = (paths: VolumePaths, { id, epoch }: VolumeMarker): Promise<void> =>
-  replaceFile(paths.marker, JSON.stringify({ id, epoch, secret: generateMarkerSecret() }))
+/** Replaces the marker atomically. It survives a power cut once this resolves. */
+export const writeMarkerFile = (
+  paths: VolumePaths,
+  { marker, ...more }: MarkerFile,
+): Promise<void> =>
+  replaceFile(paths.marker, JSON.stringify({ id: marker.id, epoch: marker.epoch, ...more }))
+
+/** Like `writeMarkerFile`, with a new secret. */
+export const writeMarker = (
+  paths: VolumePaths,
+  marker: VolumeMarker,
+  more: Pick<MarkerFile, 'folder' | 'isUnconfirmed'> = {},
+): Promise<void> => writeMarkerFile(paths, { marker, secret: generateMarkerSecret(), ...more })
 
 /** Whether a path is a folder itself, and not a link to one. False if it cannot be examined. */
 export const isRealFolder = (path: string): Promise<boolean> =>

@@ -39,6 +39,8 @@ const scanPeriodMs = 30_000
 /** A node without volumes scans only for a lost event of the engine. */
 const emptyScanPeriodMs = 300_000
 const retryMs = 2_000
+/** After a task has found a volume empty, it is inspected this many times more to see its first data. */
+const maxFirstLooks = 15
 /** A scan continues after this time without a volume whose disk does not respond. */
 const maxInspectionWaitMs = 2_000
 /** Records of volumes that the catalog does not know. Tasks need the rest of a node's records. */
@@ -55,6 +57,8 @@ export class VolumeKeeper implements TaskVolumes {
   readonly #running = new Map<string, Promise<Inspection>>()
   readonly #queued = new Set<string>()
   readonly #errors = new Map<string, string>()
+  /** By name: how many more times a volume without an error is inspected, `retryMs` apart. */
+  readonly #looksLeft = new Map<string, number>()
   readonly #closed = new AbortController()
   /** Null until the catalog is current. A saved one could name a setup that has long ended. */
   #known: readonly StoredObject[] | null = null
@@ -103,8 +107,10 @@ export class VolumeKeeper implements TaskVolumes {
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
       if (fault !== null) return { kind: 'wait', reason: withRemedy(fault.text, fault.hint) }
+      if (!result.record.hasData) this.#looksLeft.set(volume.name, maxFirstLooks)
       isEmpty ||= !result.record.hasData
     }
+    void this.#inspectAgain()
     const check = this.check(task)
     return check.kind === 'ready' ? { kind: 'ready', isEmpty } : check
   }
@@ -159,13 +165,19 @@ export class VolumeKeeper implements TaskVolumes {
     }
   }
 
-  async #retryFailed(): Promise<void> {
-    if (this.#isRetryDue || this.#errors.size === 0) return
+  async #inspectAgain(): Promise<void> {
+    if (this.#isRetryDue || this.#errors.size + this.#looksLeft.size === 0) return
     const { signal } = this.#closed
     this.#isRetryDue = true
     await sleep(this.#deps.clock, retryMs, signal)
     this.#isRetryDue = false
-    if (!signal.aborted) for (const name of this.#errors.keys()) this.refresh(name)
+    if (signal.aborted) return
+    for (const name of this.#errors.keys()) this.refresh(name)
+    for (const [name, count] of this.#looksLeft) {
+      if (count > 1) this.#looksLeft.set(name, count - 1)
+      else this.#looksLeft.delete(name)
+      this.refresh(name)
+    }
   }
 
   /** @param mount - Allows the volume to be created, if its setup is pending. */
@@ -176,7 +188,7 @@ export class VolumeKeeper implements TaskVolumes {
       this.#queued.delete(name)
       const result = await this.#inspect(name, mount)
       if (this.#running.get(name) === inspection) this.#running.delete(name)
-      void this.#retryFailed()
+      void this.#inspectAgain()
       return result
     })
     this.#running.set(name, inspection)
@@ -193,7 +205,10 @@ export class VolumeKeeper implements TaskVolumes {
       let record = await volumes.look(name, surveyed[0]?.body.Device)
       if (own !== undefined && own.body.Transfer === undefined) {
         if (own.body.Setup !== undefined) record = await this.#setUp(own, record, mount)
-        record = await this.#addSecret(own, record)
+        record = await this.#confirm(own, await this.#addSecret(own, record))
+        // No event tells that a disk has been mounted.
+        if (record.isOtherFolder === true) this.#looksLeft.set(name, 1)
+        else if (record.hasData) this.#looksLeft.delete(name)
       }
       this.#errors.delete(name)
       const surveys = surveyed.map(({ id }) => id)
@@ -222,14 +237,18 @@ export class VolumeKeeper implements TaskVolumes {
       await volumes.create(mount)
       record = await volumes.look(name)
     }
-    const isMarked = record.marker?.id === id && record.marker.epoch === epoch
+    const { marker, isUnconfirmed = false } = record
+    const isMarked = marker?.id === id && marker.epoch === epoch && !isUnconfirmed
     if (!record.exists || record.isShared === true || isMarked) return record
     if (record.isOpaque === true) return record
     // The directory of `o=bind` belongs to the operator, so it is never renamed.
-    if (body.Setup === 'empty' && record.hasData && record.device === undefined) {
+    if (body.Setup === 'empty' && record.device === undefined) {
       const directory = `replaced-${clock.nowMs()}`
-      await volumes.setAside(name, directory)
-      log.warn({ volume: name, directory }, 'set the data of a volume aside, to start empty')
+      // Without data, this only replaces a link whose disk is gone.
+      if (record.hasData || record.isOtherFolder)
+        await volumes.setAside(name, directory, this.#closed.signal)
+      if (record.hasData)
+        log.warn({ volume: name, directory }, 'set the data of a volume aside, to start empty')
     }
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')
@@ -246,6 +265,22 @@ export class VolumeKeeper implements TaskVolumes {
       return await volumes.look(name)
     } catch (cause) {
       log.warn({ volume: name, reason: describeFault(cause) }, 'cannot add a secret to a marker')
+      return record
+    }
+  }
+
+  /** Tasks do not need the note, so a failure, as on a full disk, only waits for a scan. */
+  async #confirm(volume: VolumeView, record: VolumeRecord): Promise<VolumeRecord> {
+    const { volumes, log } = this.#deps
+    const { name, body } = volume
+    const { isUnconfirmed, ...confirmed } = record
+    const isValid = record.marker !== undefined && findDataFault(volume, record) === null
+    if (!isValid || body.Setup !== undefined || !(record.hasData || isUnconfirmed)) return record
+    try {
+      await volumes.confirm(name, record)
+      return confirmed
+    } catch (cause) {
+      log.warn({ volume: name, reason: describeFault(cause) }, 'cannot update a marker')
       return record
     }
   }

@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { readFile, rename, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
@@ -53,6 +56,41 @@ export const volumeScenarios: readonly Scenario[] = [
 
       await removeServices(fixture, 'ledger')
       await ok(first, 'volume', 'rm', 'ledger')
+    },
+  },
+  {
+    name: 'a task waits for the disk that its volume links to, and a renamed service for its predecessor',
+    longReason: 'rule-tested-in-ci',
+    only: 'docker',
+    async run(fixture) {
+      const [first] = fixture.machines
+      const flags = ['--mount', 'source=linked,target=/data', '--stop-signal', 'SIGTERM']
+      await createService(fixture, 'former', flags, writer)
+      const { engine } = (await waitForSingleTask(fixture, 'former')).machine
+      const directory = engine?.volumeDir('linked') ?? assert.fail()
+      await createService(fixture, 'renamed', flags, writer)
+      await waitForPs(fixture, 'renamed', /former already writes to volume linked/)
+      await waitFor('the home has seen the data', async () =>
+        (await readFile(join(directory, 'meshd.json'), 'utf8')).includes('folder'),
+      )
+
+      const data = join(directory, '_data')
+      const disk = join(fixture.dir, 'linked-disk')
+      await rename(data, `${disk}.away`)
+      await symlink(disk, data)
+      await removeServices(fixture, 'former')
+      await waitForPs(fixture, 'renamed', /volume linked is empty.*mount its disk/)
+      await rename(`${disk}.away`, disk)
+      const readLog = (): Promise<string> => readFile(join(disk, 'log'), 'utf8')
+      await waitFor(
+        'it starts on the data',
+        async () => (await readLog()) === 'start\nend\nstart\n',
+      )
+
+      await removeServices(fixture, 'renamed')
+      await ok(first, 'volume', 'rm', 'linked')
+      await assert.rejects(engine?.docker('volume', 'inspect', 'linked') ?? assert.fail())
+      assert.match(await readLog(), /^start/)
     },
   },
 ]

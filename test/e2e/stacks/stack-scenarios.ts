@@ -164,7 +164,12 @@ const example: Scenario = {
     await ok(n1, 'stack', 'rm', 'notes')
     await assertStackIsGone(fixture, 'notes')
     await waitForNoContainers(fixture, ...exampleServices)
-    await docker('volume', 'rm', 'notes_data')
+    const dataHome = await homeOf('notes_data')
+    await dockerOn(fixture.machines.find(({ name }) => name === dataHome) ?? n1)(
+      'volume',
+      'rm',
+      'notes_data',
+    )
     await ok(n3, 'volume', 'rm', 'notes_backups')
     await waitFor(
       'no node has the volumes',

@@ -1,8 +1,9 @@
 // Two nodes' drivers with real rsync and real folders. The test takes the place of the leader.
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync, linkSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
-import { renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { lstatSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +14,13 @@ import { toJson } from '#model/catalog-object.ts'
 import type { TransferRecord } from '#model/observed.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
-import { updateVolume, volumesOf, type Volume, type VolumeView } from '#model/volumes/volume.ts'
+import {
+  findDataFault,
+  updateVolume,
+  volumesOf,
+  type Volume,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
 import { sweepVolume } from '#node/transfer/sweep.ts'
 import type { TransferContext } from '#node/transfer/transfer-context.ts'
@@ -21,6 +28,7 @@ import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import { TransferReceiver } from '#node/transfer/transfer-receiver.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import { readMarker, volumePaths, writeMarker } from '#node/volumes/volume-files.ts'
+import { identifyFolder, readFolder } from '#node/volumes/volume-folder.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -173,6 +181,22 @@ class Pair implements AsyncDisposable {
     return record()?.error ?? ''
   }
 
+  /** Why no task could start on the data of the home now. */
+  async fault(): Promise<string | undefined> {
+    return findDataFault(this.volume, (await readFolder(this.paths('a'))).record)?.kind
+  }
+
+  /** Gives `_data` a small disk of its own, with the same content. */
+  mountDisk(node: string, size = '4m'): void {
+    const { data } = this.paths(node)
+    mkdirSync(data, { recursive: true })
+    const isFilled = existsSync(join(data, 'file'))
+    rmSync(join(data, 'file'), { force: true })
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', data])
+    this.#scope.defer(() => void execFileSync('umount', [data]))
+    if (isFilled) writeFileSync(join(data, 'file'), 'first')
+  }
+
   complete(): void {
     this.write(completeTransfer(this.cluster.catalog, this.volume.body, this.transfer, ''))
   }
@@ -235,7 +259,14 @@ test('a move copies exactly, keeps the old copy for a week, and can go back', as
   assert.deepEqual([pair.read('a', '_data'), pair.read('a', 'old')], ['later', 'first'])
   pair.complete()
   await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
-  pair.cluster.volumes.set(idOf('a'), new Map([['data', record]]))
+  const report = (more: object): unknown =>
+    pair.cluster.volumes.set(
+      idOf('a'),
+      new Map([['data', { ...record, marker: { id: 'v', epoch: 3 }, ...more }]]),
+    )
+  report({ hasData: false, isOtherFolder: true })
+  assert.deepEqual(await sweepAfter(8), ['_data', 'meshd.json', 'old'], 'its disk is missing')
+  report({})
   assert.deepEqual(await sweepAfter(8), ['_data', 'meshd.json'])
 })
 
@@ -417,5 +448,94 @@ test("an operator's links in place of _data do not hinder a move", async () => {
   await pair.reach('copied')
   pair.enter('stopping')
   await pair.reach('installed')
-  assert.equal(pair.read('b', '_data'), 'first')
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'old'])
+  await pair.expectEntries('b', ['_data', 'meshd.json'])
+  assert.deepEqual([pair.read('b', '_data'), pair.read('a', 'old')], ['first', 'first'])
+  assert.deepEqual(readdirSync(pair.paths('a').data), [])
+  for (const node of ['a', 'b']) assert.ok(lstatSync(pair.paths(node).data).isSymbolicLink())
+})
+
+/** Runs a restore on the home up to the point at which the data is replaced. */
+async function beginInstall(pair: Pair, meanwhile = (): void => {}): Promise<void> {
+  pair.begin('a', { Cause: 'restore', Source: backup })
+  await pair.reach('copied')
+  meanwhile()
+  pair.enter('installing')
+}
+
+for (const kind of ['folder', 'mount point']) {
+  test(`a restore into a ${kind} is undone if the leader has given up, and otherwise keeps the former data`, async () => {
+    await using pair = await Pair.start()
+    if (kind === 'mount point') pair.mountDisk('a')
+    const { data } = pair.paths('a')
+    buildTree(data)
+    const tree = describeTree(data)
+    const identity = await identifyFolder(data)
+    await beginInstall(pair)
+    await pair.reach('installed')
+    assert.equal(await pair.fault(), 'incomplete')
+    pair.abort()
+    await pair.expectEntries('a', ['_data', 'meshd.json'])
+    await waitFor('tasks may start', async () => (await pair.fault()) === undefined)
+    assert.deepEqual([describeTree(data), await identifyFolder(data)], [tree, identity])
+
+    await beginInstall(pair)
+    await pair.reach('installed')
+    pair.complete()
+    await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
+    assert.deepEqual([readdirSync(data), await pair.fault()], [['file'], undefined])
+    assert.deepEqual([pair.read('a', '_data'), pair.read('a', 'old')], ['restored', 'first'])
+  })
+}
+
+test('a restore that does not fit its disk fails before the stop, or undoes itself', async () => {
+  await using pair = await Pair.start()
+  pair.mountDisk('a')
+  const small = pair.fill
+  pair.fill = (folder) => writeFileSync(join(folder, 'large'), randomBytes(5 << 20))
+  pair.begin('a', { Cause: 'restore', Source: backup })
+  assert.match(await pair.reach('failed'), /too little space/)
+  pair.abort()
+  const large = pair.fill
+  pair.fill = small
+  await beginInstall(pair, () => large(pair.paths('a').incoming))
+  assert.match(await pair.reach('failed'), /No space left/)
+  assert.deepEqual(readdirSync(pair.paths('a').data), ['file'])
+  assert.deepEqual([pair.read('a', '_data'), await pair.fault()], ['first', undefined])
+})
+
+test('an undo waits for the disk that the restore has changed, and touches no other', async () => {
+  await using pair = await Pair.start()
+  const { data } = pair.paths('a')
+  replaceByLink(data)
+  await beginInstall(pair)
+  await pair.reach('installed')
+  renameSync(`${data}.outside`, `${data}.away`)
+  mkdirSync(`${data}.outside`)
+  writeFileSync(join(data, 'file'), 'foreign')
+  pair.abort()
+  assert.equal(await sweepVolume(pair.context('a'), 'data', pair.paths('a'), signal), false)
+  assert.deepEqual([pair.read('a', '_data'), await pair.fault()], ['foreign', 'incomplete'])
+  rmSync(`${data}.outside`, { recursive: true })
+  renameSync(`${data}.away`, `${data}.outside`)
+  await pair.restart('a')
+  await waitFor('tasks may start', async () => (await pair.fault()) === undefined)
+  assert.equal(pair.read('a', '_data'), 'first')
+})
+
+test('an empty folder in place of the data is not moved', async () => {
+  await using pair = await Pair.start()
+  await writeMarker(pair.paths('a'), { id: 'v', epoch: 1 }, { folder: 'of another disk' })
+  rmSync(join(pair.paths('a').data, 'file'))
+  pair.begin('b')
+  assert.match(await pair.reach('failed'), /the data of volume data is missing/)
+})
+
+test('a transfer without progress fails', async () => {
+  await using pair = await Pair.start()
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.elapsedMs = 31 * 60_000
+  assert.match(await pair.reach('failed'), /no progress for 31 minutes/)
 })

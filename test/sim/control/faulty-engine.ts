@@ -60,11 +60,22 @@ export class FaultyEngine {
 
   /** Like `docker rm -f` of the containers that have a volume, and then `docker volume rm`. */
   pruneVolume(name: string): void {
+    this.#removeUsers(name)
+    this.disk.remove(name)
+  }
+
+  /** Like a reboot after which the disk of a volume is mounted late. */
+  unmountVolume(name: string, forMs: number): void {
+    this.#removeUsers(name)
+    this.disk.unmount(name)
+    this.#deps.clock.after(forMs, () => this.disk.mount(name))
+  }
+
+  #removeUsers(name: string): void {
     const users = [...this.#fake.containers.values()].filter(({ request }) =>
       request.settings.Mounts?.some(({ Source }) => Source === name),
     )
     for (const { state } of users) this.removeByHand(state.id)
-    this.disk.remove(name)
   }
 
   /** Opens the connection of one daemon incarnation. */
@@ -178,6 +189,7 @@ export class EngineSession implements ContainerEngine {
       look: (name) => this.#call(() => disk.look(name)),
       create: (mount) => this.#call(() => disk.create(mount)),
       mark: (name, marker) => this.#call(() => disk.mark(name, marker)),
+      confirm: (name) => this.#call(() => disk.confirm(name)),
       setAside: (name) => this.#call(() => disk.setAside(name)),
       watch: (listener) => disk.watch((name) => void (this.#isStopped || listener(name))),
     }

@@ -9,7 +9,14 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { groupOf, startTransfer } from '#model/volumes/transfer-groups.ts'
 import { adoptedVolume, updateVolume, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
-import { createNetwork, createService, specs, updateNode, updateService } from './services.ts'
+import {
+  createNetwork,
+  createService,
+  renamedSpecs,
+  specs,
+  updateNode,
+  updateService,
+} from './services.ts'
 import type { ControlWorld } from './world.ts'
 
 const images = ['good-1', 'good-2', 'good-3', 'slow-1', 'crash-1', 'missing-1']
@@ -26,6 +33,8 @@ const actions = [
   'adopt',
   'prune',
   'redeploy',
+  'rename',
+  'unmount',
   'move',
   'move',
 ] as const
@@ -62,7 +71,7 @@ export class Operator {
   start(): void {
     this.#write(createNetwork, { kind: 'create', object: targetObject(target) })
     this.#world.clock.every(backupPeriodMs, () => this.#requestBackup())
-    for (const spec of specs) this.#create(spec)
+    for (const spec of [...specs, ...renamedSpecs]) this.#create(spec)
     this.#scheduleNext()
   }
 
@@ -78,6 +87,7 @@ export class Operator {
     for (const volume of volumesOf(this.#world.log.catalog)) {
       if (this.#pruned.has(volume.name)) this.#adopt(volume)
     }
+    if (renamedSpecs.every(({ Name }) => this.#service(Name))) this.#rename()
     for (const spec of specs) {
       const last = withImage(spec, spec.Name === 'batch' ? 'once-9' : 'good-9')
       const object = this.#service(spec.Name)
@@ -126,6 +136,10 @@ export class Operator {
         return this.#withVolume((volume) => this.#prune(volume))
       case 'move':
         return this.#withVolume((volume) => this.#move(volume))
+      case 'unmount':
+        return this.#withVolume((volume) => this.#unmount(volume))
+      case 'rename':
+        return this.#rename()
       case 'redeploy':
         return this.#redeploy(this.#world.pick(specs.filter(hasMounts)))
       default:
@@ -177,6 +191,21 @@ export class Operator {
   #prune({ name }: VolumeView): void {
     this.#pruned.add(name)
     for (const { engine } of this.#world.machines) engine.pruneVolume(name)
+  }
+
+  /** Only a folder in which the home has seen data is protected. */
+  #unmount({ name, home }: VolumeView): void {
+    const { machines, random } = this.#world
+    const engine = machines.find(({ id }) => id === home)?.engine
+    if (engine?.disk.isConfirmed(name)) engine.unmountVolume(name, 3000 + random.below(20_000))
+  }
+
+  /** Deploys the other name without `--prune`, or removes one if both exist. */
+  #rename(): void {
+    const missing = renamedSpecs.find(({ Name }) => this.#service(Name) === undefined)
+    if (missing !== undefined) return this.#create(missing)
+    const ref = this.#service(this.#world.pick(renamedSpecs).Name)
+    if (ref !== undefined) this.#write({ kind: 'delete', ref, ifVersion: null })
   }
 
   /** Like `stack rm` and `stack deploy` without a pause: the old containers are still stopping. */

@@ -105,6 +105,11 @@ export const specs: readonly ServiceSpec[] = [
   withVolume('shards', 'shard-{{.Task.Slot}}', 2),
 ]
 
+/** One service under its former and its new name. Only one of them may write at a time. */
+export const renamedSpecs: readonly ServiceSpec[] = ['ledger', 'journal'].map((name) =>
+  withVolume(name, 'ledger', 1),
+)
+
 /** The change with which the API creates a service. */
 export function createService(id: string, spec: ServiceSpec, index: number): Change {
   const body: Service = {

@@ -10,7 +10,7 @@ import {
   transfersOf,
   type RunningTransfer,
 } from '#model/volumes/transfer-groups.ts'
-import { volumeById, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
+import { findDataFault, volumeById, volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import type { FaultyEngine } from './faulty-engine.ts'
 
 /** One run of a daemon. */
@@ -99,10 +99,9 @@ class SimulatedTransfers {
     while (!isBroken() && !volumes.every(isStopped)) await sleep(clock, periodMs)
     if (isBroken() || volumes.some((it) => isInUse(source.engine, it))) return 'no final copy'
     const copies = volumes.map(({ name }) => ({ ...source.engine.disk.volumes.get(name) }))
-    const isValid = volumes.every(({ id, epoch }, at) => {
-      const marker = copies[at]?.marker
-      return marker?.id === id && marker.epoch >= epoch
-    })
+    const isValid = volumes.every(
+      (it) => findDataFault(it, source.engine.disk.recordOf(it.name)) === null,
+    )
     await sleep(clock, random.below(2000))
     if (!isValid || isBroken() || volumes.some((it) => isInUse(engine, it))) return 'not installed'
     for (const [at, { id, name, epoch }] of volumes.entries()) {

@@ -10,9 +10,10 @@ interface MachineWithDisk {
   readonly engine: FaultyEngine
 }
 
-/** The name of a task's own volume. Of `store`, only slot 1 has one. */
+/** The name of a task's own volume. `journal` is `ledger` after a rename. Of `store`, only slot 1 has one. */
 function volumeOf({ serviceName, slot }: TaskView): string | null {
   if (serviceName === 'shards') return `shard-${slot}`
+  if (serviceName === 'ledger' || serviceName === 'journal') return 'ledger'
   return serviceName === 'store' && slot === 1 ? 'store' : null
 }
 

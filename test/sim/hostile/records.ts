@@ -117,19 +117,25 @@ export class HostileRecords {
     const marker = { id, epoch: epoch + this.#random.below(2) }
     const seen = seenRecords.get(name)?.proof
     const own = proveMarker(hostile, marker, 'b'.repeat(43))
-    const { isShared, isOpaque, ...record }: Required<VolumeRecord> = {
-      exists: true,
-      hasData: true,
-      marker,
-      proof: this.#pick([own, seen ?? own, { ...own, key: seen?.key ?? own.key }]),
-      sizeBytes: 1,
-      device: chosenPath,
-      surveys: [id],
-      isShared: true,
-      isOpaque: true,
-    }
+    const { isShared, isOpaque, isOtherFolder, isUnconfirmed, ...record }: Required<VolumeRecord> =
+      {
+        exists: true,
+        hasData: true,
+        marker,
+        proof: this.#pick([own, seen ?? own, { ...own, key: seen?.key ?? own.key }]),
+        sizeBytes: 1,
+        device: chosenPath,
+        surveys: [id],
+        isShared: true,
+        isOpaque: true,
+        isOtherFolder: true,
+        isUnconfirmed: true,
+      }
     if (name === newVolumes.own) return [`volume/${name}`, record]
-    const flags = name === newVolumes.shared ? [{ isShared }] : [{}, { isShared }, { isOpaque }]
+    const flags =
+      name === newVolumes.shared
+        ? [{ isShared }]
+        : [{}, { isShared }, { isOpaque }, { isOtherFolder, isUnconfirmed }]
     return [`volume/${name}`, { ...record, ...this.#pick(flags) }]
   }
 

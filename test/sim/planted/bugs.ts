@@ -119,6 +119,20 @@ export const plantedBugs: readonly PlantedBug[] = [
     isAboutData: true,
   },
   {
+    name: 'a task starts on the mount point of a missing disk',
+    file: 'src/model/volumes/volume.ts',
+    find: 'if (record.isOtherFolder !== true) return null',
+    replace: 'if (record.exists) return null',
+    isAboutData: true,
+  },
+  {
+    name: 'a renamed service starts beside its predecessor',
+    file: 'src/manager/homes/placement.ts',
+    find: 'if (writer !== null) return waitFor(writer)',
+    replace: '',
+    isAboutData: true,
+  },
+  {
     name: 'a task does not wait for the container of a removed service',
     file: 'src/node/agent/task-data.ts',
     find: "    other.desired === 'remove' ||\n",

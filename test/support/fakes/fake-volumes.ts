@@ -18,6 +18,10 @@ export class FakeVolumes implements LocalVolumes {
   /** The data that was set aside, in order. */
   readonly replaced: string[] = []
   readonly isInUse: (name: string) => boolean
+  /** The markers whose data has been seen. */
+  readonly #confirmed = new WeakSet<VolumeMarker>()
+  /** By name: the content of a disk that is not mounted, and the marker beside it. */
+  readonly #unmounted = new Map<string, FakeVolume>()
   readonly #listeners = new Set<(name: string) => void>()
   #secrets = 0
 
@@ -36,14 +40,52 @@ export class FakeVolumes implements LocalVolumes {
     for (const listener of this.#listeners) listener(name)
   }
 
+  /** Whether the marker of a volume names the folder that has its data. */
+  isConfirmed(name: string): boolean {
+    const marker = this.volumes.get(name)?.marker
+    return marker !== undefined && this.#confirmed.has(marker)
+  }
+
+  /** Leaves the marker beside an empty mount point. It causes no event. */
+  unmount(name: string): void {
+    if (this.#hiddenOf(name) !== undefined) return
+    const volume = this.ensure(name)
+    this.#unmounted.set(name, { ...volume })
+    volume.data = ''
+  }
+
+  /** Undoes `unmount`, unless the volume has got another marker since. */
+  mount(name: string): void {
+    const hidden = this.#hiddenOf(name)
+    if (hidden !== undefined) this.ensure(name).data = hidden.data
+    this.#unmounted.delete(name)
+  }
+
+  #hiddenOf(name: string): FakeVolume | undefined {
+    const hidden = this.#unmounted.get(name)
+    return hidden?.marker === this.volumes.get(name)?.marker ? hidden : undefined
+  }
+
+  /** Like `look`, at once. */
+  recordOf(name: string): VolumeRecord {
+    const { data = '', ...marked } = this.volumes.get(name) ?? {}
+    const isOther = data === '' && this.#hiddenOf(name) !== undefined && this.isConfirmed(name)
+    const record = { exists: this.volumes.has(name), hasData: data !== '', ...marked }
+    return isOther ? { ...record, isOtherFolder: true } : record
+  }
+
   list(): Promise<readonly string[]> {
     return Promise.resolve([...this.volumes.keys()])
   }
 
   look(name: string): Promise<VolumeRecord> {
-    const { data = '', ...marked } = this.volumes.get(name) ?? {}
-    const exists = this.volumes.has(name)
-    return Promise.resolve({ exists, hasData: data !== '', ...marked })
+    return Promise.resolve(this.recordOf(name))
+  }
+
+  confirm(name: string): Promise<void> {
+    const { marker, data } = this.volumes.get(name) ?? {}
+    if (marker !== undefined && data) this.#confirmed.add(marker)
+    return Promise.resolve()
   }
 
   create({ Source = '' }: Mount): Promise<void> {

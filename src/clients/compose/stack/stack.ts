@@ -9,6 +9,7 @@ import {
 } from '#model/secrets/data-object.ts'
 import { validateServiceName } from '#model/service.ts'
 import { predefinedNetworks } from '#model/network.ts'
+import { withVolumePeers } from '#model/volumes/writers.ts'
 import { usedKeys, type ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -104,7 +105,10 @@ export function toStack(context: ConversionContext): Stack | null {
         : [{ spec, dependencies: own, written: service, at: positionOf(service) }]
     }),
   }
-  return diagnostics.hasErrors ? null : stack
+  if (diagnostics.hasErrors) return null
+  const specs = stack.services.map(({ spec }) => spec)
+  const labelled = stack.services.map((it) => ({ ...it, spec: withVolumePeers(it.spec, specs) }))
+  return { ...stack, services: labelled }
 }
 
 /**

@@ -1,12 +1,12 @@
 // Finds the folder of an included bind mount or per-node volume, and restores a backup into it.
 import { realpath, rename, stat } from 'node:fs/promises'
-import { dirname } from 'node:path'
 import type { MountRestore } from '#model/backup/repository.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../../containers/engine-volumes.ts'
 import { syncFileSystem } from '../../copy/programs.ts'
 import { fillFolder, requireEmptyFolder } from '../../transfer/bound-folder.ts'
-import { setAside } from '../../transfer/transfer-files.ts'
-import { isRealFolder, volumePaths } from '../../volumes/volume-files.ts'
+import { copyPath } from '../../transfer/transfer-files.ts'
+import { classifyFolder, setAside } from '../../volumes/set-aside.ts'
+import { volumePaths } from '../../volumes/volume-files.ts'
 import { restoreInto } from '../restore.ts'
 import { createScratch, requireEngine, runFault } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
@@ -61,7 +61,8 @@ export async function restoreMount(
   if (!Into.startsWith('/')) await volumes.create(Into, {})
   const folder = await folderOfMount(Into, context)
   const paths = volumePaths(dataRoot, Into)
-  const isReplaced = folder === paths.data && (await isOnDiskOfParent(folder))
+  // A link or a mount point is not renamed, because the data would leave its disk.
+  const isReplaced = folder === paths.data && (await classifyFolder(paths)) === 'plain'
   const requireUnused = async (): Promise<void> => {
     const user = (await volumes.usersOf([Into])).find(({ isWriter }) => isWriter || isReplaced)
     if (user !== undefined) throw runFault(`container ${user.name} uses ${Into}`, 'stop it')
@@ -74,11 +75,7 @@ export async function restoreMount(
   await syncFileSystem(restored, signal)
   await requireUnused()
   if (!isReplaced) return fillFolder(restored, folder, signal)
-  await setAside(paths, 'kept', clock.nowMs())
+  await setAside(paths, copyPath(paths, 'kept', clock.nowMs()), signal)
   await rename(restored, folder)
   await syncFileSystem(folder, signal)
 }
-
-/** A link or a mount point is not renamed, because the data would leave its disk. */
-const isOnDiskOfParent = async (folder: string): Promise<boolean> =>
-  (await isRealFolder(folder)) && (await stat(folder)).dev === (await stat(dirname(folder))).dev

@@ -1,14 +1,14 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
-import { opendir } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
+import { hasData, readFolder } from '../../volumes/volume-folder.ts'
 import { writeDump } from './dump.ts'
 import { folderOfMount } from './node-mounts.ts'
 import {
@@ -98,6 +98,8 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   }
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
   const found = await requireEngine(context).volumes.inspect(volume.name)
+  const fault = findDataFault(volume, (await readFolder(paths, found?.options['device'])).record)
+  if (fault !== null) throw runFault(fault.text, fault.hint)
   const data = (found && boundFolderOf(found)) ?? paths.data
   return { item, volume, directory: paths.directory, data }
 }
@@ -149,11 +151,6 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
   return isFound
 }
 
-async function hasEntries(folder: string): Promise<boolean> {
-  for await (const { name } of await opendir(folder)) if (name !== 'lost+found') return true
-  return false
-}
-
 /**
  * Only a folder that has lost its files is an error. The catalog also takes empty folders for data, so
  * with those the backups alone decide.
@@ -164,7 +161,7 @@ async function requireFiles(
   context: BackupContext,
 ): Promise<void> {
   if (await hasFiles(folder, context)) return
-  if (item.Run.MayBeEmpty && (!volume.body.HasHadData || (await hasEntries(folder)))) return
+  if (item.Run.MayBeEmpty && (!volume.body.HasHadData || (await hasData(folder)))) return
   throw emptyFault(
     'the volume had data and is now empty, so no backup was stored',
     'restore it; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off',

@@ -5,14 +5,14 @@ import { waitFor } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { VolumeCluster } from './volume-cluster.ts'
 
-test('both CLIs remove the data and end the home on another node, but not while a service needs it', async () => {
+test('both CLIs remove the data and end the home, but not while a service needs it', async () => {
   await using cluster = await VolumeCluster.start()
-  cluster.addHome(1, 'v1', ['db'])
+  cluster.addHome(0, 'v1', ['db'])
   cluster.addHome(2, 'v2')
   await succeeded(cluster.createService('db', 'v1'))
   assert.match((await cluster.meshctl('volume', 'rm', 'v1')).err, /in use[^]*mounted by db/)
   assert.equal((await cluster.api.call('DELETE', '/v1.41/volumes/v1?force=1')).status, 409)
-  assert.deepEqual(cluster.names, [[], ['v1'], ['v2']])
+  assert.deepEqual(cluster.names, [['v1'], [], ['v2']])
 
   await succeeded(cluster.meshctl('service', 'scale', '--detach', 'db=0'))
   assert.equal((await cluster.api.call('DELETE', '/v1.41/volumes/v1')).status, 204)
@@ -74,21 +74,23 @@ test('removing a stray copy leaves the home alone', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'v1')
   for (const at of [0, 2]) cluster.addCopy(at, 'v1')
-  assert.equal((await cluster.api.call('DELETE', '/volumes/v1')).status, 204)
-  await succeeded(cluster.meshctl('volume', 'rm', 'v1@n3'))
+  await succeeded(cluster.meshctl('volume', 'rm', 'v1@n1', 'v1@n3'))
   assert.deepEqual([cluster.names, cluster.bodies.length], [[[], ['v1'], []], 1])
 })
 
-test('the empty volume that a move leaves goes with the home, or alone while that is in use', async () => {
+test('docker volume rm removes nothing on another node than the home, and names the commands', async () => {
   await using cluster = await VolumeCluster.start()
-  for (const name of ['v1', 'v2']) {
-    cluster.addHome(1, name)
-    cluster.addCopy(0, name, { hasData: false })
+  for (const name of ['moved', 'stray', 'absent']) cluster.addHome(1, name)
+  cluster.addCopy(0, 'moved', { hasData: false })
+  cluster.addCopy(0, 'stray')
+  const before = cluster.names
+  for (const name of ['moved', 'stray', 'absent']) {
+    const { status, text } = await cluster.api.call('DELETE', `/volumes/${name}?force=1`)
+    assert.equal(status, 409)
+    assert.match(text, new RegExp(`home is n2.*\`meshctl volume rm ${name}\``))
+    assert.equal(text.includes(`${name}@n1`), name !== 'absent')
   }
-  await succeeded(cluster.createService('db', 'v2'))
-  for (const name of ['v1', 'v2'])
-    assert.equal((await cluster.api.call('DELETE', `/volumes/${name}`)).status, 204)
-  assert.deepEqual([cluster.names, cluster.bodies.length], [[[], ['v2'], []], 1])
+  assert.deepEqual([cluster.names, cluster.bodies.length], [before, 3])
 })
 
 test('a worker refuses to remove a kept volume, whose home it could not end', async () => {
@@ -103,7 +105,6 @@ test('a home that is down ends only with --force, and its data is not used again
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'v1')
   cluster.api.mesh.setMember(cluster.id(1), 'dead')
-  assert.equal((await cluster.api.call('DELETE', '/volumes/v1?force=1')).status, 503)
   assert.match((await cluster.meshctl('volume', 'rm', 'v1')).err, /the node is down[^]*--force/)
   assert.equal(cluster.bodies[0]?.Home, cluster.id(1))
   assert.match((await succeeded(cluster.meshctl('volume', 'rm', '-f', 'v1'))).err, /n2 still has/)
@@ -115,7 +116,7 @@ test('one name never removes different data by accident', async () => {
   for (const at of [1, 2]) cluster.addHome(at, 'homes')
   for (const at of [1, 2]) cluster.addCopy(at, 'copies')
   assert.match((await cluster.meshctl('volume', 'rm', 'homes')).err, /homes@n2 or homes@n3/)
-  assert.equal((await cluster.api.call('DELETE', '/volumes/homes')).status, 400)
+  assert.equal((await cluster.api.call('DELETE', '/volumes/homes')).status, 409)
   assert.match((await cluster.meshctl('volume', 'rm', 'copies')).err, /different data on n2 and n3/)
   assert.equal(cluster.names.flat().length, 4)
   await succeeded(cluster.meshctl('volume', 'rm', '--force', 'homes@n3', 'copies'))

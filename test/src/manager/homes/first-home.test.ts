@@ -17,7 +17,7 @@ describe('the first home', () => {
       app: [files],
       dump: [data, files],
     })) {
-      cluster.deploy(name, { Labels, mounts })
+      cluster.deploy(name, { Labels, mounts, command: name })
       cluster.wait(2000)
     }
     assert.equal(cluster.pass().requeueAtMs, cluster.nowMs + 1000)
@@ -30,7 +30,7 @@ describe('the first home', () => {
     cluster.burden('c')
     cluster.deploy('app', { Labels })
     cluster.wait(2000)
-    cluster.deploy('proxy', { Labels, on: 'c' })
+    cluster.deploy('proxy', { Labels, on: 'c', command: 'proxy' })
     cluster.wait(3000)
     assert.deepEqual([cluster.placeOf('app'), cluster.placeOf('proxy')], ['c', 'c'])
   })

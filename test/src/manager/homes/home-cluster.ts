@@ -22,12 +22,23 @@ export interface StatefulOptions extends Partial<ServiceSpec> {
   /** The host name that its constraint names. */
   readonly on?: string
   readonly replicas?: number
+  /** Two services with the same one do not write to a volume together. */
+  readonly command?: string
 }
 
 export function statefulSpec(options: StatefulOptions = {}): Partial<ServiceSpec> {
-  const { mounts: Mounts = [volumeMount('data')], on, replicas: Replicas = 1, ...spec } = options
+  const {
+    mounts: Mounts = [volumeMount('data')],
+    on,
+    replicas: Replicas = 1,
+    command,
+    ...spec
+  } = options
   const Placement = { Constraints: on === undefined ? [] : [`node.hostname==${on}`] }
-  const TaskTemplate = { ContainerSpec: { Image: 'db', Mounts }, Placement }
+  const TaskTemplate = {
+    ContainerSpec: { Image: 'db', Mounts, ...(command && { Args: [command] }) },
+    Placement,
+  }
   return { TaskTemplate, Mode: { Replicated: { Replicas } }, ...spec }
 }
 

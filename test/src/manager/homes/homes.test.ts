@@ -6,6 +6,7 @@ import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
+import type { VolumeRecord } from '#model/observed.ts'
 import { adoptedVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { generateMarkerSecret } from '#wire/marker-proof.ts'
@@ -51,6 +52,7 @@ describe('a home', () => {
     assert.deepEqual(cluster.volume.body, {
       Name: 'data',
       Home: task.node,
+      HasHadData: true,
       Epoch: 1,
       Services: ['db'],
     })
@@ -132,6 +134,28 @@ describe('a home', () => {
     assert.equal(cluster.volume.epoch, 2)
   })
 
+  test('whose folder lacks its data starts a task again once the data is back', () => {
+    const cluster = withDatabase()
+    const marker = { id: cluster.volume.id, epoch: 1 }
+    const placeWith = (record: Partial<VolumeRecord>): string => {
+      cluster.removeService('db')
+      cluster.setRecord('b', 'data', { exists: true, hasData: false, marker, ...record })
+      cluster.deploy('db')
+      return cluster.placeOf('db')
+    }
+    assert.equal(placeWith({}), 'b')
+    assert.equal(cluster.volume.body.HasHadData, true)
+    const restored = { ...filled, marker: { ...marker, epoch: 2 } }
+    assert.match(placeWith({ ...restored, isUnconfirmed: true }), /restore .* is not undone/)
+    assert.match(placeWith({ isOtherFolder: true }), /volumes\/data\/_data is not the folder/)
+    cluster.setRecord('b', 'data', { ...filled, marker })
+    cluster.converge()
+    assert.equal(cluster.placeOf('db'), 'b')
+    cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'empty'))
+    cluster.pass()
+    assert.equal(cluster.volume.body.HasHadData, undefined)
+  })
+
   test('that cannot write markers starts empty only once it lacks the volume', () => {
     const cluster = withDatabase()
     const setupAfter = (exists: boolean): string | undefined => {
@@ -160,7 +184,7 @@ describe('a home', () => {
   test('is shared by the services and jobs that mount the volume', () => {
     const cluster = withDatabase()
     cluster.deploy('reader', { mounts: [volumeMount('data', { ReadOnly: true })] })
-    cluster.addService('dump', statefulSpec())
+    cluster.addService('dump', statefulSpec({ command: 'dump' }))
     cluster.patchSpec('dump', { Mode: { ReplicatedJob: { MaxConcurrent: 2 } } })
     cluster.converge()
     assert.deepEqual([cluster.placeOf('reader'), cluster.placeOf('dump')], ['b', 'b and b'])
@@ -171,7 +195,7 @@ describe('a home', () => {
     const cluster = new HomeCluster()
     cluster.burden('c')
     cluster.addService('app', statefulSpec())
-    cluster.deploy('backup', { on: 'c' })
+    cluster.deploy('backup', { on: 'c', command: 'backup' })
     assert.deepEqual([cluster.placeOf('app'), cluster.placeOf('backup')], ['c', 'c'])
   })
 
@@ -205,7 +229,7 @@ describe('a home', () => {
   test('of each of two volumes must be the same node', () => {
     const cluster = withDatabase()
     cluster.setRecord('a', 'logs', filled)
-    cluster.deploy('both', { mounts: [volumeMount('data'), volumeMount('logs')] })
+    cluster.deploy('both', { command: 'both', mounts: [volumeMount('data'), volumeMount('logs')] })
     assert.match(cluster.placeOf('both'), /volume data is on b, but volume logs is on a/)
   })
 })

@@ -99,7 +99,10 @@ describe('a move', () => {
 
   test('takes every volume that shares a task, also through another service', () => {
     const cluster = new MovingCluster({ mounts: [volumeMount('data'), volumeMount('logs')] })
-    cluster.deploy('shipper', { mounts: [volumeMount('logs'), volumeMount('spool')] })
+    cluster.deploy('shipper', {
+      command: 'ship',
+      mounts: [volumeMount('logs'), volumeMount('spool')],
+    })
     cluster.deploy('other', { mounts: [volumeMount('own')], on: 'b' })
     cluster.start('c')
     cluster.reach('copied')
@@ -181,7 +184,7 @@ describe('a move', () => {
 })
 
 describe('a transfer from a backup', () => {
-  test('replaces the data of the home only after its task has ended, and then waits for that node', () => {
+  test('replaces the data of the home only after its task has ended', () => {
     const cluster = new MovingCluster()
     cluster.start('b', 'restore')
     cluster.members.delete(idOf('b'))
@@ -190,12 +193,22 @@ describe('a transfer from a backup', () => {
     cluster.setMember('b', 'alive')
     cluster.converge()
     assert.equal(cluster.transfer?.Phase, 'installing')
-    cluster.setMember('b', 'dead')
-    cluster.wait(3_600_000)
-    assert.equal(cluster.transfer?.Phase, 'installing')
-    cluster.setMember('b', 'alive')
     cluster.reach('installed')
     assert.deepEqual([cluster.placeOf('db'), cluster.volume.epoch], ['b', 2])
+  })
+
+  test('ends if the home is lost or hangs while it replaces the data, or never begins', () => {
+    for (const error of [/b is down/, /too long/, /b has not begun/]) {
+      const cluster = new MovingCluster()
+      cluster.start('b', 'restore')
+      if (!error.source.includes('begun')) cluster.reach('copied')
+      if (error.source.includes('down')) cluster.setMember('b', 'dead')
+      cluster.wait(3_600_000)
+      assert.match(cluster.error, error)
+      cluster.setMember('b', 'alive')
+      cluster.converge()
+      assert.deepEqual([cluster.running.length, cluster.volume.epoch], [1, 1])
+    }
   })
 
   test('does not wait for a lost home in a failover, and marks no copy as old', () => {

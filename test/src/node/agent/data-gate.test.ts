@@ -48,6 +48,18 @@ test('a new home creates and marks the volume, and starts the task once the lead
   assert.equal(fixture.task('t1')?.state, 'running')
 })
 
+test('a task waits for the disk of its volume, and starts once that is mounted', async () => {
+  const fixture = await atHome()
+  fixture.engine.disk.unmount('data')
+  await fixture.assign('t1', kept())
+  await fixture.clock.run(60_000)
+  assert.deepEqual(verbs(fixture), [])
+  assert.match(fixture.task('t1')?.err ?? '', /volume data is empty.*mount its disk.*--empty/)
+  fixture.engine.disk.mount('data')
+  await fixture.clock.run(3000)
+  assert.equal(fixture.task('t1')?.state, 'running')
+})
+
 test('a survey is answered from a new look at the disk', async () => {
   const fixture = await startAgent()
   fixture.engine.disk.volumes.set('data', { data: 'rows' })

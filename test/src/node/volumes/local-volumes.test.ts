@@ -1,5 +1,15 @@
 import assert from 'node:assert/strict'
-import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import {
+  mkdir,
+  mkdtemp,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  stat,
+  symlink,
+  writeFile,
+} from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -44,10 +54,10 @@ test('the marker lies beside the data, and data is set aside only if unused', as
   assert.deepEqual(record, { exists: true, hasData: false, marker })
   await writeFile(join(directory, '_data/.rows'), '')
   engine.isUsed = true
-  await assert.rejects(volumes.setAside('data', 'old'))
+  await assert.rejects(volumes.setAside('data', 'old', context.signal))
   assert.equal((await volumes.look('data')).hasData, true)
   engine.isUsed = false
-  await volumes.setAside('data', 'old')
+  await volumes.setAside('data', 'old', context.signal)
   assert.deepEqual(await readdir(join(directory, 'old')), ['.rows'])
   await writeFile(join(directory, 'meshd.json'), '{"id":')
   assert.deepEqual(await volumes.look('data'), { exists: true, hasData: false })
@@ -94,6 +104,34 @@ test('a marker of version 0.6 gets a secret on the home, and on no other node', 
     assert.deepEqual([published[0], record.marker], [record, { id: 'v1', epoch: 3 }])
     assert.equal(isProofValid(self, record), Home === self)
   }
+})
+
+test('an empty folder is told from the one that had the data, which may be emptied', async (context) => {
+  const { root, directory, volumes } = await setUp(context, { driver: 'local', options: {} })
+  const data = join(directory, '_data')
+  const disk = join(root, 'disk')
+  const isOther = async () => (await volumes.look('data')).isOtherFolder === true
+  await volumes.mark('data', { id: 'v1', epoch: 1 })
+  await writeFile(join(data, 'rows'), '')
+  const seen = await volumes.look('data')
+  await volumes.confirm('data', seen)
+  assert.deepEqual(await volumes.look('data'), seen, 'the secret stays')
+  await rm(join(data, 'rows'))
+  assert.equal(await isOther(), false)
+
+  await rename(data, disk)
+  await mkdir(join(data, 'lost+found'), { recursive: true })
+  await volumes.confirm('data', seen)
+  assert.equal(await isOther(), true)
+  await rm(data, { recursive: true })
+  await symlink(disk, data)
+  assert.equal(await isOther(), false, 'a link leads to the same folder')
+  await rm(disk, { recursive: true })
+  assert.equal(await isOther(), true)
+
+  await volumes.setAside('data', 'old', context.signal)
+  await volumes.mark('data', { id: 'v1', epoch: 2 })
+  assert.deepEqual([await isOther(), await readdir(data)], [false, []])
 })
 
 test('a volume that was created with other options is reported as shared', async (context) => {

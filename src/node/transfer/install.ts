@@ -1,0 +1,122 @@
+// Makes `incoming` the data of a volume, in steps that can be undone after a failure or a crash at any point.
+import { access, constants, lstat, mkdir, rename, rm } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import { copyFault, diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
+import { requireRsync } from '../copy/rsync.ts'
+import {
+  classifyFolder,
+  copyAside,
+  copyContent,
+  isFixedFolder,
+  requireSpaceForCopy,
+} from '../volumes/set-aside.ts'
+import { readMarkerFile, writeMarkerFile, type VolumePaths } from '../volumes/volume-files.ts'
+import { hasData, identifyFolder } from '../volumes/volume-folder.ts'
+import { outgoingPath, unlessMissing, type UndoRecord } from './transfer-files.ts'
+
+/** The volume that receives `incoming`. */
+export interface InstallTarget {
+  readonly paths: VolumePaths
+  /** The folder of a volume with `o=bind`. */
+  readonly device: string | undefined
+}
+
+const exists = async (path: string): Promise<boolean> =>
+  (await lstat(path).catch(unlessMissing(null))) !== null
+
+const fixedFolderOf = async ({ paths, device }: InstallTarget): Promise<string | undefined> =>
+  device ?? ((await isFixedFolder(paths)) ? paths.data : undefined)
+
+/**
+ * Finds what would end the installation into a fixed folder, before any task stops for it.
+ *
+ * @throws MeshError `volume/copy-failed`.
+ */
+export async function requireInstallable(
+  target: InstallTarget,
+  signal: AbortSignal,
+): Promise<void> {
+  const folder = await fixedFolderOf(target)
+  if (folder === undefined) return
+  await requireRsync()
+  await access(folder, constants.W_OK).catch((error: unknown) => {
+    throw copyFault(`cannot write to ${folder}: ${describeFault(error)}`, 'mount it writable')
+  })
+  const freedBytes = await requireSpaceForCopy(target.paths, folder, signal)
+  const missingBytes = (await diskUsage(target.paths.incoming, signal)) - freedBytes
+  if (missingBytes > Math.max(0, await usableBytes(folder)))
+    throw copyFault(`the disk of ${folder} has too little space`)
+}
+
+/**
+ * Returns what an undo needs. It must be on the disk before anything changes.
+ *
+ * @param copy - Where the present data is kept, if there is any.
+ */
+export async function prepareUndo(
+  target: InstallTarget,
+  copy: string,
+  signal: AbortSignal,
+): Promise<UndoRecord> {
+  const { paths } = target
+  const path = await fixedFolderOf(target)
+  const isBroken = path === undefined && (await classifyFolder(paths)) === 'broken'
+  const folder = path ?? paths.data
+  // After a repair of its file system, all that is left of the data may be in `lost+found`.
+  const isFilled =
+    !isBroken && ((await hasData(folder)) || (await hasData(join(folder, 'lost+found'))))
+  if (path === undefined && !isBroken) await mkdir(paths.data, { recursive: true })
+  await removeTree(outgoingPath(paths), signal)
+  return {
+    marker: await readMarkerFile(paths),
+    aside: basename(isFilled ? copy : outgoingPath(paths)),
+    ...(path !== undefined && { fixed: { path, identity: await identifyFolder(path) } }),
+  }
+}
+
+/** Sets the present data aside, and puts `incoming` in its place. */
+export async function replaceData(
+  paths: VolumePaths,
+  { aside, fixed }: UndoRecord,
+  signal: AbortSignal,
+): Promise<void> {
+  const path = join(paths.directory, aside)
+  if (fixed === undefined) {
+    await rename(paths.data, path)
+    return rename(paths.incoming, paths.data)
+  }
+  await copyAside(paths, { folder: fixed.path, path }, signal)
+  await emptyFolder(fixed.path, signal)
+  await copyContent(paths.incoming, fixed.path, signal)
+}
+
+/**
+ * Puts back the former data, and then its marker. It can be repeated.
+ *
+ * @returns False while the disk of a fixed folder is not mounted. Nothing has changed then.
+ * @throws MeshError `volume/copy-failed`, the error of the file system, or the reason of `signal`.
+ */
+export async function undoInstall(
+  paths: VolumePaths,
+  { marker, aside, fixed }: UndoRecord,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const path = join(paths.directory, aside)
+  // Without it, the data has not been touched yet, or is back already.
+  if (await exists(path)) {
+    if (fixed === undefined) {
+      if (!(await exists(paths.incoming))) await rename(paths.data, paths.incoming)
+      await rename(path, paths.data)
+    } else {
+      if ((await identifyFolder(fixed.path)) !== fixed.identity) return false
+      // A file that cannot be deleted may be what has ended the installation. It is then still the former one.
+      await emptyFolder(fixed.path, signal).catch(() => {})
+      await copyContent(path, fixed.path, signal)
+      await removeTree(paths.incoming, signal)
+      await rename(path, paths.incoming)
+    }
+  }
+  await (marker === null ? rm(paths.marker, { force: true }) : writeMarkerFile(paths, marker))
+  return true
+}

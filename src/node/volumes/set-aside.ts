@@ -1,0 +1,114 @@
+// Takes data out of a volume's folder, and puts other data in. A plain `_data` is renamed. A **fixed**
+// folder must stay where the operator has put it, so its content is copied.
+import { lstat, mkdir, readFile, realpath, rename, rm, stat } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { humanBytes } from '#model/formats/units.ts'
+import {
+  copyFault,
+  diskUsage,
+  emptyFolder,
+  removeTree,
+  syncFileSystem,
+  usableBytes,
+} from '../copy/programs.ts'
+import { runPass } from '../copy/rsync.ts'
+import { isMountPoint, readMountTable } from './mount-table.ts'
+import { readMarker, replaceFile, type VolumePaths } from './volume-files.ts'
+import { hasData } from './volume-folder.ts'
+
+/** Tells what an operator has made of `_data`. A link that leads to no folder is `broken`. */
+export async function classifyFolder({
+  data,
+}: VolumePaths): Promise<'plain' | 'mount-point' | 'link' | 'broken'> {
+  const stats = await lstat(data).catch(() => null)
+  if (stats === null) return 'plain'
+  if (!stats.isDirectory())
+    return (await stat(data).catch(() => null))?.isDirectory() === true ? 'link' : 'broken'
+  return isMountPoint(await readMountTable(), await realpath(data)) ? 'mount-point' : 'plain'
+}
+
+/** Whether `_data` is a mount point, or a link to a folder. */
+export const isFixedFolder = async (paths: VolumePaths): Promise<boolean> =>
+  ['mount-point', 'link'].includes(await classifyFolder(paths))
+
+/** Holds the copy of a fixed folder until it is complete. */
+export const partialCopyPath = ({ directory }: VolumePaths): string =>
+  join(directory, 'outgoing.new')
+
+/**
+ * Checks that the content of a fixed folder fits beside `_data`.
+ *
+ * @returns Its size in bytes.
+ * @throws MeshError `volume/copy-failed` if not.
+ */
+export async function requireSpaceForCopy(
+  paths: VolumePaths,
+  folder: string,
+  signal: AbortSignal,
+): Promise<number> {
+  if (!(await hasData(folder))) return 0
+  const bytes = await diskUsage(`${folder}/`, signal)
+  if (bytes <= (await usableBytes(paths.directory))) return bytes
+  throw copyFault(
+    `${folder} is a mount point or a link, and the disk of ${paths.directory} has no room to keep its ${humanBytes(bytes)}`,
+    'free some space there, or stop the service and move the files away',
+  )
+}
+
+/**
+ * Makes `to` an exact copy of `from`, also with its owner and mode, and flushes it.
+ *
+ * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
+ */
+export async function copyContent(from: string, to: string, signal: AbortSignal): Promise<void> {
+  await runPass('pre-copy', { folder: from }, to, { signal, isLive: false })
+  await syncFileSystem(`${to}/`, signal)
+}
+
+/** Copies a fixed folder to `path`, which exists only once the copy is complete. */
+export async function copyAside(
+  paths: VolumePaths,
+  { folder, path }: { readonly folder: string; readonly path: string },
+  signal: AbortSignal,
+): Promise<void> {
+  const partial = partialCopyPath(paths)
+  await removeTree(partial, signal)
+  await requireSpaceForCopy(paths, folder, signal)
+  await mkdir(partial)
+  await copyContent(folder, partial, signal)
+  await rename(partial, path)
+  await syncFileSystem(path, signal)
+}
+
+/**
+ * Leaves an empty `_data`. What it held goes to `path`, where no container can mount it. It can be
+ * repeated after a crash, and then makes no second copy of a folder that is half emptied.
+ *
+ * @returns False if there was no data.
+ * @throws MeshError `volume/copy-failed`, the error of the file system, or the reason of `signal`.
+ */
+export async function setAside(
+  paths: VolumePaths,
+  path: string,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const kind = await classifyFolder(paths)
+  const isFilled = kind !== 'broken' && (await hasData(paths.data))
+  const note = join(paths.directory, 'emptying')
+  if (kind === 'broken') await rm(paths.data)
+  else if (isFilled && kind === 'plain') await rename(paths.data, path)
+  else if (isFilled) {
+    // Any later choice of data changes the marker, and so ends the validity of the note.
+    const marker = JSON.stringify(await readMarker(paths))
+    const [noted, copy = ''] = (await readFile(note, 'utf8').catch(() => '')).trim().split(' ')
+    if (noted !== marker || !(await hasData(join(paths.directory, copy)))) {
+      await copyAside(paths, { folder: paths.data, path }, signal)
+      await replaceFile(note, `${marker} ${basename(path)}`)
+    }
+    await emptyFolder(paths.data, signal)
+    await syncFileSystem(`${paths.data}/`, signal)
+  }
+  await rm(note, { force: true })
+  await mkdir(paths.data, { recursive: true, mode: 0o755 })
+  return isFilled
+}

@@ -1,0 +1,72 @@
+// Tells whether a volume's folder is still the one in which its data was seen.
+import { opendir, stat, statfs } from 'node:fs/promises'
+import type { VolumeRecord } from '#model/observed.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
+import { readMarkerFile, type MarkerFile, type VolumePaths } from './volume-files.ts'
+
+/** `EXT4_SUPER_MAGIC` of statfs(2), which ext2 and ext3 have too. */
+const extMagic = 0xef53
+const statTimeoutMs = 5000
+
+/**
+ * Returns a text that stays the same over reboots for as long as a path leads to the same folder: its
+ * inode number and its birth time, which tells a reused number apart. Null if the path is missing.
+ *
+ * The device number is left out, because that of a loop, btrfs or device-mapper file system changes. `mkfs.ext4`
+ * gives every root the inode 2 and a time in whole seconds, so there the id from its UUID is added.
+ *
+ * @param known - An earlier result. It is returned without the id's query if the rest still matches.
+ */
+export async function identifyFolder(path: string, known?: string): Promise<string | null> {
+  const stats = await stat(path, { bigint: true }).catch(() => null)
+  if (stats === null) return null
+  const identity = `${stats.ino}:${stats.birthtimeNs}:`
+  if (known?.startsWith(identity)) return known
+  const isCoarse = stats.birthtimeNs % 1_000_000_000n === 0n
+  if (!isCoarse || (await statfs(path)).type !== extMagic) return identity
+  const options = { isBrief: true, timeoutMs: statTimeoutMs }
+  const { output } = await runProgram('stat', ['--file-system', '--format=%i', path], options)
+  return identity + String(output).trim()
+}
+
+/** Whether a folder has more than a new file system. What cannot be listed, such as a block device, has. */
+export async function hasData(path: string): Promise<boolean> {
+  try {
+    for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
+    return false
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'ENOENT'
+  }
+}
+
+/** Like `identifyFolder`, but undefined unless that folder has data. */
+export async function identifyData(path: string, known?: string): Promise<string | undefined> {
+  const identity = await identifyFolder(path, known)
+  if (identity === null || !(await hasData(path))) return undefined
+  // A disk may have been mounted or unmounted in between.
+  return (await identifyFolder(path, identity)) === identity ? identity : undefined
+}
+
+/**
+ * Reads what `findDataFault` needs of a volume that exists.
+ *
+ * @param device - The `device` option of the volume, which takes the place of `_data`.
+ */
+export async function readFolder(
+  paths: VolumePaths,
+  device?: string,
+): Promise<{ readonly record: VolumeRecord; readonly file: MarkerFile | null }> {
+  const path = device ?? paths.data
+  const file = await readMarkerFile(paths)
+  const isFilled = await hasData(path)
+  const isOther =
+    !isFilled && file?.folder !== undefined && file.folder !== (await identifyFolder(path))
+  const record: VolumeRecord = {
+    exists: true,
+    hasData: isFilled,
+    ...(file && { marker: file.marker }),
+    ...(file?.isUnconfirmed && { isUnconfirmed: true }),
+    ...(isOther && { isOtherFolder: true }),
+  }
+  return { record, file }
+}
