@@ -28,6 +28,8 @@ import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { openSslProvider } from './tls/openssl-codec.ts'
 
 const loadPeriodMs = 1000
+/** Until its first message, as in a standby, the thread only has to show that it does not hang. */
+const standbyPeriodMs = 5000
 
 const port = parentPort
 assert(port !== null, 'runs as a worker thread')
@@ -76,16 +78,22 @@ port.on('message', (message: ToThread) => {
   loop.adopt(client)
 })
 let last = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
-systemClock.every(loadPeriodMs, () => {
+const stopStandbyReports = systemClock.every(standbyPeriodMs, reportLoad)
+port.once('message', () => {
+  stopStandbyReports()
+  systemClock.every(loadPeriodMs, reportLoad)
+})
+releaseMemoryWhenIdle(systemClock)
+flushCompileCache()
+send({ kind: 'loaded', fallbackReason })
+
+function reportLoad(): void {
   const now = { atMs: systemClock.monotonicMs(), cpuMs: threadCpuMs() }
   const utilization = (now.cpuMs - last.cpuMs) / (now.atMs - last.atMs)
   send({ kind: 'load', utilization, connections: worker.openConnections })
   last = now
   followDescriptorLimit()
-})
-releaseMemoryWhenIdle(systemClock)
-flushCompileCache()
-send({ kind: 'loaded', fallbackReason })
+}
 
 /** With io_uring this thread tracks the descriptor until it is closed. Otherwise Node owns it from now on. */
 function takeOver(fd: number): void {

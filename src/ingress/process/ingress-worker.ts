@@ -115,7 +115,8 @@ export class IngressWorker {
   readonly #warningThrottle: LogThrottle
   /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
   readonly #gatewayErrorThrottle: LogThrottle
-  readonly #cancelCounters: () => void
+  /** Null until the first message, so that a standby is not woken. */
+  #cancelCounters: (() => void) | null = null
   #identity: TunnelIdentity | null = null
   /** Null until the main thread has found the data path address free. */
   #dataPath: BindAddress | null = null
@@ -201,15 +202,15 @@ export class IngressWorker {
       countOpen: (task) => this.#taskStats.openOf(task),
       report: (task, open) => send({ kind: 'open-connections', task, open }),
     })
-    this.#cancelCounters = clock.every(countersIntervalMs, () => {
-      this.reportCounters()
-      this.#shedIdle()
-      this.#stalls.check()
-    })
   }
 
   /** Applies a message from the main thread. */
   receive(message: ToWorker): void {
+    this.#cancelCounters ??= this.#deps.clock.every(countersIntervalMs, () => {
+      this.reportCounters()
+      this.#shedIdle()
+      this.#stalls.check()
+    })
     switch (message.kind) {
       case 'identity':
         return this.#setIdentity(message.identity)
@@ -271,7 +272,8 @@ export class IngressWorker {
 
   /** Resets all connections, and closes all sockets. */
   stop(): void {
-    this.#cancelCounters()
+    this.#cancelCounters?.()
+    this.#cancelCounters = () => {}
     this.#cancelShed?.()
     this.#cancelFinishPoll()
     this.#drains.stop()

@@ -68,6 +68,12 @@ export interface RecvTarget extends OpTarget {
 export type NextIteration = 'now' | 'after-node' | 'when-woken'
 
 /**
+ * Work after a long rest is usually a single PING. Waiting for more would wake the thread twice in vain,
+ * so the ring does not wait in its first iterations.
+ */
+const afterRest = { minMs: 50, runs: 8 } as const
+
+/**
  * One io_uring instance. Its methods queue SQEs, and `runOnce` submits them, waits and dispatches
  * the CQEs with a single `io_uring_enter`.
  *
@@ -96,6 +102,9 @@ export class Ring {
   #isTicking = false
   /** Whether anything was submitted or completed since the last tick. */
   #hasWorked = false
+  #idleSinceMs = Infinity
+  /** The number of iterations that may still end without a wait; see `afterRest`. */
+  #briefRuns = 0
   #isClosed = false
 
   /** @throws KernelError if the kernel refuses the ring, or Error if Node lacks `node:ffi`. */
@@ -220,7 +229,9 @@ export class Ring {
   runOnce(mayWait = true): NextIteration {
     if (this.#isClosed) return 'when-woken'
     const queued = this.#queued
-    const isWatching = this.#isActive && this.#watchNode()
+    const isBrief = this.#briefRuns > 0
+    if (isBrief) this.#briefRuns -= 1
+    const isWatching = this.#isActive && !isBrief && this.#watchNode()
     this.#enter(isWatching && mayWait ? 1 : 0)
     if (this.#reap() + queued > 0) {
       this.#hasWorked = true
@@ -268,6 +279,9 @@ export class Ring {
   #setActive(isActive: boolean): void {
     if (this.#isActive === isActive) return
     this.#isActive = isActive
+    const nowMs = performance.now()
+    this.#briefRuns = isActive && nowMs - this.#idleSinceMs >= afterRest.minMs ? afterRest.runs : 0
+    if (!isActive) this.#idleSinceMs = nowMs
     Atomics.store(this.#words, this.#memory.cqFlags, isActive ? IORING_CQ_EVENTFD_DISABLED : 0)
   }
 
