@@ -89,7 +89,8 @@ export class MessageHandler {
   #recordAck(entry: MemberEntry | null, replyTo: Recipient, nowMs: number): void {
     if (entry === null) return
     // After an ack over TCP only, the member is probed again soon, until UDP counts as blocked.
-    if (replyTo.over === 'datagram' || entry.isUdpBlocked) entry.lastAckMs = nowMs
+    const isDirectStream = replyTo.over === 'stream' && replyTo.member === entry.id
+    if (!isDirectStream || entry.isUdpBlocked) entry.lastAckMs = nowMs
     entry.isProbeWaived = false
     entry.isPingLost = false
     entry.isRedialRefused = false

@@ -1,6 +1,12 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
-import { byDatagram, byStream, type EffectQueue, type Recipient } from './effect-queue.ts'
+import {
+  byBestPath,
+  byDatagram,
+  byStream,
+  type EffectQueue,
+  type Recipient,
+} from './effect-queue.ts'
 import type { LocalHealth } from './local-health.ts'
 import { toAccusations, toStatement, type MemberEntry, type MemberTable } from './member-table.ts'
 import type { MemberUpdate, MessageBody } from './message.ts'
@@ -191,6 +197,8 @@ export class Prober {
     const signed = { requester: request.requester, seq: request.seq }
     const body = { kind: 'ping', seq, target: entry.id, request: signed } as const
     effects.send(byDatagram(entry), body, this.#suspicions(entry))
+    if (entry.isUdpBlocked || requester.over === 'stream')
+      effects.send(byStream(entry), body, this.#suspicions(entry))
   }
 
   /** Pings `address` with this node's own id as the target. Returns the sequence number. */
@@ -243,14 +251,20 @@ export class Prober {
     return true
   }
 
-  /** Also pings over TCP, which is not affected by a UDP firewall or by packet loss. */
+  /**
+   * Also pings over TCP, which is not affected by a UDP firewall or by packet loss. The relays are asked
+   * over TCP if UDP to them is blocked. That takes several probes to find out, so after a failed probe
+   * they are asked both ways.
+   */
   #probeIndirectly(probe: Probe, entry: MemberEntry): void {
     const { table, options, effects, random, self } = this.#deps
     probe.isIndirect = true
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
       const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const
-      effects.send(byDatagram(relay), body, this.#suspicions(entry))
+      effects.send(byBestPath(relay), body, this.#suspicions(entry))
+      if (entry.isPingLost && !relay.isUdpBlocked)
+        effects.send(byStream(relay), body, this.#suspicions(entry))
       probe.relayCount++
     }
   }

@@ -168,12 +168,13 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const membership = state && { members: state.knownPeers.members, self: state.identity.nodeId }
   const preferred = saved?.preferredAddress ?? null
   const address = await AdvertiseAddress.choose(config, membership, preferred, log)
+  const dataPathHost = dataPathHostOf(config, address.current)
   const describeNode = () =>
     buildRegistration({ config, name, advertiseAddr: address.current, runtime })
   const detours = new DaemonDetours(clock, {
     control: { host: config.listenAddr, port: config.controlPort },
     gossip: { host: config.listenAddr, port: config.gossipPort },
-    dataPath: { host: dataPathHostOf(config), port: config.dataPathPort },
+    dataPath: { host: dataPathHost, port: config.dataPathPort },
   })
 
   const { node, mode } = await startMeshNode(
@@ -183,7 +184,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
       listenHost: config.listenAddr,
       gossipPort: config.gossipPort,
       controlPort: config.controlPort,
-      dataPathHost: dataPathHostOf(config),
+      dataPathHost,
       join: config.join && {
         ...config.join,
         timeoutMs: 15_000,
@@ -239,7 +240,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
-    listenAddr: dataPathHostOf(config),
+    listenAddr: dataPathHost,
     publishAddr: config.publishAddr,
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,

@@ -158,6 +158,7 @@ const endpoint = z.object({
   targetPort: port,
   proxyProtocol: z.enum(['none', 'v1', 'v2']).exactOptional(),
   preferred: z.boolean(),
+  isOffSite: z.boolean().exactOptional(),
   isCanary: z.boolean().exactOptional(),
   slot: count.exactOptional(),
   network: z.string().exactOptional(),

@@ -24,6 +24,7 @@ export const promises: Readonly<Record<string, string>> = {
   'a restore': 'a restore replaces the data of a volume by that of its backup',
   'a failover': "a lost node's volume returns from its backup",
   'a notification': 'a failed job is reported to a receiver',
+  'hosts with only IPv6': 'machines with only IPv6 form a cluster',
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",
   'the example stack': 'the example stack is deployed and updated with both CLIs',

@@ -188,6 +188,33 @@ test('a link that fails in one direction causes no false death', () => {
   assert.deepEqual([...new Set(seen)], ['alive'])
 })
 
+test('with UDP blocked, relays keep both ends of a failed link alive, and a crash is still noticed', () => {
+  for (let seed = 1; seed <= 12; seed++) {
+    const isBothWays = seed % 2 === 0
+    const isSimultaneous = seed % 4 < 2
+    let isCut = false
+    const cluster: MembershipCluster = startCluster({
+      nodes: seed > 8 ? 6 : 3,
+      seed,
+      passes: (from, to) => {
+        if (!isCut) return true
+        const [one, other] = cluster.ids
+        return !((from === one && to === other) || (isBothWays && from === other && to === one))
+      },
+    })
+    for (const id of [cluster.ids, [cluster.id(0)], [cluster.id(2)]][seed % 3] ?? []) {
+      cluster.network.blockDatagrams(id, true)
+    }
+    cluster.clock.advance(isSimultaneous ? 0 : 20_000)
+    isCut = true
+    cluster.clock.advance(30_000)
+    assert.deepEqual(deaths(cluster), [], `seed ${seed}`)
+    if (cluster.ids.length === 3) continue
+    cluster.crash(cluster.id(4), 'silent')
+    assert.notEqual(cluster.msUntil(cluster.id(4), 'dead', 3000), null, `seed ${seed}`)
+  }
+})
+
 test('push-pull spreads an update when all UDP is blocked', async () => {
   const cluster = new MembershipCluster({ nodes: 20, seed: 5 })
   for (const id of cluster.ids) cluster.network.blockDatagrams(id, true)

@@ -100,7 +100,8 @@ export class Daemon {
   start(joinLine?: string, extraFlags: readonly string[] = []): void {
     const { address, dir, name, runtime = 'process', dockerSocket, flags = [] } = this.options
     const command = [this.program, 'up', '--name', name, '--data-dir', join(dir, 'data')]
-    command.push('--socket', this.socketPath, '--listen-addr', address, '--runtime', runtime)
+    command.push('--socket', this.socketPath, '--runtime', runtime)
+    if (!flags.includes('--listen-addr')) command.push('--listen-addr', address)
     if (!flags.includes('--ingress-workers')) command.push('--ingress-workers', '1')
     // Confinement takes one more start of Node for each ingress, so only clusters on engines have it.
     const hasUser = [...flags, ...extraFlags].includes('--ingress-user')

@@ -84,6 +84,15 @@ export class Lan implements Disposable {
     ip('-n', this.wire.name, 'link', 'set', port, isPlugged ? 'up' : 'down')
   }
 
+  /** Replaces the IPv4 addresses of a host by an IPv6 address, and returns that. The first host has number 1. */
+  useOnlyIpv6(number: number): string {
+    const { name } = this.hosts[number - 1] as LanHost
+    const address = `fd00:60::${number}`
+    ip('-n', name, '-4', 'addr', 'flush', 'dev', 'eth0')
+    ip('-n', name, 'addr', 'add', `${address}/64`, 'dev', 'eth0', 'nodad')
+    return address
+  }
+
   /** Creates a namespace that is not on the LAN, and is deleted with it. */
   addNamespace(name: string): LanHost {
     ip('netns', 'add', name)

@@ -30,7 +30,7 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
-import { listenOrThrow } from '../local-address.ts'
+import { dualStackHost, listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
 import { joinAlpn, memberApiAlpn, renewAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
@@ -118,7 +118,10 @@ export class ControlListener {
   ): Promise<ControlListener> {
     const listener = new ControlListener(options, deps)
     const { host, port } = options.listen
-    const listening = once(listener.#server.listen({ host, port }), 'listening')
+    const listening = once(
+      listener.#server.listen({ host: dualStackHost(host), port }),
+      'listening',
+    )
     await listenOrThrow(listening, { protocol: 'tcp', host, port })
     listener.#members.start()
     listener.#server.on('error', (error) =>

@@ -1,11 +1,11 @@
 // The reachability check of a join. The joining node replies with a nonce on each of its ports, and
 // the manager probes them before it admits the node. This finds closed firewalls and wrong addresses.
 
-import { createSocket } from 'node:dgram'
+import { createSocket, type Socket as UdpSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer, isIP, type Server, type Socket } from 'node:net'
 import { parseHostPort, type HostPort } from '../../base/host-port.ts'
-import { listenOrThrow } from '../local-address.ts'
+import { bindUdp, dualStackHost, listenOrThrow } from '../local-address.ts'
 
 /** Allows for two lost SYNs, which are retransmitted after 1 s and 3 s (RFC 6298). */
 const probeTimeoutMs = 4000
@@ -99,7 +99,9 @@ export async function startReachabilityResponder(
   for (const port of options.tcpPorts) scope.use(await respondOnTcp(options, port))
   const { dataPath } = options
   if (dataPath) scope.use(await respondOnTcp({ ...options, ...dataPath }, dataPath.port))
-  scope.use(await respondOnUdp(options))
+  for (const socket of await bindUdp({ host: options.host, port: options.udpPort })) {
+    respondOnUdp(scope.use(socket), options.nonce)
+  }
   return scope.move()
 }
 
@@ -112,7 +114,7 @@ async function respondOnTcp({ host, nonce }: ResponderOptions, port: number) {
     socket.end(nonce)
   })
   server.maxConnections = maxConnections
-  server.listen({ host, port })
+  server.listen({ host: dualStackHost(host), port })
   await listenOrThrow(once(server, 'listening'), { protocol: 'tcp', host, port })
   return {
     async [Symbol.asyncDispose]() {
@@ -124,14 +126,10 @@ async function respondOnTcp({ host, nonce }: ResponderOptions, port: number) {
   }
 }
 
-async function respondOnUdp({ host, nonce, udpPort }: ResponderOptions) {
-  const socket = createSocket(isIP(host) === 6 ? 'udp6' : 'udp4')
+function respondOnUdp(socket: UdpSocket, nonce: string): void {
   // The reply is never longer than the request, so it is useless for traffic amplification.
   socket.on('message', (packet, from) => {
     if (packet.length >= nonce.length) socket.send(nonce, from.port, from.address)
   })
-  socket.bind(udpPort, host)
-  await listenOrThrow(once(socket, 'listening'), { protocol: 'udp', host, port: udpPort })
   socket.on('error', () => {})
-  return socket
 }

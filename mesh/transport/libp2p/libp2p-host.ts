@@ -18,6 +18,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { HostPort } from '../../base/host-port.ts'
 import type { DetourTicket } from '../detours.ts'
+import { hostsByFamily } from '../local-address.ts'
 import { keepAliveIntervalMs } from './read-timeout.ts'
 import { dialTimeoutMs } from './redialer.ts'
 
@@ -46,10 +47,11 @@ export interface Libp2pHostOptions {
 
 /** Creates a libp2p node with TCP, the cluster's TLS, yamux and gossipsub. It is not started. */
 export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
+  const { host, port } = options.listen
   return createLibp2p({
     start: false,
     privateKey: privateKeyFromProtobuf(options.libp2pPrivateKey),
-    addresses: { listen: [tcpMultiaddr(options.listen)] },
+    addresses: { listen: hostsByFamily(host).map((each) => tcpMultiaddr({ host: each, port })) },
     logger: silentLogger,
     transports: [(components) => withDetours(tcp({ dialOpts })(components), options)],
     connectionEncrypters: [() => options.encrypter],

@@ -1,11 +1,9 @@
-import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
-import { once } from 'node:events'
-import { isIP } from 'node:net'
+import type { RemoteInfo, Socket } from 'node:dgram'
 import { assert } from '../../base/assert.ts'
 import type { Datagrams } from '../../base/datagrams.ts'
 import { formatHostPort, parseHostPort, plainHost, type HostPort } from '../../base/host-port.ts'
 import type { Log } from '../../base/log.ts'
-import { listenOrThrow } from '../local-address.ts'
+import { bindUdp } from '../local-address.ts'
 import { maxPayloadBytes, PacketCipher } from './packet-cipher.ts'
 
 export interface EncryptedUdpOptions {
@@ -31,30 +29,31 @@ export interface DatagramCounters {
 export class EncryptedUdp implements Datagrams {
   /** A longer payload is dropped and counted as a send error. */
   readonly maxPayloadBytes = maxPayloadBytes
-  readonly #socket: Socket
+  /** With a wildcard address, one for IPv4 and one for IPv6. Otherwise they are the same. */
+  readonly #sockets: Readonly<Record<'ipv4' | 'ipv6', Socket>>
   readonly #cipher: PacketCipher
   readonly #counters = { sent: 0, received: 0, refused: 0, sendErrors: 0 }
   #listener: ((from: string, packet: Uint8Array) => void) | null = null
   #isClosed = false
 
-  private constructor(socket: Socket, keys: readonly Uint8Array[], log: Log) {
-    this.#socket = socket
+  private constructor(sockets: readonly Socket[], keys: readonly Uint8Array[], log: Log) {
+    const [ipv4, ipv6] = sockets
+    assert(ipv4 !== undefined, 'a socket is bound')
+    this.#sockets = { ipv4, ipv6: ipv6 ?? ipv4 }
     this.#cipher = new PacketCipher(keys)
-    socket.on('message', (packet, from) => this.#receive(packet, from))
-    socket.on('error', (error) => log.error({ error: error.message }, 'UDP socket failed'))
+    for (const socket of sockets) {
+      socket.on('message', (packet, from) => this.#receive(packet, from))
+      socket.on('error', (error) => log.error({ error: error.message }, 'UDP socket failed'))
+    }
   }
 
   /** @throws MeshError `transport/cannot-listen`. */
   static async open(options: EncryptedUdpOptions, deps: { log: Log }): Promise<EncryptedUdp> {
-    const { host, port } = options.listen
-    const socket = createSocket(isIP(host) === 6 ? 'udp6' : 'udp4')
-    const bind = async (): Promise<unknown> => once(socket.bind(port, host), 'listening')
-    await listenOrThrow(bind(), { protocol: 'udp', host, port })
-    return new EncryptedUdp(socket, options.keys, deps.log)
+    return new EncryptedUdp(await bindUdp(options.listen), options.keys, deps.log)
   }
 
   get address(): string {
-    const { address, port } = this.#socket.address()
+    const { address, port } = this.#sockets.ipv4.address()
     return formatHostPort({ host: address, port })
   }
 
@@ -74,7 +73,8 @@ export class EncryptedUdp implements Datagrams {
       return
     }
     this.#counters.sent++
-    this.#socket.send(this.#cipher.encrypt(packet), target.port, target.host, (error) => {
+    const socket = target.host.includes(':') ? this.#sockets.ipv6 : this.#sockets.ipv4
+    socket.send(this.#cipher.encrypt(packet), target.port, target.host, (error) => {
       if (error !== null) this.#counters.sendErrors++
     })
   }
@@ -87,7 +87,7 @@ export class EncryptedUdp implements Datagrams {
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
-    await this.#socket[Symbol.asyncDispose]()
+    for (const socket of new Set(Object.values(this.#sockets))) await socket[Symbol.asyncDispose]()
   }
 
   #receive(packet: Uint8Array, from: RemoteInfo): void {

@@ -1,4 +1,5 @@
 // The requests with which a node enters a cluster: `POST /swarm/init` and `POST /swarm/join`.
+import { isIPv6 } from 'node:net'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { parseHostPort } from '#mesh/base/host-port.ts'
@@ -75,7 +76,8 @@ export function parseJoinRequest(body: unknown): JoinSwarmRequest {
 
 /** Like Swarm, it accepts the scheme `tcp://`, and a missing port. */
 function remoteAddressOf(text: string): string {
-  const target = text.replace(/^tcp:\/\//, '')
+  const bare = text.replace(/^tcp:\/\//, '')
+  const target = isIPv6(bare) ? `[${bare}]` : bare
   const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
   if (address !== null && address.port !== 0 && !/[/@]/.test(target)) return target
   throw badRequest(`invalid remote address ${text}`, undefined, 'write it as HOST or HOST:PORT')

@@ -48,6 +48,8 @@ const firewallSchema = z.discriminatedUnion('name', [
   }),
 ])
 
+const peerProbeSchema = z.object({ node: text, kind: z.enum(clusterPortKinds), port: text, error })
+
 const observationSchema: z.ZodType<NodeObservation> = z.object({
   version: text,
   engine: z
@@ -77,9 +79,8 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   programProblems: programProblemsSchema.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
-  peers: z
-    .array(z.object({ node: text, kind: z.enum(clusterPortKinds), port: text, error }))
-    .max(1024),
+  peers: z.array(peerProbeSchema).max(1024),
+  ownPorts: z.array(peerProbeSchema).max(clusterPortKinds.length).exactOptional(),
   ports: z
     .array(
       z.object({

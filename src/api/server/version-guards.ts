@@ -1,6 +1,8 @@
 // Refuses the features that a node of the previous release would mishandle.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import type { LabelValues } from '#model/labels/label-row.ts'
+import { readLabel } from '#model/labels/service-labels.ts'
 import { conflict } from './api-error.ts'
 
 /** The labels that accept days since 0.7, and the edge's timeouts, which share their parsers. */
@@ -24,5 +26,22 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
     `${found?.join('=')} needs meshd 0.7 on every node`,
     `node ${older[0]}`,
     'write the duration in hours, or upgrade that node',
+  )
+}
+
+/**
+ * Refuses `mesh.prefer=node.labels.NAME` while a node runs 0.6. That version would send traffic to
+ * every site. Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkSites(catalog: CatalogReader, labels: LabelValues | undefined): void {
+  const prefer = readLabel(labels, 'mesh.prefer') ?? 'any'
+  const [older] = typeof prefer === 'string' ? [] : nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  throw conflict(
+    'a node label in mesh.prefer needs meshd 0.7 on every node',
+    `node ${older}`,
+    'upgrade that node',
   )
 }

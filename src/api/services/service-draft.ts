@@ -37,7 +37,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { checkDays } from '../server/version-guards.ts'
+import { checkDays, checkSites } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -145,6 +145,7 @@ function draft(
   checkLabels(spec, ports)
   const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
   checkDays(context.view.catalog, labels)
+  checkSites(context.view.catalog, spec.Labels)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

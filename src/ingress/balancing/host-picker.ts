@@ -15,8 +15,8 @@ export interface HostCosts {
  * The load-balancing algorithms. Call `begin`, `offer` each eligible endpoint, then `pick`.
  *
  * Endpoints fall into priority levels, and only the best level is used. From worst to least bad, an
- * endpoint is demoted for being ejected, for being on a degraded node and, with `prefer=local`, for
- * being remote. A demoted endpoint is still picked if there is no better one.
+ * endpoint is demoted for being ejected, for being on a degraded node and, with `mesh.prefer`, for
+ * being on another node or site. A demoted endpoint is still picked if there is no better one.
  *
  * It runs for every request, so it is reused and does not allocate.
  */
@@ -44,7 +44,9 @@ export class HostPicker {
   }
 
   offer(endpoint: Endpoint, isEjected: boolean): void {
-    const isRemote = this.#preferredNode !== null && endpoint.node !== this.#preferredNode
+    const isRemote =
+      endpoint.isOffSite === true ||
+      (this.#preferredNode !== null && endpoint.node !== this.#preferredNode)
     const rank = (isEjected ? 4 : 0) + (endpoint.preferred ? 0 : 2) + (isRemote ? 1 : 0)
     if (this.#count > 0 && rank > this.#rank) return
     if (rank < this.#rank) this.#count = 0

@@ -2,7 +2,13 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber, isInCidr } from '#mesh/base/ipv4.ts'
-import type { NetworkEndpoint, NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import {
+  preferNodes,
+  preferReachable,
+  type NetworkEndpoint,
+  type NetworkTable,
+  type OverlayNetwork,
+} from '#wire/tables/network-table.ts'
 
 /** The result of a lookup. */
 export type Resolution =
@@ -267,12 +273,13 @@ function indexNames(network: OverlayNetwork): Map<string, NameEntry> {
     for (const name of names) add(name, [address], taskTtlSeconds)
   }
   const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
-  for (const { id, name, aliases, vip, sleepsAfterMs } of network.services) {
+  for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs } of network.services) {
     const tasks = byService.get(id) ?? []
     const up = tasks.filter(isUp)
-    const ready = up.filter(({ state }) => state === 'ready')
-    // Clients balance over the records of `dnsrr`, so ready tasks are preferred.
-    const balanced = addressesOf(ready.length > 0 ? ready : up)
+    // Clients balance over the records of `dnsrr`, so they get the tasks that a virtual IP would use.
+    const reachable = preferReachable(up)
+    const ready = reachable.filter(({ state }) => state === 'ready')
+    const balanced = addressesOf(preferNodes(ready.length > 0 ? ready : reachable, siteNodes))
     for (const each of [name, ...aliases]) {
       add(`tasks.${each}`, addressesOf(tasks), taskTtlSeconds)
       if (vip === undefined) add(each, balanced, taskTtlSeconds).dnsrrServices.add(id)

@@ -1,4 +1,5 @@
 // What `meshctl doctor` reports about the labels that act on traffic.
+import { siteOf } from '#model/cluster/sites.ts'
 import type { DoctorCheck } from '#model/diagnosis/check.ts'
 import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
@@ -50,6 +51,7 @@ export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: 
     failedCanary(state, service, nowMs),
     failedWake(view, state, service, nowMs),
     unknownNeed(view, service),
+    unknownSite(view, service),
     sharedUpstream(view, service),
     exhaustedRange(state, service),
     failedMove(state, service, nowMs),
@@ -118,6 +120,16 @@ function unknownNeed({ catalog }: ClusterView, service: ServiceView): Problem | 
   if (name === undefined) return null
   const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
   return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
+}
+
+function unknownSite({ catalog }: ClusterView, { name, mesh }: ServiceView): Problem | null {
+  const label = mesh.siteLabel
+  if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined))
+    return null
+  return {
+    Problem: `${name} prefers tasks by the node label ${label}, but no node has that label`,
+    Remedy: `run \`meshctl node update --label-add ${label}=VALUE NODE\`, or correct its label mesh.prefer`,
+  }
 }
 
 function sharedUpstream({ catalog }: ClusterView, service: ServiceView): Problem | null {

@@ -9,9 +9,10 @@ import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { MemberAddress } from '#mesh/catalog/policy.ts'
-import { isLocalAddress, sourceAddressFor } from '#mesh/transport/local-address.ts'
+import { isLocalAddress } from '#mesh/transport/local-address.ts'
 import { hostEvents, HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
 import type { Config } from './config.ts'
+import { hostAddressesOf, lastingSourceFor } from './host-addresses.ts'
 
 /** This machine's addresses and routes, as an interface so that tests can fake them. */
 export interface HostNetwork {
@@ -19,7 +20,7 @@ export interface HostNetwork {
   has(address: string): Promise<boolean>
   /** The source address of the route to `target`; null if there is no route. */
   sourceFor(target: string): Promise<string | null>
-  /** IPv4 addresses of its interfaces, without loopback and the bridges of containers. */
+  /** The addresses of its interfaces; see `hostAddressesOf`. */
   addresses(): readonly string[]
   readonly events: HostEvents
 }
@@ -27,19 +28,10 @@ export interface HostNetwork {
 /** The real network configuration of this machine. */
 export const hostNetwork: HostNetwork = {
   has: isLocalAddress,
-  sourceFor: sourceAddressFor,
+  sourceFor: lastingSourceFor,
   addresses: () => hostAddressesOf(networkInterfaces()).map(({ address }) => address),
   events: hostEvents('addresses', 'routes'),
 }
-
-/** Lists the IPv4 addresses of the interfaces, without loopback and the bridges of containers. */
-export const hostAddressesOf = (
-  interfaces: NodeJS.Dict<readonly { address: string; family: string; internal: boolean }[]>,
-): { readonly name: string; readonly address: string }[] =>
-  Object.entries(interfaces)
-    .filter(([name]) => !/^(?:docker|br-|veth|virbr|cni|podman|mesh|m[bt]-)/.test(name))
-    .flatMap(([name, addresses = []]) => addresses.map((each) => ({ ...each, name })))
-    .filter(({ family, internal }) => family === 'IPv4' && !internal)
 
 /** The inputs of `chooseAdvertiseAddress`. All addresses are IP addresses without a port. */
 export interface AddressInputs {
@@ -53,8 +45,8 @@ export interface AddressInputs {
   readonly peers: readonly string[]
 }
 
-/** A documentation address (RFC 5737), which only the default route matches. */
-const internetHost = '192.0.2.1'
+/** Documentation addresses (RFC 5737, RFC 3849), which only a default route matches. */
+const internetHosts = { ipv4: '192.0.2.1', ipv6: '2001:db8::1' }
 const maxPeersTried = 5
 const checkPeriodMs = 2000
 
@@ -78,7 +70,7 @@ function knownHosts({ members, self }: KnownMembers): Pick<AddressInputs, 'curre
  * Chooses the address that the other nodes use for this one: the configured one, else the preferred
  * one while the machine has it, else the source of the route to a member. A member without such a
  * route, as early in a boot, keeps its last address. Only a node that is alone falls back to the
- * default route, any interface and at last loopback.
+ * default route and any interface, first of IPv4 and then of IPv6, and at last to loopback.
  *
  * @throws MeshError `config/invalid` if a loopback address would cut the node off from its cluster.
  */
@@ -101,7 +93,10 @@ export async function chooseAdvertiseAddress(
     if (source !== null) return source
   }
   if (last !== null && (peers.length > 0 || (await network.has(last)))) return last
-  return (await network.sourceFor(internetHost)) ?? network.addresses()[0] ?? last ?? '127.0.0.1'
+  const [first] = network.addresses()
+  const ipv4 =
+    (await network.sourceFor(internetHosts.ipv4)) ?? (first?.includes(':') ? null : first)
+  return ipv4 ?? (await network.sourceFor(internetHosts.ipv6)) ?? first ?? last ?? '127.0.0.1'
 }
 
 export interface AddressWatchDeps extends DriverDeps {

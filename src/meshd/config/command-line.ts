@@ -87,7 +87,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)")
     .option(
       '--listen-addr <ip>',
-      'Address to listen on for traffic from other nodes (default: 0.0.0.0)',
+      'Address to listen on for traffic from other nodes (default: 0.0.0.0, which includes IPv6)',
     )
     .option(
       '--advertise-addr <ip>',

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { isWildcard } from '#mesh/transport/local-address.ts'
+import { dualStackHost, isWildcard } from '#mesh/transport/local-address.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
@@ -229,9 +229,17 @@ export function parseConfig(sources: ConfigSources): Config {
   }
 }
 
-/** Returns the address that the data path binds to. */
-export const dataPathHostOf = ({ listenAddr, dataPathAddr }: Config): string =>
-  isWildcard(listenAddr) ? listenAddr : (dataPathAddr ?? listenAddr)
+/**
+ * Returns the address that the data path binds to. Peers dial only the advertised address, so a node with
+ * an IPv4 one keeps an IPv4 socket, which the ingress of an earlier release can hand over. A node that has
+ * fallen back to loopback may yet get an address of either family.
+ */
+export function dataPathHostOf(config: Config, advertised: string): string {
+  const { listenAddr, advertiseAddr, dataPathAddr } = config
+  if (!isWildcard(listenAddr)) return dataPathAddr ?? listenAddr
+  const isUndecided = (dataPathAddr ?? advertiseAddr) === null && isLoopbackIp(advertised)
+  return isUndecided || isIPv6(dataPathAddr ?? advertised) ? dualStackHost(listenAddr) : listenAddr
+}
 
 /** Returns whether a setting has a value from any source other than its default. */
 export const isSettingGiven = ({ explicit, file, inherited }: Config, name: string): boolean =>

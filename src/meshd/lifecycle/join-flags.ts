@@ -7,7 +7,7 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
 import type { InitOrJoinRequest } from '#api/cluster/join-request.ts'
 import { badRequest } from '#api/server/api-error.ts'
-import { hostAddressesOf } from '../config/advertise-address.ts'
+import { hostAddressesOf, lastingIpv6 } from '../config/host-addresses.ts'
 
 /** The result of `os.networkInterfaces()`. */
 type Interfaces = NodeJS.Dict<Pick<NetworkInterfaceInfo, 'address' | 'family' | 'internal'>[]>
@@ -90,7 +90,7 @@ function resolveHost(host: string, interfaces: Interfaces): string | null {
   if (isIP(host) !== 0) return host
   const all = Object.hasOwn(interfaces, host) ? (interfaces[host] ?? []) : []
   const ipv4 = all.filter(({ family }) => family === 'IPv4')
-  const usable = ipv4.length > 0 ? ipv4 : all.filter(({ address }) => !/^fe[89ab]/i.test(address))
+  const usable = ipv4.length > 0 ? ipv4 : lastingIpv6(all)
   const addresses = usable.map(({ address }) => address)
   if (addresses.length < 2) return addresses[0] ?? null
   const family = ipv4.length > 0 ? 'IPv4' : 'IPv6'

@@ -7,6 +7,8 @@ import { taskHostname } from '../container-template.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
+import { siteOf } from './sites.ts'
+import { nodeById } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { imageKeysOf } from '../service.ts'
@@ -42,9 +44,13 @@ export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImage
   return isRunnable && !hasEnded ? [imageRefOf(spec.image)] : []
 }
 
-/** Covers what the reducers read beyond their own object: the choice of the edge's nodes. */
+/** Covers what the reducers read beyond their own object: the edge's nodes, and the worker's labels. */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
-  JSON.stringify([servesEdge(catalog, worker), edgeSettingsOf(catalog)?.Constraints ?? []])
+  JSON.stringify([
+    servesEdge(catalog, worker),
+    edgeSettingsOf(catalog)?.Constraints ?? [],
+    nodeById(catalog, worker)?.labels,
+  ])
 
 /** Only the nodes that serve the edge get its keys. */
 export const reduceEdgeKey = (object: StoredObject, viewer: Viewer): StoredObject | undefined =>
@@ -113,14 +119,25 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
   })
 }
 
-/** Of another node, only its name, state and addresses, and whether it serves the edge. */
+/**
+ * Of another node, only its name, state and addresses, whether it serves the edge, and the labels that
+ * the worker has too, which make its sites.
+ */
 export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   if (object.id === worker) return object
   const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
   const { Hostname, Platform, Runtime } = Description
   const hasConstraints = (edgeSettingsOf(catalog)?.Constraints ?? []).length > 0
+  const labels = Object.entries(Spec.Labels ?? {}).filter(
+    ([label, value]) => siteOf(nodeById(catalog, worker), label) === value,
+  )
   return withBody(object, {
-    Spec: { Name: Spec.Name, Role: Spec.Role, Availability: Spec.Availability },
+    Spec: {
+      Name: Spec.Name,
+      Role: Spec.Role,
+      Availability: Spec.Availability,
+      ...(labels.length > 0 && { Labels: Object.fromEntries(labels) }),
+    },
     Description: { Hostname, Platform, Runtime },
     Status: { State: Status.State, Addr: Status.Addr },
     ManagerStatus,

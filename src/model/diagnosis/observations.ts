@@ -3,6 +3,7 @@
 // errno name or a short phrase.
 import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
+import type { Node } from '../docker.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
 import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
@@ -17,7 +18,13 @@ export const clusterPortKinds = ['control', 'gossip-tcp', 'gossip-udp', 'data-pa
 
 export type ClusterPortKind = (typeof clusterPortKinds)[number]
 
-/** A probe of one cluster port of another node. */
+/** Returns the `host:port` that a node advertises for one of its cluster ports. */
+export function clusterAddressOf(mesh: Node['Mesh'], kind: ClusterPortKind): string {
+  if (kind === 'control') return mesh.ControlAddress
+  return kind === 'data-path' ? mesh.DataPathAddress : mesh.GossipAddress
+}
+
+/** A probe of one cluster port of a node. It dials the advertised address, and takes no detour. */
 export interface PeerProbe {
   readonly node: string
   readonly kind: ClusterPortKind
@@ -171,6 +178,8 @@ export interface NodeObservation {
   readonly raft: { readonly isLeader: boolean; readonly appliedIndex: number }
   readonly certificate: { readonly notBeforeMs: number; readonly notAfterMs: number }
   readonly peers: readonly PeerProbe[]
+  /** The probes of its own cluster ports. Absent in 0.6. */
+  readonly ownPorts?: readonly PeerProbe[]
   /** Null while the ingress is not running. */
   readonly ports: readonly PortObservation[] | null
   /** Connections to the published TCP ports of one other node. */

@@ -1,13 +1,17 @@
 // Nodes that do not respond, and cluster ports that are blocked.
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { nodeById } from '../node.ts'
 import type { DoctorCheck, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 import {
+  clusterAddressOf,
   countObserved,
   observedNodes,
   type ClusterPortKind,
   type Examination,
   type ExaminedNode,
+  type ObservedNode,
   type PeerProbe,
 } from './observations.ts'
 import { distinct, groupBySuspect, listOf, type Finding, type NodeProblem } from './report.ts'
@@ -41,10 +45,10 @@ export const clusterPortsCheck: DoctorCheck = {
   findings: (_examination, { pathFindings }) => pathFindings,
   summary(examination) {
     const probes = observedNodes(examination).reduce(
-      (sum, node) => sum + node.observation.peers.length,
+      (sum, { observation: { peers, ownPorts = [] } }) => sum + peers.length + ownPorts.length,
       0,
     )
-    if (probes === 0) return { skipped: 'a single node' }
+    if (probes === 0) return { skipped: 'a single node behind a router' }
     return `${probes} probes from ${countObserved(examination)}`
   },
 }
@@ -78,6 +82,7 @@ export function judgeReachability(examination: Examination): Reachability {
     observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
+  const unbound = new Map(observed.map((node) => [node.id, unboundPortsOf(node, observed)]))
   const failed: FailedProbe[] = []
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
   for (const { id, name: from, observation } of observed) {
@@ -88,6 +93,7 @@ export function judgeReachability(examination: Examination): Reachability {
     )
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
+      if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
       failed.push({ from, to: names.get(node) ?? node, kind, port, error: error ?? '' })
     }
   }
@@ -98,11 +104,51 @@ export function judgeReachability(examination: Examination): Reachability {
       ?.some((probe) => probe.kind === kind) === true
   return {
     nodeProblems: problems,
-    pathFindings: [...blockedPorts(failed, examination), ...describeLossyPaths(lossy)],
+    pathFindings: [
+      ...observed.flatMap((node) => describeUnbound(node, unbound.get(node.id) ?? [], examination)),
+      ...blockedPorts(failed, examination),
+      ...describeLossyPaths(lossy),
+    ],
     down,
     isBlocked: (kind, one, other) =>
       hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
   }
+}
+
+/** Lists the ports that answer neither the node itself at its advertised address, nor another node. */
+function unboundPortsOf(
+  { id, observation }: ObservedNode,
+  all: readonly ObservedNode[],
+): PeerProbe[] {
+  const isReached = (kind: ClusterPortKind): boolean =>
+    all.some((other) =>
+      other.observation.peers.some((it) => it.node === id && it.kind === kind && it.error === null),
+    )
+  return (observation.ownPorts ?? []).filter(
+    ({ kind, error }) =>
+      error !== null && (kind !== 'data-path' || observation.ports !== null) && !isReached(kind),
+  )
+}
+
+function describeUnbound(
+  { id, name }: ObservedNode,
+  probes: readonly PeerProbe[],
+  { view }: Examination,
+): Finding[] {
+  if (probes.length === 0) return []
+  const mesh = nodeById(view.catalog, id)?.mesh
+  const hosts = probes.flatMap(
+    ({ kind }) => (mesh && parseHostPort(clusterAddressOf(mesh, kind))?.host) ?? [],
+  )
+  return [
+    {
+      Severity: 'error',
+      Nodes: [name],
+      Problem: `${name} advertises ${listOf(hosts) || 'an address'}, but does not answer there on ${listOf(distinct(probes, 'port'))} (${listOf(probes.map(({ error }) => error ?? ''))}), even to itself`,
+      Remedy:
+        'restart meshd with an --advertise-addr that --listen-addr covers, or with --listen-addr 0.0.0.0; if they agree, check the firewall of the machine',
+    },
+  ]
 }
 
 type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>

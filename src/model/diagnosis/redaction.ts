@@ -31,7 +31,7 @@ const allowedFields = setOf(`
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance
   prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets edgeHost
-  edgeAddresses
+  edgeAddresses siteNodes
   networks subnet gateway ranges range state services aliases vip awaits dnsServers members meta
   gossipAddress controlAddress dataPathAddress
 

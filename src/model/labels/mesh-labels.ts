@@ -43,6 +43,8 @@ export interface MeshLabels {
   readonly listsUnhealthyTasks: boolean
   /** `mesh.prefer=local`: a node sends traffic to its own ready tasks, if it has any. */
   readonly prefersLocal: boolean
+  /** The NAME of `mesh.prefer=node.labels.NAME`: a node prefers the tasks of its own site. */
+  readonly siteLabel: string | null
   readonly traffic: TrafficSettings
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
@@ -84,6 +86,7 @@ const portDigits = /(?<!\d)\d{1,5}(?!\d)/
 /** Parses the labels that start with `mesh.`. It never throws; invalid labels become `problems`. */
 export function parseMeshLabels(labels: LabelValues): MeshLabels {
   const ingress = ingressOptionsOf(labels)
+  const prefer = readLabel(labels, 'mesh.prefer') ?? 'any'
   return {
     ingress,
     drainMs: readLabel(labels, 'mesh.drain'),
@@ -94,7 +97,8 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
     jobTimeoutMs: readLabel(labels, jobTimeoutLabel) || null,
     isStopped: isStopped(labels),
     listsUnhealthyTasks: readLabel(labels, 'mesh.discovery') === 'started',
-    prefersLocal: readLabel(labels, 'mesh.prefer') === 'local',
+    prefersLocal: prefer === 'local',
+    siteLabel: typeof prefer === 'string' ? null : prefer.nodeLabel,
     traffic: trafficSettingsOf(labels),
     problems: findProblems(labels, ingress),
   }

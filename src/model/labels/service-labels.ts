@@ -24,7 +24,7 @@ interface ServiceLabelValues {
   readonly 'mesh.job.timeout': number
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
-  readonly 'mesh.prefer': 'any' | 'local'
+  readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
   readonly 'mesh.edge.share-with': readonly string[]
   readonly 'mesh.edge.escaped-separators': 'allow' | 'refuse'
@@ -66,8 +66,12 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.prefer': {
     section: 'Services',
     description:
-      "With local, virtual IPs, published ports and routes use a ready task on the caller's node if there is one. Default: any.",
-    ...oneOf('any', 'local'),
+      "Virtual IPs, published ports and routes use a ready task on the caller's node (local), or on a node with the caller's value of that node label, if there is one. Default: any.",
+    values: 'any, local or node.labels.NAME',
+    parse(text) {
+      const nodeLabel = /^node\.labels\.([^\s=]+)$/.exec(text)?.[1]
+      return nodeLabel === undefined ? oneOf('any', 'local').parse(text) : { nodeLabel }
+    },
   },
   [routeLabel]: {
     section: 'Sites',

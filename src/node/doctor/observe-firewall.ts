@@ -1,6 +1,6 @@
 // Finds out which firewall manages this machine, so that a remedy can name its commands.
 import { networkInterfaces } from 'node:os'
-import { isInCidr } from '#mesh/base/ipv4.ts'
+import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { FirewallObservation } from '#model/diagnosis/observations.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
@@ -31,7 +31,10 @@ export async function observeFirewall(
   const clientZone = findBinding(zones, uplink)?.zone ?? defaultZone
   const zoneOfPeer = (address: string): string =>
     Object.keys(zones).find((zone) =>
-      zones[zone]?.sources.some((source) => source === address || isInCidr(address, source)),
+      isInRanges(
+        address,
+        zones[zone]?.sources.flatMap((source) => parseIpRange(source) ?? []) ?? [],
+      ),
     ) ?? clientZone
   const peers = nodes.filter(({ id }) => id !== parts.node.self)
   const closedBridges = (parts.networks()?.networks ?? [])

@@ -22,7 +22,7 @@ import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
 import { observeIngress } from './observe-ingress.ts'
 import { probeOverlays } from './overlay-probes.ts'
-import { probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
+import { probeOwnPorts, probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
 import { probeRouting } from './routing-probes.ts'
 
 const diskTimeoutMs = 2000
@@ -38,18 +38,27 @@ const catchUpPollMs = 100
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
   const programs = probeProtections()
-  const [machine, kernel, peers, ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
-    await Promise.all([
-      observeEngineAndDisks(parts),
-      observeKernel(parts),
-      probePeers(parts),
-      probePublishedPorts(parts),
-      probeHostPorts(parts),
-      probePeerPorts(parts),
-      probeOverlays(parts),
-      probeMtu(parts),
-      withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
-    ])
+  const [
+    machine,
+    kernel,
+    [peers, ownPorts],
+    ingressPorts,
+    hostPorts,
+    peerPorts,
+    overlays,
+    mtu,
+    firewall,
+  ] = await Promise.all([
+    observeEngineAndDisks(parts),
+    observeKernel(parts),
+    Promise.all([probePeers(parts), probeOwnPorts(parts)]),
+    probePublishedPorts(parts),
+    probeHostPorts(parts),
+    probePeerPorts(parts),
+    probeOverlays(parts),
+    probeMtu(parts),
+    withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
+  ])
   const pem = parts.node.identity?.certificatePem
   const leaf = pem === undefined ? null : new X509Certificate(pem)
   const certificate = {
@@ -67,6 +76,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     kernel,
     certificate,
     peers,
+    ownPorts,
     ports,
     peerPorts,
     overlays,

@@ -3,14 +3,17 @@ import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
+import { isLocalAddress } from '#mesh/transport/local-address.ts'
 import {
+  clusterAddressOf,
+  clusterPortKinds,
   noResponse,
   type ClusterPortKind,
   type NodeObservation,
   type PeerProbe,
   type PortObservation,
 } from '#model/diagnosis/observations.ts'
-import { nodesOf, type NodeView } from '#model/node.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type IngressPort } from '#model/observed.ts'
 import { entryPointListeners } from '../routing/derive-edge.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
@@ -32,13 +35,37 @@ export function successorsOf({ view, node }: ObservedParts): NodeView[] {
 }
 
 /** Probes the four cluster ports of the other nodes. */
-export async function probePeers(parts: ObservedParts): Promise<PeerProbe[]> {
-  const peers = successorsOf(parts).slice(0, maxPeers)
+export const probePeers = (parts: ObservedParts): Promise<PeerProbe[]> =>
+  probeClusterPorts(parts, successorsOf(parts).slice(0, maxPeers))
+
+const isOwn = (address: string) => isLocalAddress(parseHostPort(address)?.host ?? '')
+
+/**
+ * Probes this node's cluster ports at the addresses that it advertises. One that the machine does not have
+ * belongs to a router, which may forward only what comes from outside, so it is left to the other nodes.
+ */
+export async function probeOwnPorts(parts: ObservedParts): Promise<PeerProbe[]> {
+  const self = nodeById(parts.view().catalog, parts.node.self)
+  if (self === undefined) return []
+  const [hasAddress, hasDataPath] = await Promise.all(
+    [self.mesh.GossipAddress, self.mesh.DataPathAddress].map(isOwn),
+  )
+  const kinds = clusterPortKinds.filter((kind) => (kind === 'data-path' ? hasDataPath : hasAddress))
+  return probeClusterPorts(parts, [self], kinds)
+}
+
+async function probeClusterPorts(
+  parts: ObservedParts,
+  peers: readonly NodeView[],
+  kinds: readonly ClusterPortKind[] = clusterPortKinds,
+): Promise<PeerProbe[]> {
+  const pinged = kinds.includes('gossip-udp') ? peers : []
   const acked = parts.probeGossipPorts(
-    peers.map(({ id, mesh }) => ({ node: id, address: mesh.GossipAddress })),
+    pinged.map(({ id, mesh }) => ({ node: id, address: mesh.GossipAddress })),
   )
   const probes = peers.map(async ({ id: node, mesh }, at) => {
-    const probe = async (kind: ClusterPortKind, address: string): Promise<PeerProbe> => {
+    const probe = async (kind: ClusterPortKind): Promise<PeerProbe> => {
+      const address = clusterAddressOf(mesh, kind)
       const port = parseHostPort(address)?.port ?? 0
       if (kind !== 'gossip-udp') {
         return { node, kind, port: `${port}/tcp`, error: await probeTcpConnect(address) }
@@ -46,12 +73,7 @@ export async function probePeers(parts: ObservedParts): Promise<PeerProbe[]> {
       return { node, kind, port: `${port}/udp`, error: (await acked).has(node) ? null : noResponse }
     }
     await sleep(parts.clock, at * peerIntervalMs)
-    return Promise.all([
-      probe('control', mesh.ControlAddress),
-      probe('gossip-tcp', mesh.GossipAddress),
-      probe('gossip-udp', mesh.GossipAddress),
-      probe('data-path', mesh.DataPathAddress),
-    ])
+    return Promise.all(kinds.map(probe))
   })
   const [results] = await Promise.all([Promise.all(probes), acked])
   return results.flat()

@@ -9,7 +9,13 @@ import {
   remoteMac,
   tapDevice,
 } from '#model/network.ts'
-import type { NetworkEndpoint, NetworkService, OverlayNetwork } from '#wire/tables/network-table.ts'
+import {
+  preferNodes,
+  preferReachable,
+  type NetworkEndpoint,
+  type NetworkService,
+  type OverlayNetwork,
+} from '#wire/tables/network-table.ts'
 import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { overlayMark } from './route-plan.ts'
@@ -33,7 +39,7 @@ export interface OverlayRulesInput {
 /** A virtual IP with the endpoints of its service that are not down. */
 export interface VirtualIp extends Pick<
   NetworkService,
-  'canary' | 'withdrawnTask' | 'sleepsAfterMs'
+  'siteNodes' | 'canary' | 'withdrawnTask' | 'sleepsAfterMs'
 > {
   readonly network: OverlayNetwork
   readonly address: string
@@ -57,7 +63,7 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
     const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
     return network.services.flatMap(
-      ({ id, vip, prefersLocal, canary, withdrawnTask, sleepsAfterMs }) =>
+      ({ id, vip, prefersLocal, siteNodes, canary, withdrawnTask, sleepsAfterMs }) =>
         vip === undefined
           ? []
           : {
@@ -65,6 +71,7 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
               address: vip,
               backends: byService.get(id) ?? [],
               ...(prefersLocal && { prefersLocal }),
+              ...(siteNodes && { siteNodes }),
               ...(canary && { canary }),
               ...(withdrawnTask && { withdrawnTask }),
               ...(sleepsAfterMs && { sleepsAfterMs }),
@@ -156,23 +163,34 @@ function ipTable(
   }
 }
 
+/** Lists the tasks that may get a new connection. An unreachable one does only if there is no other. */
+export function eligibleBackends({
+  backends,
+  canary,
+  withdrawnTask,
+}: VirtualIp): readonly NetworkEndpoint[] {
+  const unused = [withdrawnTask, ...(canary?.percent === 0 ? canary.tasks : [])]
+  return preferReachable(
+    backends.filter(({ id, state }) => state === 'ready' && !unused.includes(id)),
+  )
+}
+
 /** Picks the version first, and then one of its tasks. Empty if no task may take a connection. */
 function balancerRules(vip: VirtualIp, self: NodeId): string[] {
-  const { prefersLocal, canary, withdrawnTask } = vip
-  const backends = vip.backends.filter(({ id }) => id !== withdrawnTask)
+  const { prefersLocal, siteNodes, canary } = vip
+  const eligible = eligibleBackends(vip)
   const ruleFor = (isCanary: boolean): string[] => {
-    const ready = backends.filter(
-      ({ id, state }) => state === 'ready' && (canary?.tasks.includes(id) ?? false) === isCanary,
+    const ofVersion = eligible.filter(
+      ({ id }) => (canary?.tasks.includes(id) ?? false) === isCanary,
     )
-    const local = prefersLocal === true ? ready.filter(({ node }) => node === self) : []
-    const targets = local.length > 0 ? local : ready
+    const targets = preferNodes(ofVersion, prefersLocal === true ? [self] : siteNodes)
     const slots = targets.map((backend, slot) => `${slot} : ${backend.address}`).join(', ')
     // Round robin, as Swarm's IPVS.
     return slots === '' ? [] : [`dnat to numgen inc mod ${targets.length} map { ${slots} }`]
   }
   const stable = ruleFor(false)
   const percent = canary?.percent ?? 0
-  const [tried] = percent === 0 ? [] : ruleFor(true)
+  const [tried] = ruleFor(true)
   if (tried === undefined) return stable
   if (percent === 100 || stable.length === 0) return [tried]
   return [`numgen random mod 100 < ${percent} ${tried}`, ...stable]

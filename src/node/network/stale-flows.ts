@@ -1,7 +1,7 @@
 import type { Log } from '#mesh/base/log.ts'
-import type { EndpointState } from '#wire/tables/network-table.ts'
+import type { NetworkEndpoint } from '#wire/tables/network-table.ts'
 import type { RunCommand } from './host-command.ts'
-import type { VirtualIp } from './overlay-rules.ts'
+import { eligibleBackends, type VirtualIp } from './overlay-rules.ts'
 
 /** Beyond this, flows are left to time out. */
 const maxQueued = 4096
@@ -18,7 +18,8 @@ const movableFlows = ['-p udp', '-p tcp --state SYN_SENT']
 /**
  * Deletes the conntrack entries that lead from a VIP to a task that is gone. A UDP flow would
  * otherwise stay with that task for as long as the client sends. A TCP client gets a reset from
- * another task instead of a timeout. The established TCP connections of a silent task are kept.
+ * another task instead of a timeout. The established TCP connections of a silent or unreachable task
+ * are kept.
  */
 export class StaleFlows {
   readonly #run: RunCommand
@@ -37,16 +38,12 @@ export class StaleFlows {
   update(vips: readonly VirtualIp[]): void {
     const liveBefore = this.#live
     const silentBefore = this.#silent
-    const select = (isSelected: (state: EndpointState) => boolean): Set<Selector> =>
+    const select = (backendsOf: (vip: VirtualIp) => readonly NetworkEndpoint[]): Set<Selector> =>
       new Set(
-        vips.flatMap(({ address, backends }) =>
-          backends.flatMap((one) =>
-            isSelected(one.state) ? selectorOf(address, one.address) : [],
-          ),
-        ),
+        vips.flatMap((vip) => backendsOf(vip).map((one) => selectorOf(vip.address, one.address))),
       )
-    this.#live = select(() => true)
-    this.#silent = select((state) => state === 'silent')
+    this.#live = select(({ backends }) => backends)
+    this.#silent = select(silentBackends)
     const moving = [...this.#silent.difference(silentBefore)].flatMap((selector) =>
       movableFlows.map((flows) => `${selector} ${flows}`),
     )
@@ -78,6 +75,14 @@ export class StaleFlows {
     }
     this.#isDeleting = false
   }
+}
+
+/** The flows to an unreachable task move only if there is a reachable one for them. */
+function silentBackends(vip: VirtualIp): NetworkEndpoint[] {
+  const hasReachable = eligibleBackends(vip).some(({ isUnreachable }) => isUnreachable !== true)
+  return vip.backends.filter(
+    ({ state, isUnreachable }) => state === 'silent' || (isUnreachable === true && hasReachable),
+  )
 }
 
 /** A conntrack entry of TCP or UDP. */

@@ -23,6 +23,13 @@ export interface RouteInput {
 export const healthIn = ({ view, self, health }: RouteInput, node: NodeId): NodeHealth =>
   node === self ? 'healthy' : (health?.healthOf(node) ?? observedHealth(view.observed, node))
 
+/**
+ * Whether this node's ingress has no tunnel to a peer that answers its PINGs. The ingress skips such a
+ * peer by itself. Health does not show it, because membership also counts what third nodes reach.
+ */
+export const isUnreachable = ({ view, self }: RouteInput, node: NodeId): boolean =>
+  node !== self && view.observed.dataPath.get(node) === false
+
 /** The ids of everything in a `RouteInput` that may have changed. */
 export interface InputChanges {
   /** Their object or one of their records. */

@@ -13,7 +13,7 @@ import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
 import { compiledEdgeOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
-import { healthIn, reuse, type RouteInput } from './change-tracker.ts'
+import { healthIn, isUnreachable, reuse, type RouteInput } from './change-tracker.ts'
 import { isDown } from './node-health.ts'
 import type {
   EdgeUpstreamConfig,
@@ -41,9 +41,10 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
   const settings = edgeSettingsOf(catalog)
   if (settings === null || servesEdge(catalog, input.self)) return undefined
   const nodes = selectedNodes(catalog, settings)
-  const reachable = nodes.filter(({ id }) => !isDown(healthIn(input, id)))
+  const up = nodes.filter(({ id }) => !isDown(healthIn(input, id)))
+  const reachable = up.filter(({ id }) => !isUnreachable(input, id))
   const healthy = reachable.filter(({ id }) => healthIn(input, id) === 'healthy')
-  return ([healthy, reachable].find(({ length }) => length > 0) ?? nodes)
+  return ([healthy, reachable, up].find(({ length }) => length > 0) ?? nodes)
     .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])
     .flatMap((hosts) => hosts.find((host) => ipv4ToNumber(host) && !isLoopbackIp(host)) ?? [])
     .slice(0, maxEdgeAddresses)

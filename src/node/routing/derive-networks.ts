@@ -3,6 +3,7 @@ import { blockContains, ipv4ToNumber, parseIpv4Block, parseIpv4Blocks } from '#m
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '#model/catalog-object.ts'
+import { nodesOfSite } from '#model/cluster/sites.ts'
 import { containerName, taskHostname } from '#model/container-template.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import {
@@ -24,7 +25,13 @@ import {
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
 import { isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
-import { ChangeTracker, healthIn, type InputChanges, type RouteInput } from './change-tracker.ts'
+import {
+  ChangeTracker,
+  healthIn,
+  isUnreachable,
+  type InputChanges,
+  type RouteInput,
+} from './change-tracker.ts'
 import type {
   EndpointState,
   NetworkEndpoint,
@@ -47,6 +54,7 @@ interface Context {
   readonly self: NodeId
   /** Returns the state of an endpoint, given its node and the state that it would otherwise have. */
   readonly onNode: (node: NodeId, state: EndpointState) => EndpointState
+  readonly reachOf: (node: NodeId) => Pick<NetworkEndpoint, 'isUnreachable'>
   /** The network's endpoints in the last table, by id. */
   readonly previous: ReadonlyMap<string, NetworkEndpoint>
 }
@@ -128,7 +136,8 @@ export class NetworkDeriver {
       for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
     }
     if (changes.nodes.size === 0 && !changes.hasContainers) return ids
-    for (const { id, isAttachable } of this.#derived.values()) {
+    for (const { id, isAttachable, services } of this.#derived.values()) {
+      if (services.some(({ siteNodes }) => siteNodes !== undefined)) ids.add(id)
       if (isAttachable || getBody(catalog, 'network', id)?.NodeRanges !== undefined) ids.add(id)
     }
     return ids
@@ -223,8 +232,9 @@ export function refreshNetworks(input: RouteInput, table: NetworkTable): Network
       const record = taskRecordOf(input.view.observed, endpoint)
       const state =
         record === undefined ? endpoint.state : reportedState(record, endpoint.state !== 'draining')
-      const { awaits: _former, ...rest } = endpoint
-      return { ...rest, ...withWait(context.onNode(endpoint.node, state), record) }
+      const { awaits: _former, isUnreachable: _wasUnreachable, ...rest } = endpoint
+      const { node } = endpoint
+      return { ...rest, ...withWait(context.onNode(node, state), record), ...context.reachOf(node) }
     })
     return withContainers({ ...network, endpoints: tasks }, [], context)
   })
@@ -239,7 +249,9 @@ function contextOf(input: RouteInput, previous?: OverlayNetwork): Context {
     return health === 'silent' ? 'silent' : state
   }
   const endpoints = new Map(previous?.endpoints.map((endpoint) => [endpoint.id, endpoint]))
-  return { view, self, onNode, previous: endpoints }
+  const reachOf: Context['reachOf'] = (node) =>
+    isUnreachable(input, node) ? { isUnreachable: true } : {}
+  return { view, self, onNode, reachOf, previous: endpoints }
 }
 
 const isTask = ({ serviceId }: NetworkEndpoint): boolean => serviceId !== undefined
@@ -263,7 +275,7 @@ function deriveNetwork(
       return node === undefined ? [] : { node: node.id, range }
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
-  const services = deriveServices(catalog, members, id)
+  const services = deriveServices(context, members, id)
   const settings = { id, name, subnet, gateway, isInternal, isAttachable, ranges, services }
 
   // A lost task's address may already belong to a newer one, so the newest task comes first.
@@ -295,7 +307,7 @@ const attachmentsOn = (networkId: string, tasks: readonly TaskView[]): Attachmen
   })
 
 function deriveServices(
-  catalog: CatalogReader,
+  { view: { catalog }, self }: Context,
   { services, tasks }: Members,
   networkId: string,
 ): NetworkService[] {
@@ -317,6 +329,7 @@ function deriveServices(
       ...(vip !== undefined && { vip }),
       ...(mesh.listsUnhealthyTasks && { listsUnhealthyTasks: true }),
       ...(mesh.prefersLocal && { prefersLocal: true }),
+      ...(mesh.siteLabel !== null && { siteNodes: nodesOfSite(catalog, self, mesh.siteLabel) }),
       ...(withdrawnTask !== undefined && { withdrawnTask }),
       ...(sleep && maySleep(service) && { sleepsAfterMs: sleep.idleMs }),
       ...(Canary && {
@@ -345,6 +358,7 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     node,
     address,
     ...withWait(state, record),
+    ...context.reachOf(node),
     serviceId: task.serviceId,
     names: distinct(names),
     ...(isLocal &&

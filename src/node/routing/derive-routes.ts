@@ -80,7 +80,7 @@ export class RouteDeriver {
     const healthOf = (node: NodeId): NodeHealth => healthIn(input, node)
     const localNode = nodeById(catalog, self)
     const tracked = this.#tracker.read(input)
-    const changes = hasSamePorts(this.#localNode, localNode) ? tracked : null
+    const changes = hasSameSettings(this.#localNode, localNode) ? tracked : null
     this.#localNode = localNode
     const services =
       changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
@@ -90,7 +90,7 @@ export class RouteDeriver {
     }
 
     const serving: ServingTasks = (id) => {
-      const tasks = servingTasksOf(view, id, healthOf)
+      const tasks = servingTasksOf(view, id, healthOf, self)
       for (const { endpoint } of tasks) this.#serviceOf.set(endpoint.task, id)
       return tasks
     }
@@ -137,7 +137,11 @@ export class RouteDeriver {
     }
     for (const id of changes.nodes) {
       const node = nodeId(id)
-      const state = `${healthOf(node)} ${observed.nodes.get(node)?.keepsClientAddresses}`
+      const state = JSON.stringify([
+        healthOf(node),
+        observed.nodes.get(node)?.keepsClientAddresses,
+        nodeById(catalog, node)?.labels,
+      ])
       if (this.#nodeStates.get(node) === state) continue
       if (catalog.get('node', node) === undefined) this.#nodeStates.delete(node)
       else this.#nodeStates.set(node, state)
@@ -200,9 +204,11 @@ export class RouteDeriver {
 /** Derives a route table from nothing but its input. */
 export const deriveRoutes = (input: RouteInput): RouteTable => new RouteDeriver().derive(input)
 
-/** Whether the node reserves the same ports for the cluster. */
-const hasSamePorts = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
-  before?.apiAddress === after?.apiAddress && jsonEqual(before?.mesh, after?.mesh)
+/** Whether the node reserves the same ports for the cluster, and belongs to the same sites. */
+const hasSameSettings = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
+  before?.apiAddress === after?.apiAddress &&
+  jsonEqual(before?.mesh, after?.mesh) &&
+  jsonEqual(before?.labels, after?.labels)
 
 const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
   left.port - right.port ||

@@ -2,6 +2,8 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
+import { siteOf } from '#model/cluster/sites.ts'
+import { nodeById } from '#model/node.ts'
 import {
   presenceOf,
   taskRecordOf,
@@ -54,15 +56,23 @@ const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).le
 /** Returns the tasks of a service that may get traffic. */
 export type ServingTasks = (serviceId: string) => readonly ServingTask[]
 
-/** Lists the tasks of a service that may get traffic, in the order of their ids. */
+/**
+ * Lists the tasks of a service that may get traffic, in the order of their ids.
+ *
+ * @param caller - The node that sends the traffic. Without it, no task is off-site.
+ */
 export function servingTasksOf(
   { catalog, observed }: ClusterView,
   serviceId: string,
   nodeHealth: (node: NodeId) => NodeHealth,
+  caller?: NodeId,
 ): ServingTask[] {
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
-  const prefersLocal = serviceById(catalog, serviceId)?.mesh.prefersLocal === true
+  const { prefersLocal = false, siteLabel = null } = serviceById(catalog, serviceId)?.mesh ?? {}
+  const siteAt = (node = ''): string | undefined =>
+    siteLabel === null ? undefined : siteOf(nodeById(catalog, node), siteLabel)
+  const site = siteAt(caller)
   const state = trafficStateOf(catalog, serviceId)
   const withdrawn = withdrawnTaskOf(state)
   // A record may be stale. The catalog decides the task's service, node and generation, and
@@ -81,6 +91,7 @@ export function servingTasksOf(
         node,
         generation,
         preferred,
+        ...(site !== undefined && siteAt(node) !== site && { isOffSite: true }),
         ...(slot > 0 && { slot }),
         ...(isCanaryTask(task, state.Canary) && { isCanary: true }),
       },

@@ -59,6 +59,8 @@ export interface NetworkEndpoint {
   /** IPv4, without a prefix length. */
   readonly address: string
   readonly state: EndpointState
+  /** This node has no working tunnel to its node, although other nodes may. Only for a task. */
+  readonly isUnreachable?: boolean
   /** Only in the state `starting`, once its container runs: why it is not ready yet. */
   readonly awaits?: StartCondition
   /** Absent for a stand-alone container. */
@@ -84,6 +86,8 @@ export interface NetworkService {
   readonly listsUnhealthyTasks?: boolean
   /** `mesh.prefer=local`: the virtual IP leads to this node's ready tasks, if it has any. */
   readonly prefersLocal?: boolean
+  /** `mesh.prefer=node.labels.NAME`: the nodes of this node's site. Empty if it has none. */
+  readonly siteNodes?: readonly NodeId[]
   /** The virtual IP leads this share of its connections, from 0 to 100, to these tasks. */
   readonly canary?: { readonly percent: number; readonly tasks: readonly string[] }
   /** The virtual IP leads no new connection to this task, which is about to move. */
@@ -91,6 +95,22 @@ export interface NetworkService {
   /** `mesh.sleep`. The name resolves without tasks, and a connection to the virtual IP wakes it. */
   readonly sleepsAfterMs?: number
 }
+
+/** Returns the endpoints that match, or all if none does. */
+const preferring = (
+  endpoints: readonly NetworkEndpoint[],
+  matches: (endpoint: NetworkEndpoint) => boolean,
+): readonly NetworkEndpoint[] => (endpoints.some(matches) ? endpoints.filter(matches) : endpoints)
+
+/** Leaves out the tasks that this node cannot reach, while others remain. */
+export const preferReachable = (tasks: readonly NetworkEndpoint[]): readonly NetworkEndpoint[] =>
+  preferring(tasks, ({ isUnreachable }) => isUnreachable !== true)
+
+/** Leaves out the tasks on other nodes than these, while others remain. */
+export const preferNodes = (
+  tasks: readonly NetworkEndpoint[],
+  nodes: readonly NodeId[] = [],
+): readonly NetworkEndpoint[] => preferring(tasks, ({ node }) => nodes.includes(node))
 
 /** Counts the containers of the table's own node that are on an overlay network. */
 export function countLocalContainers(table: NetworkTable | null): number {

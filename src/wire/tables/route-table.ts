@@ -134,6 +134,8 @@ export interface Endpoint {
   readonly proxyProtocol?: UpstreamOptions['proxyProtocol']
   /** False while its node is degraded: suspect, or dead with a data path that still responds. */
   readonly preferred: boolean
+  /** Its service prefers a site, and it is on a node of another one than this node's. */
+  readonly isOffSite?: boolean
   /** It has the new version of a `TrafficSplit`. */
   readonly isCanary?: boolean
   /** For its name in logs; absent for a task of a global service. */

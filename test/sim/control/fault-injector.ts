@@ -20,6 +20,7 @@ const machineFaults = [
 const clusterFaults = [
   'partition',
   'partition',
+  'link cut',
   'leader replaced',
   'leader replaced',
   'responses lost',
@@ -56,6 +57,7 @@ export class FaultInjector {
     this.#repairs.clear()
     const { raft, connectivity } = this.#world
     raft.lossPercent = 0
+    connectivity.mendLink()
     connectivity.heal()
   }
 
@@ -71,6 +73,8 @@ export class FaultInjector {
     switch (kind) {
       case 'partition':
         return this.#partition()
+      case 'link cut':
+        return this.#cutLink()
       case 'leader replaced':
         return raft.replaceLeader()
       case 'responses lost':
@@ -95,6 +99,19 @@ export class FaultInjector {
         .map(({ id }) => id),
     )
     clock.after(300 + random.below(25_000), () => connectivity.heal())
+  }
+
+  #cutLink(): void {
+    const { connectivity, random, clock } = this.#world
+    const [from, to] = shuffled(connectivity.nodes, random)
+    if (connectivity.hasCut || from === undefined || to === undefined) return
+    connectivity.cutLink({
+      from,
+      to,
+      isBothWays: random.below(2) === 0,
+      hasDetour: random.below(4) > 0,
+    })
+    clock.after(300 + random.below(40_000), () => connectivity.mendLink())
   }
 
   #hitContainer(hit: (machine: ControlMachine, id: string) => void): void {

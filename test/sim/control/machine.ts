@@ -4,7 +4,7 @@ import { isJsonObject } from '#mesh/base/json.ts'
 import { silentLog, type Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
-import type { DiskFault } from '#model/observed.ts'
+import type { ClusterView, DiskFault } from '#model/observed.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { manageBackups, type BackupLoopDeps } from '#manager/backup/backup-loop.ts'
 import { manageTasks } from '#manager/leader/leader-loop.ts'
@@ -78,6 +78,11 @@ export class ControlMachine {
 
   get isUp(): boolean {
     return this.#incarnation !== null
+  }
+
+  /** Null while its daemon is down. */
+  get view(): ClusterView | null {
+    return this.#incarnation?.store.view ?? null
   }
 
   start(): void {
@@ -231,7 +236,7 @@ export class ControlMachine {
 
   #probeDataPaths(store: ClusterStore): void {
     for (const other of this.#world.machines) {
-      const isReachable = other.isPowered && this.#world.connectivity.isLinked(this.id, other.id)
+      const isReachable = other.isPowered && this.#world.connectivity.canDial(this.id, other.id)
       store.setDataPath(other.id, isReachable)
     }
   }

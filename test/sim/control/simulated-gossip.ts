@@ -103,7 +103,10 @@ export class SimulatedGossip {
     for (const writer of connectivity.nodes.filter((other) => other !== node)) {
       for (const peer of reachable) {
         const updated = this.recordsOf(peer, writer)
-        if (isNewer(updated, this.recordsOf(node, writer))) this.#apply(receiver, writer, updated)
+        if (!isNewer(updated, this.recordsOf(node, writer))) continue
+        this.#apply(receiver, writer, updated)
+        // The records need a second hop around a link that is cut.
+        if (connectivity.hasCut) this.#scheduleAll()
       }
     }
   }

@@ -67,7 +67,8 @@ export class SimulatedMembership {
   #stateOf(node: NodeId, other: NodeId): MemberState | null {
     const { clock, connectivity, random } = this.#deps
     const pair = `${node} ${other}`
-    if (connectivity.reaches(node, other)) {
+    const isRelayed = connectivity.isUp(other) && connectivity.hasRelay(node, other)
+    if (connectivity.reaches(node, other) || isRelayed) {
       this.#silentSinceMs.delete(pair)
       return 'alive'
     }

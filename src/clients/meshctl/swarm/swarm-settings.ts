@@ -1,5 +1,6 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
 import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
 import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
@@ -186,7 +187,7 @@ export async function printJoinCommand(
 ): Promise<void> {
   const { Swarm } = await client.info()
   const self = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
-  const address = self?.Addr ?? `${Swarm.NodeAddr}:2377`
+  const address = self?.Addr ?? formatHostPort({ host: Swarm.NodeAddr, port: 2377 })
   io.out(`To add a ${role} to this swarm, run the following command:\n\n`)
   io.out(`    meshctl swarm join --token ${token} ${address}\n\n`)
   io.out('Or, where meshd is not running yet:\n\n')

@@ -107,3 +107,18 @@ test('days that 0.6 cannot read are refused while any node runs it', async () =>
     [201, 201, 200],
   )
 })
+
+test('a site in mesh.prefer is refused while any node runs 0.6', async () => {
+  await using server = await startApi()
+  const create = (Name: string, prefer: string) =>
+    server.call('POST', '/services/create', {
+      Name,
+      Labels: { 'mesh.prefer': prefer },
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+    })
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  assert.match((await create('web', 'node.labels.site')).text, /needs meshd 0.7.*n3 runs 0.6.0/s)
+  assert.equal((await create('local', 'local')).status, 201)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.equal((await create('web', 'node.labels.site')).status, 201)
+})

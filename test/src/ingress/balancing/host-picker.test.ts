@@ -106,6 +106,12 @@ test('prefer=local picks a local endpoint unless it is ejected or degraded', () 
   assert.equal(pickHost({ ...input, endpoints: [degraded, endpoint('remote')] })?.task, 'remote')
 })
 
+test('an off-site endpoint is picked only if no other is in order', () => {
+  const input = request([endpoint('far', { isOffSite: true }), endpoint('near')])
+  assert.deepEqual([...countPicks(input).keys()], ['near'])
+  assert.equal(pickHost({ ...input, ejected: new Set(['near']) })?.task, 'far')
+})
+
 test('picks an ejected task only if all tasks are ejected', () => {
   const endpoints = [endpoint('a'), endpoint('b', { preferred: false })]
   assert.equal(pickHost(request(endpoints, { ejected: new Set(['a']) }))?.task, 'b')

@@ -9,6 +9,7 @@ import {
   type AddressInputs,
   type HostNetwork,
 } from '#meshd/config/advertise-address.ts'
+import { hostAddressesOf, parseShortLived } from '#meshd/config/host-addresses.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const original = '10.0.0.2'
@@ -107,4 +108,36 @@ test("hostNetwork distinguishes this machine's addresses from others", async () 
   assert.equal(await hostNetwork.has('127.0.0.1'), true)
   assert.equal(await hostNetwork.has('192.0.2.99'), false)
   assert.equal(await hostNetwork.sourceFor('127.0.0.1'), '127.0.0.1')
+})
+
+const choose = (addresses: string[], peers: string[] = []) =>
+  chooseAdvertiseAddress(
+    { ...fresh, peers },
+    {
+      ...fakeNetwork(addresses),
+      sourceFor: (target) => Promise.resolve(target.includes(':') ? 'fd00::2' : null),
+    },
+  )
+
+test('IPv6 is advertised only by a machine without IPv4, or towards an IPv6 member', async () => {
+  assert.equal(await choose(['fd00:1::7', 'fd00::2']), 'fd00::2')
+  assert.equal(await choose([original]), original)
+  assert.equal(await choose([original], ['fd00::1']), 'fd00::2')
+})
+
+test('temporary and deprecated IPv6 addresses are no candidates', () => {
+  const rows = { '01': '80', '02': '01', '03': '20' }
+  const table = Object.entries(rows)
+    .map(([last, flags]) => `20010db8${'0'.repeat(22)}${last} 02 40 00 ${flags}     eth0\n`)
+    .join('')
+  const eth0 = [1, 2, 3].map((last) => ({
+    address: `2001:db8::${last}`,
+    family: 'IPv6',
+    internal: false,
+  }))
+  const found = hostAddressesOf({ eth0 }, () => parseShortLived(table))
+  assert.deepEqual(
+    found.map(({ address }) => address),
+    ['2001:db8::1'],
+  )
 })

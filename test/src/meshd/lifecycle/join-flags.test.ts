@@ -41,3 +41,11 @@ test('a new cluster needs a choice between addresses, but bridges do not count',
     /multiple addresses on different interfaces \(192\.0\.2\.1 on eth0 and 10\.0\.0\.1 on eth2\)/,
   )
 })
+
+test('a machine without IPv4 chooses among its IPv6 addresses that are not link-local', () => {
+  requireSingleAddress({ wg0: interfaces.wg0, docker0: [v4('172.17.0.1')] })
+  assert.throws(
+    () => requireSingleAddress({ wg0: interfaces.wg0, eth2: [v6('fd00::1')] }),
+    /2001:db8::1 on wg0 and fd00::1 on eth2/,
+  )
+})

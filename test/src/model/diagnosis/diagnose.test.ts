@@ -185,9 +185,27 @@ const lossyTo = (node: string) => ({
   mtu: { bridge: null, lossyPaths: [{ node, device: 'eth0', mtu: 1500, workingMtu: 1400 }] },
 })
 
+const refusesItself = (node: string): Partial<NodeObservation> => ({
+  ownPorts: [{ node, kind: 'control', port: ports.control, error: 'ECONNREFUSED' }],
+})
+
 const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   'a healthy cluster': [{}],
   'a single node': [{ size: 1 }],
+  'a single node that does not listen where it advertises': [
+    { size: 1, observations: { n1: refusesItself('n1') } },
+    /^cluster-ports error: n\d advertises .* does not answer there on 2377\/tcp \(ECONNREFUSED\)/,
+  ],
+  'a port that is not bound, and not the firewall': [
+    {
+      isBlocked: (_from, to, kind) => to === 'n2' && kind === 'control',
+      observations: { n2: refusesItself('n2') },
+    },
+    /^cluster-ports error: n\d advertises/,
+  ],
+  'a port that is forwarded only for other machines': [
+    { observations: { n2: refusesItself('n2') } },
+  ],
   'a filling disk, once': [
     { filling: ['n2'], observations: { n2: disk(1, 20) } },
     /^disk warning: n2: the disk of \/d is filling up/,

@@ -71,6 +71,7 @@ test('ignores labels without the mesh prefix', () => {
     isStopped: false,
     listsUnhealthyTasks: false,
     prefersLocal: false,
+    siteLabel: null,
     problems: [],
   })
 })
@@ -93,7 +94,9 @@ const invalid = [
   ['mesh.', '', 'unknown', 'mesh.drain?'],
   ['mesh.drain', '5', 'malformed', 'a duration such as 10s'],
   ['mesh.drain', '-5s', 'malformed', 'a duration such as 10s'],
-  ['mesh.prefer', 'locl', 'malformed', 'mesh.prefer=local?'],
+  ['mesh.prefer', 'locl', 'malformed', 'any, local or node.labels.NAME'],
+  ['mesh.prefer', 'node.labels.site==home', 'malformed', 'any, local or node.labels.NAME'],
+  ['mesh.discovery', 'startd', 'malformed', 'mesh.discovery=started?'],
   ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.proxy-protocol', 'none', 'malformed', 'v1 or v2'],
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],

@@ -24,3 +24,18 @@ test('a silent backend keeps its established TCP flows until it is down', async 
   assert.deepEqual(await deletedAt('silent'), [])
   assert.deepEqual(await deletedAt('down'), [all])
 })
+
+test('the flows to an unreachable backend move only if another can take them', async () => {
+  const commands: string[] = []
+  const flows = new StaleFlows((_program, args) => {
+    commands.push(args.slice(4).join(' '))
+    return Promise.resolve({ output: '', error: null })
+  }, silentLog)
+  const cutOff = { ...endpoint(3, 'ready', peer), isUnreachable: true }
+  flows.update(virtualIpsOf([network({ endpoints: [cutOff] })]))
+  await setImmediate()
+  assert.equal(commands.length, 0)
+  flows.update(virtualIpsOf([network({ endpoints: [cutOff, endpoint(4, 'ready')] })]))
+  await setImmediate()
+  assert.deepEqual(commands, ['10.0.1.3 -p udp', '10.0.1.3 -p tcp --state SYN_SENT'])
+})
