@@ -1,17 +1,11 @@
 // The `service` kind: its view, its claims and the rule for its name.
 import type { ObjectVersion, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from './catalog-object.ts'
-import type {
-  PortConfig,
-  Service,
-  ServiceMode,
-  ServiceSpec,
-  UpdateConfig,
-  UpdateStatus,
-} from './docker.ts'
+import type { PortConfig, Service, ServiceSpec, UpdateConfig, UpdateStatus } from './docker.ts'
 import { imageKey } from './formats/image-reference.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { addressClaims } from './network.ts'
+import { modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
 /** The label that names the stack of a service, container, network, volume, secret or config. */
@@ -36,17 +30,6 @@ export interface ServiceView extends ObjectVersion {
   readonly mesh: MeshLabels
   readonly body: Service
 }
-
-/** A fixed number of replicas or one task on every eligible node, which a job runs to completion. */
-export type ModeView =
-  | { readonly kind: 'replicated'; readonly replicas: number }
-  | { readonly kind: 'global' }
-  | {
-      readonly kind: 'replicated-job'
-      readonly completions: number
-      readonly maxConcurrent: number
-    }
-  | { readonly kind: 'global-job' }
 
 /** A `PortConfig` with defaults filled in. */
 export interface PortView {
@@ -121,18 +104,6 @@ export function serviceByName(catalog: CatalogReader, name: string): ServiceView
 export function imageKeysOf({ ImageKeys, Spec, PreviousSpec }: Service): readonly number[] {
   const images = [Spec, PreviousSpec].map((spec) => spec?.TaskTemplate?.ContainerSpec.Image)
   return ImageKeys ?? images.flatMap((image) => (image ? imageKey(image) : []))
-}
-
-/** Applies Swarm's default mode: replicated, with one replica. */
-export function modeView(mode: ServiceMode | undefined): ModeView {
-  if (mode?.Global !== undefined) return { kind: 'global' }
-  if (mode?.GlobalJob !== undefined) return { kind: 'global-job' }
-  if (mode?.ReplicatedJob !== undefined) {
-    const { MaxConcurrent = 1, TotalCompletions: completions = MaxConcurrent } = mode.ReplicatedJob
-    // A stack's `replicas: 0` sets both to 0, and `scale` then raises only the completions.
-    return { kind: 'replicated-job', completions, maxConcurrent: MaxConcurrent || completions }
-  }
-  return { kind: 'replicated', replicas: mode?.Replicated?.Replicas ?? 1 }
 }
 
 /** Sets the replicas of a service, or the completions of a job. Returns null for a global mode. */

@@ -11,7 +11,8 @@ import { isInLatestRun } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type TaskRecord } from '#model/observed.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { modeView, serviceById } from '#model/service.ts'
+import { serviceById } from '#model/service.ts'
+import { modeView } from '#model/service-mode.ts'
 import { hasEnded, isRunnable, taskById, tasksByService } from '#model/task.ts'
 import type {
   ApiManagerStatus,

@@ -15,7 +15,6 @@ import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
 import { publishPorts } from '#model/published-ports.ts'
 import { rollBack } from '#model/rollback.ts'
 import {
-  modeView,
   portClaim,
   serviceClaims,
   servicesOf,
@@ -23,6 +22,7 @@ import {
   validateServiceName,
   type ServiceView,
 } from '#model/service.ts'
+import { modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'

@@ -17,13 +17,8 @@ import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import {
-  modeView,
-  namespaceLabel,
-  serviceView,
-  type PortView,
-  type ServiceView,
-} from '#model/service.ts'
+import { namespaceLabel, serviceView, type PortView, type ServiceView } from '#model/service.ts'
+import { modeView } from '#model/service-mode.ts'
 import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { containersOn } from '../networks/network-users.ts'

@@ -84,9 +84,14 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
     }
   const name = firstWord(args) ?? ''
   const named = commandModules.filter(([names]) => names.includes(name))
-  for (const [, load] of named.length > 0 ? named : commandModules) {
-    const addCommands = await load()
-    addCommands(program, withSession, { io, connection })
+  if (name === 'service' && args[args.indexOf(name) + 1] === 'ls') {
+    const { addListCommand } = await import('./service/list.ts')
+    addListCommand(program.command(name).enablePositionalOptions(), withSession)
+  } else {
+    for (const [, load] of named.length > 0 ? named : commandModules) {
+      const addCommands = await load()
+      addCommands(program, withSession, { io, connection })
+    }
   }
   addDockerAliases(program)
   addConnectionFlags(program, connection)

@@ -3,7 +3,7 @@ import type { StoredObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import { visibleDesiredState, visibleSlot } from '../jobs/job.ts'
 import { dataView } from '../secrets/data-object.ts'
-import { modeView } from '../service.ts'
+import { modeView } from '../service-mode.ts'
 
 /** The attributes of an event's actor, by name. */
 export type Attributes = Readonly<Record<string, string>>

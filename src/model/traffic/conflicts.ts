@@ -9,7 +9,8 @@ import {
   sleepIgnoreLabel,
   sleepLabel,
 } from '../labels/traffic-labels.ts'
-import { modeView, type ServiceView } from '../service.ts'
+import { type ServiceView } from '../service.ts'
+import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 
 /** The parts of an error message. */

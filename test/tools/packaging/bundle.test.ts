@@ -81,6 +81,16 @@ test('meshctl loads only the command that is called', () => {
   assert.ok(service.every((file) => !/node_modules\/(?:yaml|zod)\//.test(file)))
 })
 
+test('`meshctl service ls` loads neither the flags of a spec nor their libraries', () => {
+  const files = meshctlFilesWith('src/clients/meshctl/service/list.ts')
+  const libraries = files.flatMap((file) => /^node_modules\/([^/]+)/.exec(file)?.[1] ?? [])
+  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
+  assert.deepEqual(
+    files.filter((file) => file.includes('/meshctl/flags/')),
+    ['src/clients/meshctl/flags/common-flags.ts'],
+  )
+})
+
 test('a CommonJS library that is imported on demand has its named exports', async () => {
   const [chunk = ''] = globSync(join(dir, 'lib/tar-stream-*.js'))
   const { pack } = (await import(chunk)) as { pack: unknown }

@@ -1,7 +1,8 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
 import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { modeView, withReplicas } from '#model/service.ts'
+import { withReplicas } from '#model/service.ts'
+import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { specChanges, type SpecChange } from './spec-changes.ts'

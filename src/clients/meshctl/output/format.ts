@@ -57,3 +57,6 @@ export function genericResourceLines(
     ? []
     : [title + units.map(({ Kind, Value }) => `${Kind}=${Value}`).join(' ')]
 }
+
+/** Removes the fraction of a second from an RFC 3339 time. */
+export const toSeconds = (time: string): string => time.replace(/\.\d+/, '')

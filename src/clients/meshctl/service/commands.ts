@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
+import { addListCommand } from './list.ts'
 import { showLogs } from './logs.ts'
 import { rebalanceServices } from './rebalance.ts'
 import { previewService, promoteService } from './releases.ts'
@@ -8,7 +9,6 @@ import {
   createService,
   inspectServices,
   listServiceTasks,
-  listServices,
   removeServices,
   rollBackService,
   runJob,
@@ -16,7 +16,7 @@ import {
   updateService,
 } from './service.ts'
 import { setServicesState } from './start-stop.ts'
-import { withInspectFlags, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import { withInspectFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
 import { withSpecFlags } from '../flags/service-spec.ts'
 import type { WithSession } from '../session/session.ts'
@@ -35,9 +35,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
     .action(withSession(createService))
-  withListFlags(service.command('ls').description('List services')).action(
-    withSession(listServices),
-  )
+  addListCommand(service, withSession)
   withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
     withSession(listServiceTasks),
   )

@@ -1,24 +1,15 @@
-// The `service` commands, except for `logs`.
+// The `service` commands, except for those that have a file of their own.
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import type { PortConfig } from '#model/docker.ts'
-import { isStopped } from '#model/labels/service-labels.ts'
-import { modeView, withReplicas } from '#model/service.ts'
+import { withReplicas } from '#model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { parseCount } from '../flags/value-parsers.ts'
-import { shortId, shortImage } from '../output/format.ts'
-import { jobSummary } from '../output/job-status.ts'
-import {
-  printListing,
-  printObjects,
-  type ListingOptions,
-  type ListingRow,
-} from '../output/listing.ts'
+import { printObjects } from '../output/listing.ts'
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
 import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
@@ -51,49 +42,6 @@ export async function createService(
   session.io.out(`${ID}\n`)
   if (flags.detach !== true) await converge(session, ID, options)
 }
-
-const columns = {
-  ID: 'ID',
-  Name: 'NAME',
-  Mode: 'MODE',
-  Replicas: 'REPLICAS',
-  Image: 'IMAGE',
-  Ports: 'PORTS',
-}
-
-/** `service ls`. */
-export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
-  const services = await session.client.services(parseFilterFlags(flags.filter))
-  const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
-  printListing(session.io, columns, rows, flags)
-}
-
-function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
-  const { Spec, ServiceStatus: status } = service
-  const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
-  const summary = isStopped(Spec.Labels)
-    ? ' (stopped)'
-    : jobSummary(service) + trafficSummary(service)
-  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
-  const fields = {
-    ID: hasFullId ? service.ID : shortId(service.ID),
-    Name: Spec.Name,
-    Mode: modeView(Spec.Mode).kind.replace('-', ' '),
-    Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
-    Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
-    Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
-  }
-  return { fields }
-}
-
-const trafficSummary = ({ Traffic }: ApiService): string =>
-  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : Traffic?.IsAsleep ? ' (asleep)' : ''
-
-const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
-  `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`
-
-const byName = (left: ApiService, right: ApiService): number =>
-  left.Spec.Name < right.Spec.Name ? -1 : 1
 
 /** `service ps`. It also explains why tasks are pending, and what traffic control has decided. */
 export async function listServiceTasks(

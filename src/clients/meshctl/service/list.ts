@@ -1,0 +1,77 @@
+// `service ls`. Scripts call it often, so it loads without the flags and actions of the other commands.
+import type { Command } from 'commander'
+import type { PortConfig } from '#model/docker.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import { modeView } from '#model/service-mode.ts'
+import { withListFlags } from '../flags/common-flags.ts'
+import { shortId, shortImage, toSeconds } from '../output/format.ts'
+import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
+import { parseFilterFlags, type Session, type WithSession } from '../session/session.ts'
+
+/** Declares `ls` below `service`. */
+export function addListCommand(service: Command, withSession: WithSession): void {
+  withListFlags(service.command('ls').description('List services')).action(
+    withSession(listServices),
+  )
+}
+
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Mode: 'MODE',
+  Replicas: 'REPLICAS',
+  Image: 'IMAGE',
+  Ports: 'PORTS',
+}
+
+/** `service ls`. */
+export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
+  const services = await session.client.services(parseFilterFlags(flags.filter))
+  const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
+  printListing(session.io, columns, rows, flags)
+}
+
+function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
+  const { Spec, ServiceStatus: status } = service
+  const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
+  const summary = isStopped(Spec.Labels)
+    ? ' (stopped)'
+    : jobSummary(service) + trafficSummary(service)
+  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
+  const fields = {
+    ID: hasFullId ? service.ID : shortId(service.ID),
+    Name: Spec.Name,
+    Mode: modeView(Spec.Mode).kind.replace('-', ' '),
+    Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
+    Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
+    Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
+  }
+  return { fields }
+}
+
+/**
+ * What follows the task counts of a job in a listing: Docker's ` (2/3 completed)`, with the failure
+ * and the next time of a schedule added. Empty for another service.
+ */
+function jobSummary({ Spec, JobStatus: job, ServiceStatus: counts }: ApiService): string {
+  if (job === undefined) return ''
+  const completed = counts?.CompletedTasks ?? 0
+  const total =
+    Spec.Mode?.ReplicatedJob?.TotalCompletions ?? completed + (counts?.DesiredTasks ?? 0)
+  const parts = [
+    job.State === 'scheduled' ? 'not run yet' : `${completed}/${total} completed`,
+    ...(job.State === 'failed' ? ['failed'] : []),
+    ...(job.NextExecution === undefined ? [] : [`next ${toSeconds(job.NextExecution)}`]),
+  ]
+  return ` (${parts.join(', ')})`
+}
+
+const trafficSummary = ({ Traffic }: ApiService): string =>
+  Traffic?.Canary ? ` (canary ${Traffic.Canary.Percent}%)` : Traffic?.IsAsleep ? ' (asleep)' : ''
+
+const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
+  `*:${PublishedPort ?? ''}->${TargetPort}/${Protocol ?? 'tcp'}`
+
+const byName = (left: ApiService, right: ApiService): number =>
+  left.Spec.Name < right.Spec.Name ? -1 : 1
