@@ -1,13 +1,14 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { trimMalloc } from '../kernel/malloc.ts'
 
 const periodMs = 10_000
 /** A thread that used less of a core than this during a period is idle. */
 const maxIdleShare = 0.04
-/** After a collection, the next one is due when the thread has been busy for this much CPU time. */
-const busyMsPerCollection = 2000
-/** It then also waits for this many idle periods, so that bursts of traffic find a warm heap. */
-const quietPeriods = 12
+/** After a collection, the next one is due when the process has grown by this much. */
+const minGrowthBytes = 8 * 2 ** 20
+/** It then also waits for this many idle periods, so that light traffic rarely meets the pause. */
+const quietPeriods = 30
 /** A larger heap is left to V8, because collecting it in one go would block the thread too long. */
 const maxHeapBytes = 32 * 2 ** 20
 
@@ -15,6 +16,8 @@ const maxHeapBytes = 32 * 2 ** 20
 export interface CollectedThread {
   cpuMs(): number
   heapBytes(): number
+  /** The resident memory of the whole process. */
+  residentBytes(): number
   collect(): void
 }
 
@@ -27,6 +30,7 @@ export function threadCpuMs(): number {
 const currentThread: CollectedThread = {
   cpuMs: threadCpuMs,
   heapBytes: () => process.memoryUsage().heapUsed,
+  residentBytes: () => process.memoryUsage.rss(),
   // `--expose-gc`, like most V8 flags, would invalidate the code cache of Node's own modules. This
   // session is within the thread, and opens no port.
   collect() {
@@ -43,27 +47,31 @@ const currentThread: CollectedThread = {
 }
 
 /**
- * Compacts the thread's heap once it is idle after its start, and again after heavy work. By itself,
- * V8 keeps the young generation of an idle thread at the size that it had when it was busy.
+ * Compacts the thread's heap once it is idle after its start, and again after the process has grown.
+ * By itself, an idle V8 keeps its garbage and the size of its young generation, and the C library
+ * keeps what the optimising compiler has freed. Light work, such as a series of deploys, is enough
+ * for that to reach 30 MB.
  *
  * @returns A function that stops the checks.
  */
 export function releaseMemoryWhenIdle(clock: Clock, thread = currentThread): () => void {
   let lastCpuMs = thread.cpuMs()
-  let busyMs = busyMsPerCollection
+  /** The least size of the process since the last collection. */
+  let leastBytes = -Infinity
   let idlePeriods = 0
   let neededPeriods = 1
   return clock.every(periodMs, () => {
     const usedMs = thread.cpuMs() - lastCpuMs
     lastCpuMs += usedMs
-    if (usedMs > maxIdleShare * periodMs) {
-      busyMs += usedMs
-      idlePeriods = 0
-      return
-    }
-    if (++idlePeriods < neededPeriods || busyMs < busyMsPerCollection) return
+    // Reading the size takes a descriptor, and a full ingress has none.
+    const bytes = orNull(() => thread.residentBytes())
+    if (bytes === null) return
+    leastBytes = Math.min(leastBytes, bytes)
+    idlePeriods = usedMs > maxIdleShare * periodMs ? 0 : idlePeriods + 1
+    if (idlePeriods < neededPeriods || bytes < leastBytes + minGrowthBytes) return
     if (thread.heapBytes() > maxHeapBytes) return
-    busyMs = 0
+    leastBytes = Infinity
+    idlePeriods = 0
     neededPeriods = quietPeriods
     thread.collect()
   })

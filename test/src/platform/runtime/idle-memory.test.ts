@@ -3,13 +3,19 @@ import { test } from 'node:test'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
-test('a small heap is collected once when idle after the start, and once after heavy work', () => {
+test('a small heap is collected once when idle after the start, and again after growth', () => {
   const clock = new FakeClock()
   let cpuMs = 0
   let heapBytes = 1
+  let residentBytes = 2 ** 25
   let collections = 0
   const collect = (): void => void collections++
-  releaseMemoryWhenIdle(clock, { cpuMs: () => cpuMs, heapBytes: () => heapBytes, collect })
+  releaseMemoryWhenIdle(clock, {
+    cpuMs: () => cpuMs,
+    heapBytes: () => heapBytes,
+    residentBytes: () => residentBytes,
+    collect,
+  })
   const countAfter = (...periods: number[]): number => {
     for (const usedMs of periods) {
       cpuMs += usedMs
@@ -19,9 +25,20 @@ test('a small heap is collected once when idle after the start, and once after h
   }
   assert.equal(countAfter(500, 500), 0)
   assert.equal(countAfter(10, 10, 500, 10), 1)
-  const twoMinutes = Array.from({ length: 12 }, () => 10)
-  assert.equal(countAfter(...twoMinutes, 3000, 10, 10), 1)
-  assert.equal(countAfter(...twoMinutes), 2)
+  const fiveMinutes = Array.from({ length: 30 }, () => 10)
+  assert.equal(
+    countAfter(...fiveMinutes, 3000, ...fiveMinutes),
+    1,
+    'work alone leaves nothing to free',
+  )
+  residentBytes *= 2
+  assert.equal(countAfter(3000, 10, 10), 1)
+  assert.equal(countAfter(...fiveMinutes), 2)
+  assert.equal(countAfter(...fiveMinutes, ...fiveMinutes), 2, 'memory that is in use stays')
+  residentBytes *= 2
+  assert.equal(countAfter(10), 3, 'growth by light work counts too')
   heapBytes = 2 ** 30
-  assert.equal(countAfter(3000, ...twoMinutes), 2)
+  countAfter(10)
+  residentBytes *= 2
+  assert.equal(countAfter(...fiveMinutes, ...fiveMinutes), 3)
 })
