@@ -30,7 +30,7 @@ import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
-import { measureFileSystemOf, measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
+import { diskMeasures, VolumeSizes } from '#node/volumes/volume-sizes.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
@@ -93,10 +93,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const where = { parent: options.config.secretsDir, node: node.self }
   const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
   const sizes = new VolumeSizes({
-    measure: async (volume, record, signal) =>
-      measureVolume((await engine.volumes?.dataRoot()) ?? '', volume, record, signal),
-    measureFileSystem: async (volume, record) =>
-      measureFileSystemOf((await engine.volumes?.dataRoot()) ?? '', volume, record),
+    ...diskMeasures(async () => (await engine.volumes?.dataRoot()) ?? ''),
     publish: (key, value) => node.publish(key, value),
     onChange: (volume) => volumes?.refresh(volume),
     clock,

@@ -192,6 +192,10 @@ export interface VolumeRecord {
   readonly device?: string
   /** meshd cannot read the engine's data root. There is no marker, and data is assumed. */
   readonly isOpaque?: true
+  /** The folders beside `_data` that a move or a restore has set aside, the latest first. */
+  readonly folders?: readonly string[]
+  /** By folder: the latest modification time in it, once it is measured. The live copy has none. */
+  readonly writtenAtMs?: Readonly<Record<string, number>>
   /** The ids of the volumes without a home that the node knew of before it looked. */
   readonly surveys?: readonly string[]
 }

@@ -17,6 +17,7 @@ import {
   type VolumeRecord,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/port-list.ts'
+import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { markerKeyPattern } from './marker-proof.ts'
 
 const maxTextLength = 1024
@@ -97,6 +98,9 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
 export const decodeTransferRecord = (json: Json): TransferRecord | null =>
   transferRecord.safeParse(json).data ?? null
 
+const setAsideFolder = text.refine((name) => setAsideAtMs(name) !== null)
+const maxWrittenAtMs = 10 ** 13
+
 const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   exists: z.boolean(),
   hasData: z.boolean(),
@@ -108,6 +112,8 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
   isOpaque: z.literal(true).exactOptional(),
+  folders: z.array(setAsideFolder).max(maxListedFolders).exactOptional(),
+  writtenAtMs: z.record(text, z.int().min(0).max(maxWrittenAtMs)).exactOptional(),
   surveys: z.array(text).max(maxNames).exactOptional(),
 })
 

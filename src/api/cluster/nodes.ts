@@ -10,6 +10,8 @@ import type { Node, NodeSpec } from '#model/docker.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
+import { adviseRestore, fallbacksOf } from '#model/volumes/advice.ts'
+import { listCopies } from '#model/volumes/copies.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
@@ -148,12 +150,27 @@ function rejectRunningNode(node: Stored<Node>): never {
   ).asInSwarm(failedPrecondition(`node ${node.id} is not down and can't be removed`))
 }
 
-function rejectHomeRemoval(node: Stored<Node>, { catalog }: ClusterView): void {
-  const names = volumesOf(catalog).flatMap(({ home, name }) => (home === node.id ? name : []))
-  if (names.length === 0) return
+/** The copies of a removed node are no longer listed, so it must not have the newest one of a volume. */
+function rejectHomeRemoval(node: Stored<Node>, view: ClusterView): void {
+  const volumes = volumesOf(view.catalog).filter((volume) => {
+    const copies = listCopies(view, volume)
+    const isLive = copies[0]?.Kind === 'live'
+    return volume.home === node.id || (!isLive && fallbacksOf(copies)[0]?.NodeID === node.id)
+  })
+  const [first] = volumes
+  if (first === undefined) return
+  const names = listOf(volumes.map(({ name }) => name))
+  if (first.home !== node.id) {
+    const what = `node ${nodeNameOf(node)} has the newest copy of volume ${names}`
+    throw conflict(
+      what,
+      undefined,
+      `start it, and run \`meshctl volume inspect ${first.name}\`, or use --force`,
+    )
+  }
   throw conflict(
-    `node ${nodeNameOf(node)} is the home of volume ${listOf(names)}`,
+    `node ${nodeNameOf(node)} is the home of volume ${names}`,
     'tasks that need this data could not start again',
-    'start the node and run `meshctl volume move`, or restore a backup with `meshctl volume failover`, or use --force',
+    `start the node and run \`meshctl volume move\`; if it is lost, ${adviseRestore(view, first)}; or use --force`,
   )
 }

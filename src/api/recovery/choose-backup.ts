@@ -8,7 +8,6 @@ import {
   folderOf,
   foldersOf,
   isShrunken,
-  repositoriesOf,
   unrestorableOf,
 } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
@@ -18,6 +17,7 @@ import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
+import { repositoriesFor } from '#model/volumes/copies.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
@@ -52,14 +52,6 @@ export function matchesAt({ ID, AtMs }: Backup, at: string | undefined): boolean
   if (limitMs === null) return at.startsWith(ID)
   return limitMs % 1000 === 0 ? AtMs < limitMs + 1000 : AtMs <= limitMs
 }
-
-/** The repositories of a volume, and those of removed volumes of its name. */
-export const repositoriesFor = ({ catalog }: ClusterView, owner: BackupOwner): BackupRepository[] =>
-  repositoriesOf(catalog).filter(
-    ({ Volume }) =>
-      Volume?.Name === owner.name &&
-      (Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined),
-  )
 
 interface Listing {
   readonly repository: BackupRepository
@@ -244,7 +236,7 @@ export async function chooseBackup(
       code: 'api/not-found',
       what: `volume ${owner.name} has no ${isDump ? 'dump' : 'backup'}${hasAny ? ` that matches ${At}` : ''}`,
       why: warnings[0],
-      hint: `\`meshctl backup ls ${owner.name}\` lists them; \`meshctl volume adopt ${owner.name} --empty\` starts without data`,
+      hint: `\`meshctl volume inspect ${owner.name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${owner.name} --empty\` starts without data`,
     })
   }
   const { repository, backup, doubt } = best

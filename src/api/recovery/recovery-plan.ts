@@ -1,7 +1,7 @@
 // Adapts the backup of a lost cluster's state to the new cluster that is to continue it.
 import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
 import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
-import { epochFolder, foldersOf, repositoryKind } from '#model/backup/repository.ts'
+import { epochFolder, foldersOf, lastBackupOf, repositoryKind } from '#model/backup/repository.ts'
 import {
   backupTargetByName,
   backupTargetsOf,
@@ -11,6 +11,7 @@ import {
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import type { NodeSpec } from '#model/docker.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { receiverKind } from '#model/notify/receiver.ts'
@@ -229,13 +230,18 @@ export function lostVolumesOf(
   formerNodes: readonly FormerNode[],
 ): LostVolume[] {
   const { catalog } = view
+  const repositories = objectsOf(snapshot, repositoryKind).map((it) =>
+    typedBody(repositoryKind, it),
+  )
   return objectsOf(snapshot, 'volume').flatMap((saved) => {
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
     const successor = formerNodes.find(({ id }) => id === volume.Home)?.successor
     const survivor = survivorOf(view, saved.id, { ...volume, IsRestored: true })
+    const backup = lastBackupOf(repositories.filter(({ Volume }) => Volume?.ID === saved.id))
     return {
       ID: saved.id,
+      ...(backup && { BackupAt: formatRfc3339(backup.AtMs) }),
       Name: volume.Name,
       ...(successor && { NodeID: successor.id }),
       ...(survivor && { FoundOn: survivor.node.name }),

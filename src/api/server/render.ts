@@ -141,7 +141,7 @@ function homeReason(
   if (KeptVolumes === undefined || !isRunnable(DesiredState) || isNodeUp(NodeID, view)) return {}
   const volume = volumeById(view.catalog, KeptVolumes[0] ?? '')
   const problem = volume && findVolumeProblem(view, volume)
-  return volume && problem ? { Err: describeWait(view.catalog, volume, problem) } : {}
+  return volume && problem ? { Err: describeWait(view, volume, problem) } : {}
 }
 
 const lostReason = ({ IsLost, DesiredState }: Task): Partial<TaskStatus> =>

@@ -1,6 +1,6 @@
-// `POST /mesh/volumes/{reference}/adopt`: an operator chooses the data that a volume continues with.
+// `POST /mesh/volumes/{reference}/adopt`: the earlier form of `restore` with `From` or `Empty`, without a plan.
 import * as z from 'zod'
-import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
@@ -13,13 +13,12 @@ import {
   volumesNamed,
   type VolumeView,
 } from '#model/volumes/volume.ts'
-import { findNode } from '../cluster/nodes.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
+import { findPlace, nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
 
 const requestSchema = z
   .strictObject({ Node: z.string().min(1).optional(), Empty: z.boolean().default(false) })
@@ -39,7 +38,7 @@ export async function adoptVolume(context: ApiContext, request: RequestContext):
     const isKnown = copiesOf(view, name).length > 0 || usesByName(view.catalog).has(name)
     if (volume === undefined && (selection.node !== null || !isKnown))
       throw notFound('volume', request.reference)
-    const home = Node === undefined ? null : nodeId(findNode(view, Node, mesh.self).id)
+    const home = Node === undefined ? null : findPlace(view, Node, mesh.self)
     if (home !== null) checkNode(view, { name, volume, home, isEmpty: Empty })
     if (!Empty && volume !== undefined && isCurrent(view, volume, home)) return []
     const Setup = Empty ? 'empty' : 'as-is'
@@ -90,6 +89,7 @@ function checkNode(view: ClusterView, { name, volume, home, isEmpty }: Adoption)
 /** Whether the node already has the valid copy, so that a new epoch would only restart tasks. */
 function isCurrent({ observed }: ClusterView, volume: VolumeView, home: NodeId | null): boolean {
   if (home === null || volume.home !== home || volume.body.Transfer !== undefined) return false
+  if (volume.body.ForcedRecovery !== undefined) return false
   const { marker } = observed.volumes.get(home)?.get(volume.name) ?? {}
   return marker?.id === volume.id && marker.epoch === volume.epoch
 }

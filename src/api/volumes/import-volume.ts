@@ -35,7 +35,7 @@ export async function importVolume(context: ApiContext, request: RequestContext)
       throw conflict(
         `volume ${name} already has its home on ${hostOf(own) ?? 'a removed node'}, not on ${Hostname}`,
         undefined,
-        `if the data on ${Hostname} is newer, run \`meshctl volume adopt ${name} ${Hostname}\``,
+        `if the data on ${Hostname} is newer, run \`meshctl volume restore ${name} --from ${Hostname}\``,
       )
     }
     const changes: Change[] = []

@@ -1,7 +1,8 @@
 // Resolves what an operator writes for a volume: `NAME`, `NAME@NODE`, or the id of a home.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import { nodeById } from '#model/node.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { isNodeLost } from '#model/volumes/copies.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
 import { ApiError, badRequest, notFound } from '../server/api-error.ts'
@@ -16,7 +17,8 @@ export interface VolumeSelection {
 }
 
 /** @throws ApiError 400 if the name is malformed, or 404 if the node is unknown. */
-export function selectVolumes({ catalog }: ClusterView, reference: string): VolumeSelection {
+export function selectVolumes(view: ClusterView, reference: string): VolumeSelection {
+  const { catalog } = view
   const [, name, place] = /^(\w[\w.-]*)(?:@(.+))?$/.exec(reference) ?? []
   if (name === undefined) {
     const hint = 'write NAME, or NAME@NODE for the volume of one node'
@@ -28,10 +30,24 @@ export function selectVolumes({ catalog }: ClusterView, reference: string): Volu
     return { name: byId?.name ?? name, node: null, homes: byId ? [byId] : named }
   }
   // A removed node has only its id.
-  const node =
-    named.find(({ home }) => home === place)?.home ??
-    nodeId(findObject(catalog, 'node', place, nodeNameOf).id)
+  const node = named.find(({ home }) => home === place)?.home ?? findPlace(view, place)
   return { name, node, homes: named.filter(({ home }) => home === node) }
+}
+
+/**
+ * Resolves the reference to a node. Of a machine that has joined again, its name selects the entry that is up.
+ *
+ * @param self - The node that `self` means.
+ * @throws ApiError 404 if there is none, or 400 if there are several.
+ */
+export function findPlace(view: ClusterView, reference: string, self?: NodeId): NodeId {
+  if (reference === 'self' && self !== undefined) return self
+  const [up, ...more] = nodesOf(view.catalog).filter(
+    ({ id, name }) => name === reference && !isNodeLost(view, id),
+  )
+  if (up !== undefined && more.length === 0 && nodeById(view.catalog, reference) === undefined)
+    return up.id
+  return nodeId(findObject(view.catalog, 'node', reference, nodeNameOf).id)
 }
 
 /** @throws ApiError 400 if several homes are selected. */
@@ -63,7 +79,7 @@ export function findVolume(view: ClusterView, reference: string): VolumeView {
     status: 404,
     code: 'api/not-found',
     what: `volume ${selection.name} has no home${selection.node === null ? '' : ' on that node'}`,
-    hint: 'see `meshctl volume ls`; `meshctl volume adopt` gives a volume a home',
+    hint: 'see `meshctl volume ls`; `meshctl volume restore --from NODE` gives a volume a home',
   })
 }
 

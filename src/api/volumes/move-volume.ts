@@ -1,10 +1,11 @@
 import * as z from 'zod'
-import { generateId, nodeId } from '#mesh/base/ids.ts'
+import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { adviseRestore } from '#model/volumes/advice.ts'
 import { cancelledError, type MoveStarted } from '#model/volumes/transfer-report.ts'
 import {
   failTransfer,
@@ -21,7 +22,7 @@ import { decode } from '../server/decode.ts'
 import { nodeState } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { findVolume, nameOfNode } from './lookup.ts'
+import { findPlace, findVolume, nameOfNode } from './lookup.ts'
 
 const requestSchema = z.strictObject({ Node: z.string().min(1) })
 
@@ -35,7 +36,7 @@ export async function moveVolume(context: ApiContext, request: RequestContext): 
   const { clock, random, node: mesh } = context.deps
   const started = await retryOnContention(context, async (view): Promise<MoveStarted> => {
     const volume = findVolume(view, request.reference)
-    const To = nodeId(findNode(view, Node, mesh.self).id)
+    const To = findPlace(view, Node, mesh.self)
     const now = formatRfc3339(clock.nowMs())
     const running = volume.body.Transfer
     const group = groupOf(view.catalog, volume)
@@ -80,7 +81,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
   if (home === null || body.Setup !== undefined)
     return refuse('no node has its data yet', `see meshctl volume inspect ${name}`)
   if (isDown(home)) {
-    const hint = `start that node again; meshctl volume failover ${name} restores a backup`
+    const hint = `start that node again; if it is lost, ${adviseRestore(view, volume)}`
     refuse(`its home ${nameOfNode(view, home)} is down`, hint)
   }
   const node = nodeById(view.catalog, to)

@@ -106,7 +106,7 @@ function requireUnused(name: string, uses: readonly VolumeUse[]): void {
   throw conflict(
     `volume ${name} is in use`,
     `it is mounted by ${listOf(services)}`,
-    `remove or stop the services first; \`meshctl volume adopt ${name} --empty\` restarts them without the data`,
+    `remove or stop the services first; \`meshctl volume restore ${name} --empty\` restarts them without the data`,
   )
 }
 

@@ -1,5 +1,5 @@
 // Handlers that read `/mesh/volumes`, and the choice between meshd and the engine for `/volumes`.
-import type { VolumeReport } from '#model/volumes/report.ts'
+import { reportWithoutHome, type VolumeReport } from '#model/volumes/report.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { matchesFilter, parseFilters } from '../server/filters.ts'
@@ -23,7 +23,13 @@ export async function listVolumes(context: ApiContext, request: RequestContext):
       matchesFilter(filters, 'transfer', (id) => id === Transfer?.ID || id === LastTransfer?.ID) &&
       matchesFilter(filters, 'kind', (kind) => kind === Kind),
   )
-  sendJson<VolumeReport[]>(request, 200, volumes)
+  sendJson<VolumeReport[]>(request, 200, volumes.map(withNewestBackup))
+}
+
+/** A volume can have a thousand backups on each target, and the dashboard polls the listing. */
+function withNewestBackup(volume: VolumeReport): VolumeReport {
+  const newest = volume.Copies.find(({ Kind }) => Kind === 'backup')
+  return { ...volume, Copies: volume.Copies.filter((it) => it.Kind !== 'backup' || it === newest) }
 }
 
 /** `GET /mesh/volumes/{reference}`: a list, because one name can have several homes. */
@@ -35,7 +41,11 @@ export async function inspectVolume(context: ApiContext, request: RequestContext
       ? homes.some(({ id }) => id === ID)
       : Name === name && (node === null || Copies.some(({ NodeID }) => NodeID === node)),
   )
-  if (volumes.length === 0) throw notFound('volume', request.reference)
+  if (volumes.length === 0) {
+    const removed = reportWithoutHome(view, name)
+    if (node !== null || removed.Copies.length === 0) throw notFound('volume', request.reference)
+    volumes.push(removed)
+  }
   sendJson<VolumeReport[]>(request, 200, volumes)
 }
 

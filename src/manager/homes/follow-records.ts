@@ -1,6 +1,9 @@
 // Brings the volumes of the catalog in line with what nodes report and what specs say.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { NodeView } from '#model/node.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
+import { isLaterEntryOf, isNodeLost } from '#model/volumes/copies.ts'
+import { withoutExpiredMark } from '#model/volumes/forced-recovery.ts'
 import { deviceInSpecs } from '#model/volumes/users.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { claimsOf, volumeRecordOf, type HomeReader } from './home-store.ts'
@@ -18,10 +21,12 @@ export function followRecords(store: HomeStore, leadsSinceMs: number): void {
     let volume = store.volumes.replace(stored, withDeviceOfSpecs(store, stored.body))
     if (volume.body.Transfer !== undefined) continue
     volume = store.volumes.replace(volume, withSilentNodes(store, volume, leadsSinceMs))
+    volume = store.volumes.replace(volume, withoutExpiredMark(store, volume, store.nowMs))
     const { home } = volume
     if (home === null) followImport(store, volume)
     else if (store.node(home) === undefined) followClaims(store, volume)
-    else followHome(store, store.volumes.replace(volume, withHistory(store, volume, home)), home)
+    else if (!followRejoinedHome(store, volume, home))
+      followHome(store, store.volumes.replace(volume, withHistory(store, volume, home)), home)
   }
 }
 
@@ -69,14 +74,37 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
   }
 }
 
-/** A claim without proof neither wins, nor hinders the one that has it. */
-function followClaims(reader: HomeReader, volume: VolumeView): void {
+/**
+ * A claim without proof neither wins, nor hinders the one that has it.
+ *
+ * @returns Whether the volume has a new home.
+ */
+function followClaims(
+  reader: HomeReader,
+  volume: VolumeView,
+  isEligible: (node: NodeView) => boolean = () => true,
+): boolean {
   const [found, ...more] = claimsOf(reader, volume).filter(
-    ({ kind, epoch }) => kind === 'valid' && epoch === volume.epoch,
+    ({ kind, epoch, node }) =>
+      kind === 'valid' &&
+      epoch === volume.epoch &&
+      !isNodeLost(reader, node.id) &&
+      isEligible(node),
   )
+  if (found === undefined || more.length > 0) return false
   const { Setup: _ended, ...body } = volume.body
-  if (found !== undefined && more.length === 0)
-    reader.volumes.replace(volume, { ...body, Home: found.node.id })
+  reader.volumes.replace(volume, { ...body, Home: found.node.id })
+  return true
+}
+
+/**
+ * After `swarm leave` and a join, the machine's former entry stays down. Any other node with the
+ * secret has a copy of that disk, which may be old, while the home may only be restarting.
+ */
+function followRejoinedHome(reader: HomeReader, volume: VolumeView, home: NodeId): boolean {
+  const former = reader.node(home)
+  if (former?.state !== 'down') return false
+  return followClaims(reader, volume, (node) => isLaterEntryOf(node, former))
 }
 
 /** The machine that had a volume in a Swarm becomes its home once it shows the volume. */

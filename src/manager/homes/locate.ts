@@ -1,14 +1,14 @@
 // Says where the tasks of a volume may start, or why they must wait.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { lastBackupOf, repositoriesOfVolume } from '#model/backup/repository.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
-import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { adviseRestore, describeCopy, fallbacksOf, restoreCommand } from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
+import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
+import { findLaterHome } from '#model/volumes/forced-recovery.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
 import type { FilterRejection } from '../scheduler/filters.ts'
-import { claimsOf, usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { survey } from './survey.ts'
 import { VolumeEdits } from './volume-edits.ts'
 
@@ -52,40 +52,50 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   const { name, home, body } = volume
   if (body.IsShared === true) return { kind: 'shared' }
   if (isHeld(volume)) return held(name)
+  const outdated = locateLaterHome(reader, volume)
+  if (outdated !== null) return outdated
   if (home === null) return locateData(reader, volume)
   const node = reader.node(home)
   if (node === undefined)
     return wait(
       'removed',
       `volume ${name} is on a node that was removed`,
-      hintAfterRemoval(reader, volume),
+      adviseRestore(reader, volume),
     )
   const location = locateOn(reader, volume, node)
   const record = volumeRecordOf(reader, home, name)
   const fault = record === undefined || body.Setup ? null : findDataFault(volume, record)
   if (location.kind === 'wait' || fault === null) return location
-  const { text, hint } = fault
-  return wait(fault.kind, `${text} on ${node.name}`, hint)
+  const steps = [fault.repair ?? [], adviseRestore(reader, volume)].flat()
+  return wait(fault.kind, `${fault.text} on ${node.name}`, steps.join('; otherwise '))
 }
 
-function hintAfterRemoval(reader: HomeReader, volume: VolumeView): string {
+/** After `--force-new-cluster`, the home that the catalog names may have older data. */
+function locateLaterHome(reader: HomeReader, volume: VolumeView): VolumeLocation | null {
+  const later = findLaterHome(reader, volume)
+  if (later === null) return null
   const { name } = volume
-  const failover = `meshctl volume failover ${name} restores a backup`
-  const [claim] = claimsOf(reader, volume)
-  if (claim === undefined)
-    return `${failover}; meshctl volume adopt ${name} takes another copy, or --empty`
-  const node = claim.node.name
-  const adopt = `meshctl volume adopt ${name} ${node}`
-  if (claim.kind === 'valid') return `${node} has its data, which ${adopt} takes; ${failover}`
-  if (claim.kind === 'excluded')
-    return `${node} has its data, but the constraints exclude it: give it its labels again, or run ${adopt}`
-  return `${node} reports a copy, but cannot prove that it was the home: run ${adopt} only if it was; ${failover}`
+  const live = listCopies(reader, volume).find(({ Kind }) => Kind === 'live')
+  const stay = live
+    ? `; ${restoreCommand(reader, volume)} --from ${live.ID} continues on ${live.Node}`
+    : ''
+  if (later.hasReported) {
+    const reason = `volume ${name} has later data on ${later.node} than this cluster knows of`
+    return wait('outdated', reason, `${adviseRestore(reader, volume)}${stay}`)
+  }
+  const reason = `volume ${name} was being copied to ${later.node} when the managers were lost`
+  const hint = `start ${later.node}, which may have later data; if it is lost, remove that node`
+  return wait('outdated', reason, hint)
 }
 
-function locateOn(reader: HomeReader, { name, body }: VolumeView, node: NodeView): VolumeLocation {
-  const presence = presenceOf(reader.observed, node.id)
-  if (node.state === 'down' || (!isPresent(presence) && presence !== 'unseen')) {
-    const hint = `start ${node.name} again; meshctl volume failover ${name} restores a backup on another node`
+function locateOn(reader: HomeReader, volume: VolumeView, node: NodeView): VolumeLocation {
+  const { name, body } = volume
+  if (isNodeLost(reader, node.id)) {
+    const hasRejoined = listCopies(reader, volume).some(
+      ({ Kind, Node }) => Kind === 'current' && Node === node.name,
+    )
+    const restart = hasRejoined ? '' : `start ${node.name} again; if it is lost, `
+    const hint = `${restart}${adviseRestore(reader, volume)}`
     return wait('down', `volume ${name} is on ${node.name}, which is down`, hint)
   }
   if (node.availability !== 'drain') return { kind: 'node', node }
@@ -106,7 +116,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
     const host = body.FormerHost
     const hasJoined = reader.nodes().some(({ hostname }) => hostname.toLowerCase() === host)
     const reason = `volume ${name} was on ${host} in the Swarm, which ${hasJoined ? 'does not report it' : 'has not joined'}`
-    const hint = `let ${host} join with its data, or copy the data and run meshctl volume adopt ${name} NODE`
+    const hint = `let ${host} join with its data, or copy the data and run meshctl volume restore ${name} --from NODE`
     return wait('imported', reason, hint)
   }
   const result = survey(reader, volume)
@@ -115,7 +125,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
   if (result.kind === 'found') {
     const location = locateOn(reader, volume, result.node)
     if (location.kind !== 'wait') return location
-    const hint = `make ${result.node.name} available again, or meshctl volume adopt ${name} --empty`
+    const hint = `make ${result.node.name} available again, or meshctl volume restore ${name} --empty`
     return wait(location.problem.kind, location.problem.reason, hint)
   }
   const nodes = listNames(result.nodes)
@@ -124,11 +134,11 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
     return wait('searching', reason, `wait for the answer of ${nodes}; its log says what delays it`)
   }
   if (result.kind === 'several') {
-    const hint = `choose one with meshctl volume adopt ${name} NODE, or --empty`
+    const hint = `meshctl volume inspect ${name} shows their ages; choose one with meshctl volume restore ${name} --from NODE`
     return wait('several', `volume ${name} has data on ${nodes}`, hint)
   }
   const reason = `volume ${name} has data on ${nodes}, which the constraints exclude`
-  const hint = `meshctl volume adopt ${name} NODE and then meshctl volume move ${name} NODE; or adopt it with --empty`
+  const hint = `meshctl volume restore ${name} --from NODE copies it to a node that fits; --empty starts without it`
   return wait('excluded', reason, hint)
 }
 
@@ -149,13 +159,16 @@ const needsBackup: ReadonlySet<string> = new Set([
 
 /** The reason that a task shows. If the data may be lost, it says what a restore would bring back. */
 export function describeWait(
-  catalog: CatalogReader,
+  view: ClusterView,
   volume: VolumeView,
   { kind, reason }: VolumeProblem,
 ): string {
   if (!needsBackup.has(kind)) return reason
-  const backup = lastBackupOf(repositoriesOfVolume(catalog, volume.id))
-  return `${reason}; ${backup ? `last backup at ${formatRfc3339(backup.AtMs)}` : 'it has no backup'}`
+  const fallbacks = fallbacksOf(listCopies(view, volume))
+  const [newest] = fallbacks
+  const backup = fallbacks.find(({ Kind }) => Kind === 'backup')
+  const onDisk = newest && newest !== backup ? `; there is ${describeCopy(newest)}` : ''
+  return `${reason}${onDisk}; ${backup ? `last backup at ${backup.At}` : 'it has no backup'}`
 }
 
 /** The hint for a home that cannot take a task. */

@@ -46,7 +46,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     if (location.kind === 'wait')
       return waitFor({
         ...location.problem,
-        reason: describeWait(store.catalog, volume, location.problem),
+        reason: describeWait(store, volume, location.problem),
       })
     if (location.kind === 'shared') {
       store.volumes.replace(volume, { ...volume.body, IsShared: true })

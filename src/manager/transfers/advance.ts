@@ -86,7 +86,7 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   } else if (hasHeldTooLong(store, transfer)) {
     return fail('it kept the tasks stopped for too long')
   }
-  const canInstall = Source.Kind === 'backup' && volumes.every((one) => isUnused(store, one))
+  const canInstall = Source.Kind !== 'node' && volumes.every((one) => isUnused(store, one))
   const phase = canInstall || Phase === 'installing' ? 'installing' : 'stopping'
   return phase === Phase ? { kind: 'wait' } : { kind: 'enter', phase }
 }

@@ -132,7 +132,7 @@ function forceNewCluster(
   catalog: CatalogReader,
   { node: survivor, raftId }: { readonly node: NodeId; readonly raftId: number },
 ): Change[] {
-  return catalog.list('node').flatMap((object): Change[] => {
+  const roles = catalog.list('node').flatMap((object): Change[] => {
     const node = typedBody('node', object)
     const body = object.id === survivor ? asSurvivor(node, raftId) : asDemoted(node)
     if (body === null) return []
@@ -140,6 +140,26 @@ function forceNewCluster(
     const changed = { kind, id, claims: nodeClaims(body), body: toJson(withNewSpec(body)) }
     return [{ kind: 'update', object: changed, ifVersion: null }]
   })
+  return [...roles, ...catalog.list('volume').flatMap(markVolume)]
+}
+
+/**
+ * Marks a home as one that may be outdated, and drops its transfer. To repeat one that has ended would
+ * replace the newer data at its destination.
+ */
+function markVolume(object: StoredObject): Change[] {
+  const { Transfer, ...volume } = typedBody('volume', object)
+  if (volume.Home === null && Transfer === undefined) return []
+  const isInPlace = Transfer?.To === volume.Home
+  const Destination = Transfer === undefined ? volume.ForcedRecovery?.Destination : Transfer.To
+  const body = toJson({
+    ...volume,
+    // The home may have replaced only some volumes of its task. It does not fill them again.
+    ...(isInPlace && Transfer.Phase === 'installing' && { Transfer }),
+    ForcedRecovery: { Epoch: volume.Epoch, ...(Destination && !isInPlace && { Destination }) },
+  })
+  const { kind, id, claims } = object
+  return [{ kind: 'update', object: { kind, id, claims, body }, ifVersion: null }]
 }
 
 const asSurvivor = (node: Node, raftId: number): Node => ({

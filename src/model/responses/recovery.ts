@@ -1,4 +1,5 @@
 // The requests and responses of restores, failovers and the recovery of a cluster.
+import type { VolumeCopy } from '../volumes/copies.ts'
 
 /** One backup that was chosen for one volume. Times are RFC 3339. */
 export interface ChosenBackup {
@@ -11,6 +12,11 @@ export interface ChosenBackup {
   readonly IsDump: boolean
 }
 
+/** One copy on a node's disk that was chosen for one volume. */
+export interface ChosenCopy extends VolumeCopy {
+  readonly Volume: string
+}
+
 /** Narrows the choice of a backup. The default is the newest one on any target. */
 export interface BackupFilter {
   /** The newest backup up to this RFC 3339 time, or the id of a backup. */
@@ -20,18 +26,31 @@ export interface BackupFilter {
 
 /** The body of `POST /mesh/volumes/{reference}/restore` and `/failover`. */
 export interface VolumeRestoreRequest extends BackupFilter {
-  /** Only for a restore: the name of a new volume that receives the data. */
+  /** The `ID` of one of the volume's copies. */
+  readonly From?: string | undefined
+  /** The named volume starts without data. */
+  readonly Empty?: boolean | undefined
+  /** The other volumes of its task keep their data. */
+  readonly Only?: boolean | undefined
+  /** The name of a new volume that receives the data. */
   readonly As?: string | undefined
   readonly Node?: string | undefined
   /** The `Backups` of an earlier response. Without them, nothing is changed. */
   readonly Confirmed?: readonly ChosenBackup[] | undefined
 }
 
-/** What a restore or failover will do, or has begun to do. */
+/** What a restore will do, or has begun to do. A manager of 0.6 sends none of the optional fields. */
 export interface VolumeRestorePlan {
-  /** A failover has one for each volume that shares a task with the named one. */
+  /** Each volume that shares a task with the named one is in one of these three lists. */
   readonly Backups: readonly ChosenBackup[]
-  /** The name and id of the node that receives the data. */
+  readonly Copies?: readonly ChosenCopy[]
+  readonly Emptied?: readonly string[]
+  /** The volumes that receive the data. */
+  readonly VolumeIDs?: readonly string[]
+  /** A transfer copies the data. Otherwise the node continues with what it has, or with nothing. */
+  readonly IsCopied?: boolean
+  readonly IsHomeDown?: boolean
+  /** The name and id of the node that receives the data. Empty if the scheduler chooses it. */
   readonly Node: string
   readonly NodeID: string
   /** The name of the current home, or its id if it was removed. Empty if the volume is new. */
@@ -41,7 +60,7 @@ export interface VolumeRestorePlan {
   readonly Warnings: readonly string[]
   /** The manager's time. */
   readonly Now: string
-  /** Only after a request with `Confirmed`. */
+  /** Only after a request with `Confirmed`, and only if the data is copied. */
   readonly TransferID?: string
 }
 
@@ -91,6 +110,8 @@ export interface LostVolume {
   readonly Name: string
   /** The id of the node that has the name of its former home. */
   readonly NodeID?: string
+  /** The time of the newest backup that the saved state lists. The target may have a later one. */
+  readonly BackupAt?: string
   /** The name of a node that still has its valid copy. No backup is then restored. */
   readonly FoundOn?: string
   /** That node cannot prove it, or a constraint excludes it, so an operator must choose the data. */

@@ -1,7 +1,8 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
-import { isHomeRemoved } from './survivors.ts'
+import { adviseOnStray } from './advice.ts'
+import type { VolumeCopy } from './copies.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
@@ -27,8 +28,7 @@ interface ExaminedVolume {
   /** The name of the home. Empty without one. */
   readonly home: string
   readonly uses: readonly VolumeUse[]
-  /** The names of the other nodes that have data under its name. */
-  readonly otherNodes: readonly string[]
+  readonly copies: readonly VolumeCopy[]
 }
 
 /** Lists the problems of a volume. An error means that tasks wait for it. */
@@ -110,24 +110,19 @@ function checkStart(
 }
 
 function checkStrayCopies(
-  { catalog }: ClusterView,
-  { volume, home, uses, otherNodes }: ExaminedVolume,
+  view: ClusterView,
+  { volume, home, uses, copies }: ExaminedVolume,
 ): VolumeFinding[] {
-  const hasOwnCopies = uses.some(({ mount }) => mount.class !== 'kept')
-  const [first] = otherNodes
-  if (first === undefined || home === '' || hasOwnCopies) return []
-  const { name } = volume
-  const node = otherNodes.length === 1 ? first : 'NODE'
-  // Without its home, such a copy may be the only one.
-  const remove = isHomeRemoved(catalog, volume.body)
-    ? ''
-    : `save what you need from it, then meshctl volume rm ${name}@${node}; `
+  const [live] = copies
+  // Otherwise another copy may be the one to return to, and `checkStart` names it.
+  if (live?.Kind !== 'live' || live.Unavailable !== '') return []
+  if (uses.some(({ mount }) => mount.class !== 'kept')) return []
+  const strays = copies.filter(({ Kind }) => ['current', 'former', 'stray'].includes(Kind))
+  const [newest] = strays
+  if (newest === undefined) return []
+  const Nodes = strays.map(({ Node }) => Node)
+  const Problem = `volume ${volume.name} is on ${home}, but a copy that no task uses has data on ${Nodes.toSorted().join(', ')}`
   return [
-    {
-      Severity: 'warning',
-      Nodes: otherNodes,
-      Problem: `volume ${name} is on ${home}, but a copy that no task uses has data on ${otherNodes.join(', ')}`,
-      Remedy: `${remove}if it is the right data, meshctl volume adopt ${name} ${node}`,
-    },
+    { Severity: 'warning', Nodes, Problem, Remedy: adviseOnStray(view, volume, copies, newest) },
   ]
 }

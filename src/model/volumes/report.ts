@@ -6,10 +6,11 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
+import { listCopies, type VolumeCopy } from './copies.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
-import { deviceAtHome, volumesOf, type VolumeView } from './volume.ts'
+import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
 
 /**
  * - `kept`: it has a home, or gets one with its first task.
@@ -19,14 +20,6 @@ import { deviceAtHome, volumesOf, type VolumeView } from './volume.ts'
  * - `local`: it has no home, and no service mounts it.
  */
 export type VolumeKind = 'kept' | 'shared' | 'per-node' | 'cache' | 'local'
-
-/** What one node has under the name of a volume. */
-export interface VolumeCopy {
-  readonly NodeID: string
-  readonly Node: string
-  readonly HasData: boolean
-  readonly SizeBytes: number | undefined
-}
 
 /** A home, or all that the nodes have under a name without one. */
 export interface VolumeReport extends TransferReport {
@@ -43,13 +36,15 @@ export interface VolumeReport extends TransferReport {
   readonly Device: string | undefined
   /** `waiting`: a service needs it, and no task can start on it. */
   readonly State: 'in use' | 'unused' | 'moving' | 'waiting'
+  /** The home has yet to take over the data that was chosen. */
+  readonly IsSettingUp?: true
   /** Errors first. */
   readonly Problems: readonly VolumeFinding[]
   /** At the home, or else of all copies together. Absent until it is measured. */
   readonly SizeBytes: number | undefined
   /** The names of the existing services that mount it. */
   readonly Services: readonly string[]
-  /** Those of the home and of the nodes that are no home of this name. */
+  /** The newest first. A listing has only the newest backup. */
   readonly Copies: readonly VolumeCopy[]
   readonly LastBackupAt: string | undefined
   /** The time of the newest backup that passed a trial restore. */
@@ -68,7 +63,6 @@ interface Named {
   readonly name: string
   readonly homes: readonly VolumeView[]
   readonly uses: readonly VolumeUse[]
-  readonly copies: readonly NodeCopy[]
 }
 
 const sortedNodes = (catalog: CatalogReader): NodeView[] =>
@@ -87,29 +81,37 @@ export const copiesOf = ({ catalog, observed }: ClusterView, name: string): Node
 export function reportVolumes(view: ClusterView, findObstacle: FindObstacle): VolumeReport[] {
   const homes = Map.groupBy(volumesOf(view.catalog), ({ name }) => name)
   const uses = usesByName(view.catalog)
-  const all = sortedNodes(view.catalog).flatMap((node) =>
-    [...(view.observed.volumes.get(node.id) ?? [])].flatMap(([name, record]) =>
-      record.exists ? { name, node, record } : [],
+  const reported = nodesOf(view.catalog).flatMap(({ id }) =>
+    [...(view.observed.volumes.get(id) ?? [])].flatMap(([name, { exists }]) =>
+      exists ? name : [],
     ),
   )
-  const copies = Map.groupBy(all, ({ name }) => name)
-  return [...new Set([...homes.keys(), ...uses.keys(), ...copies.keys()])]
-    .sort()
-    .flatMap((name) => {
-      const named = {
-        name,
-        homes: homes.get(name) ?? [],
-        uses: uses.get(name) ?? [],
-        copies: copies.get(name) ?? [],
-      }
-      if (named.homes.length === 0) return reportWithoutHome(view, named)
-      return named.homes.map((volume) => reportHome(view, volume, named, findObstacle))
-    })
+  return [...new Set([...homes.keys(), ...uses.keys(), ...reported])].sort().flatMap((name) => {
+    const named = {
+      name,
+      homes: homes.get(name) ?? [],
+      uses: uses.get(name) ?? [],
+    }
+    if (named.homes.length === 0) return reportWithoutHome(view, name, named.uses)
+    return named.homes.map((volume) => reportHome(view, volume, named, findObstacle))
+  })
 }
 
-function reportWithoutHome({ catalog }: ClusterView, { name, uses, copies }: Named): VolumeReport {
-  const sizes = copies.flatMap(({ record }) => record.sizeBytes ?? [])
-  const Kind = kindOf(uses, copies)
+/** Reports a name that has no catalog object. It may have only the backups of a removed volume. */
+export function reportWithoutHome(
+  view: ClusterView,
+  name: string,
+  uses: readonly VolumeUse[] = [],
+  Copies: readonly VolumeCopy[] = listCopies(view, unstoredVolume('', name)),
+): VolumeReport {
+  const { catalog, observed } = view
+  const sizes = Copies.flatMap(({ Kind, SizeBytes }) =>
+    Kind === 'backup' ? [] : (SizeBytes ?? []),
+  )
+  const isShared = Copies.some(
+    ({ NodeID }) => observed.volumes.get(NodeID as NodeId)?.get(name)?.isShared,
+  )
+  const Kind = kindOf(uses, isShared)
   const isUsed = uses.some(({ service }) =>
     tasksOfService(catalog, service.id).some(({ isRunnable }) => isRunnable),
   )
@@ -126,20 +128,15 @@ function reportWithoutHome({ catalog }: ClusterView, { name, uses, copies }: Nam
     Problems: [],
     SizeBytes: sizes.length === 0 ? undefined : sizes.reduce((sum, size) => sum + size),
     Services: [...new Set(uses.map(({ service }) => service.name))].sort(),
-    Copies: copies.map(({ node, record }) => ({
-      NodeID: node.id,
-      Node: node.name,
-      HasData: record.hasData,
-      SizeBytes: record.sizeBytes,
-    })),
+    Copies,
     LastBackupAt: undefined,
     LastVerifiedAt: undefined,
   }
 }
 
-function kindOf(uses: readonly VolumeUse[], copies: readonly NodeCopy[]): VolumeKind {
+function kindOf(uses: readonly VolumeUse[], isShared: boolean): VolumeKind {
   const classes = new Set(uses.map(({ mount }) => mount.class))
-  if (classes.has('shared') || copies.some(({ record }) => record.isShared)) return 'shared'
+  if (classes.has('shared') || isShared) return 'shared'
   if (classes.has('kept')) return 'kept'
   if (classes.has('replicated') || classes.has('per-node')) return 'per-node'
   return classes.has('disposable') ? 'cache' : 'local'
@@ -152,21 +149,18 @@ function reportHome(
   findObstacle: FindObstacle,
 ): VolumeReport {
   const { id, name, home, epoch, body } = volume
-  const otherHomes = named.homes.flatMap((other) => (other.home === home ? [] : other.home))
-  const copies = named.copies.filter(({ node }) => !otherHomes.includes(node.id))
+  const copies = listCopies(view, volume)
   const uses = usesOfHome(named.uses, volume, named.homes)
-  const report = reportWithoutHome(view, { ...named, uses, copies })
+  const report = reportWithoutHome(view, name, uses, copies)
   const Home = home === null ? '' : (nodeById(view.catalog, home)?.name ?? home)
   const repositories = repositoriesOfVolume(view.catalog, id)
   const backup = lastBackupOf(repositories)
   const verified = lastVerifiedOf(repositories)
-  const otherNodes = report.Copies.flatMap((it) =>
-    it.HasData && it.NodeID !== home ? it.Node : [],
-  )
-  const Problems = findProblems(view, { volume, home: Home, uses, otherNodes }, findObstacle)
+  const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
   return {
     ...report,
     ...(Problems.some(({ Severity }) => Severity === 'error') && { State: 'waiting' }),
+    ...(body.Setup !== undefined && { IsSettingUp: true }),
     Problems,
     ...reportTransfers(view, volume),
     ID: id,
@@ -177,7 +171,7 @@ function reportHome(
     Epoch: epoch,
     Device: deviceAtHome(view.observed, volume),
     ...(body.Transfer !== undefined && { State: 'moving' }),
-    SizeBytes: report.Copies.find(({ NodeID }) => NodeID === home)?.SizeBytes,
+    SizeBytes: copies.find(({ Kind }) => Kind === 'live')?.SizeBytes,
     LastBackupAt: backup && formatRfc3339(backup.AtMs),
     LastVerifiedAt: verified && formatRfc3339(verified.AtMs),
   }

@@ -156,10 +156,11 @@ export function failTransfer(
 export function completeTransfer(
   catalog: CatalogReader,
   { Transfer: _ended, Setup: _setup, Drain: _drain, OldCopies: earlier, ...body }: Volume,
-  { Id, To, Cause, Source }: Transfer,
+  { Id, To, Cause }: Transfer,
   EndedAt: string,
 ): Volume {
-  const left = Source.Kind === 'node' && body.Home !== null ? { [body.Home]: body.Epoch } : {}
+  // After a failover, the former home may have taken writes that the operator does not know of.
+  const left = Cause !== 'failover' && body.Home !== null ? { [body.Home]: body.Epoch } : {}
   const copies = Object.entries({ ...earlier, ...left }).filter(
     ([node]) => node !== To && nodeById(catalog, node as NodeId) !== undefined,
   )

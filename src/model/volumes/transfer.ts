@@ -2,10 +2,22 @@
 // destination reports its work by gossip. Field names are stored, or sent to other nodes.
 import type { NodeId } from '#mesh/base/ids.ts'
 
-/** Where the data comes from. */
+/** A folder in the directory of the volume `Name` on a node. Nothing writes to it. */
+export interface CopyOnNode {
+  readonly Kind: 'copy'
+  readonly Node: NodeId
+  readonly Name: string
+  /** `_data`, or a folder that was set aside. */
+  readonly Folder: string
+}
+
+/** Where the data comes from. Only the volumes of a restore can have sources of different kinds. */
 export type TransferSource =
   /** The volume's home. */
   | { readonly Kind: 'node' }
+  | CopyOnNode
+  /** The volume had no data at the time to which the others of its task return. */
+  | { readonly Kind: 'empty' }
   | {
       readonly Kind: 'backup'
       /** The id of the backup target. */
@@ -23,7 +35,7 @@ export type TransferCause = 'move' | 'drain' | 'restore' | 'failover'
 /**
  * - `copying`: the destination fills `incoming` while the tasks run.
  * - `stopping`: the tasks stop. From a node, the destination then copies the rest and installs it.
- * - `installing`: only from a backup. The tasks have ended, and the destination replaces `_data`.
+ * - `installing`: only in a restore. The tasks have ended, and the destination replaces `_data`.
  *
  * One write then changes the home, raises the epoch and removes the transfer.
  */
@@ -73,6 +85,6 @@ export interface TransferFields {
   readonly Transfer?: Transfer
   readonly LastTransfer?: TransferOutcome
   readonly Drain?: DrainState
-  /** By node id: the epoch of a copy that a move has left there. The node keeps it for a week. */
+  /** By node id: the epoch of a copy that a move or a restore has left there. The node keeps it for a week. */
   readonly OldCopies?: Readonly<Record<string, number>>
 }

@@ -38,6 +38,11 @@ export interface Volume extends TransferFields {
   readonly HasHadData?: true
   /** It comes from a snapshot, and its home has not reported since. A later epoch may exist. */
   readonly IsRestored?: true
+  /**
+   * `--force-new-cluster` was run in this epoch, so a later one may exist. `Destination` is that of a
+   * transfer which may have ended.
+   */
+  readonly ForcedRecovery?: { readonly Epoch: number; readonly Destination?: NodeId }
   /** The workers whose answer the survey no longer waits for. */
   readonly SilentNodes?: readonly NodeId[]
   /** The host name, in lower case, of the machine that had it in a Swarm. Only until it has a home. */
@@ -79,6 +84,13 @@ export function buildVolumeView(
   const { Name: name, Home: home, Epoch: epoch } = body
   return { id, version, createdAtMs, updatedAtMs, name, home, epoch, body }
 }
+
+/** Builds the view of a volume that the catalog does not have yet. Its version is 0. */
+export const unstoredVolume = (id: string, Name: string): VolumeView =>
+  buildVolumeView(
+    { id, version: 0, createdAtMs: 0, updatedAtMs: 0 },
+    { Name, Home: null, Epoch: 1, Services: [] },
+  )
 
 /** Returns the cached view of a volume. */
 export const volumeView: (object: StoredObject) => VolumeView = memoize((object) =>
@@ -130,6 +142,9 @@ export const createVolume = (id: string, body: Volume): Change => ({
 export interface DataFault {
   readonly kind: 'deleted' | 'outdated' | 'unmounted' | 'incomplete'
   readonly text: string
+  /** What brings the data back without a restore. */
+  readonly repair?: string
+  /** For a node, which does not know the other copies. */
   readonly hint: string
 }
 
@@ -144,7 +159,7 @@ export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFau
   const ofFolder = marker?.id === id ? findFolderFault(volume, record) : null
   if (ofFolder !== null) return ofFolder
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
-  const hint = `meshctl volume restore ${name}; meshctl volume adopt ${name} takes another copy, or --empty`
+  const hint = `meshctl volume inspect ${name} lists its copies, and meshctl volume restore ${name} returns to one`
   if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
   return { kind: 'deleted', text, hint }
@@ -158,14 +173,15 @@ function findFolderFault(
   const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
   if (record.isUnconfirmed === true && record.marker?.epoch !== epoch) {
     const text = `a failed restore of volume ${name} is not undone yet`
-    return { kind: 'incomplete', text, hint: `wait, or see that node's log; ${otherwise}` }
+    const repair = "wait, or see that node's log"
+    return { kind: 'incomplete', text, repair, hint: `${repair}; ${otherwise}` }
   }
   if (record.isOtherFolder !== true) return null
   // The text reaches the catalog, so it has no path from a record.
   const folder = body.Device ?? (record.device ? 'its device' : `volumes/${name}/_data`)
   const text = `volume ${name} is empty, because ${folder} is not the folder that had its data`
-  const hint = `mount its disk, and the task starts by itself; ${otherwise}`
-  return { kind: 'unmounted', text, hint }
+  const repair = 'mount its disk, and the task starts by itself'
+  return { kind: 'unmounted', text, repair, hint: `${repair}; ${otherwise}` }
 }
 
 /** Whether meshd leaves a volume's data alone: it neither moves, backs up nor restores it. */

@@ -5,12 +5,12 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
-import type { Transfer, TransferSource } from '#model/volumes/transfer.ts'
+import type { CopyOnNode, Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
-import { copyFault, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import { copyFault, diskUsage, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
@@ -25,6 +25,7 @@ import {
 import { identifyData } from '../volumes/volume-folder.ts'
 import { requireEmptyFolder } from './bound-folder.ts'
 import { prepareUndo, replaceData, requireInstallable, undoInstall } from './install.ts'
+import { findSourceCopy } from './source-copy.ts'
 import {
   descriptionSchema,
   finalCopySchema,
@@ -217,24 +218,60 @@ export class IncomingTransfer {
     scope.defer(this.#watchSpace())
     report({ stage: 'copying' })
     let doneBytes = 0
-    for (const { volume, source, paths } of parts) {
-      if (source.Kind !== 'backup') throw copyFault('the volumes have different kinds of source')
+    for (const part of parts) {
+      const { volume, source, paths } = part
       const before = doneBytes
-      await fillFromBackup({
-        volume,
-        source,
-        folder: paths.incoming,
-        idRange: idRangeOf(this.#dataRoot),
-        signal: this.#signal,
-        onProgress: (copied, total) => {
-          doneBytes = before + total
-          report({ copiedBytes: before + copied, totalBytes: doneBytes })
-        },
-      })
-      await requireRealFolder({ volume, source, paths })
+      const onProgress = (copied: number, total: number): void => {
+        doneBytes = before + total
+        report({ copiedBytes: before + copied, totalBytes: doneBytes })
+      }
+      if (source.Kind === 'node') throw copyFault('a restore cannot read the live copy')
+      if (source.Kind === 'copy') await this.#fillFromCopy(part, source, onProgress)
+      if (source.Kind === 'backup') {
+        const idRange = idRangeOf(this.#dataRoot)
+        const signal = this.#signal
+        await fillFromBackup({
+          volume,
+          source,
+          folder: paths.incoming,
+          idRange,
+          signal,
+          onProgress,
+        })
+      }
+      await requireRealFolder(part)
     }
     await this.#sync(parts)
     for (const part of parts) await this.#save(part, 'copied')
+  }
+
+  /** The copy stays as it is, so a restore that fails or was a mistake loses nothing. */
+  async #fillFromCopy(
+    part: Part,
+    source: CopyOnNode,
+    onProgress: BackupFill['onProgress'],
+  ): Promise<void> {
+    const signal = this.#signal
+    await requireRsync()
+    const folder = source.Node === this.#deps.self ? await findSourceCopy(this.#deps, source) : null
+    const { bytes, idRange } =
+      folder === null
+        ? await this.#call(part, 'describe', descriptionSchema)
+        : { bytes: await diskUsage(`${folder}/`, signal), idRange: idRangeOf(this.#dataRoot) }
+    await this.#requireCompatible(bytes, idRange)
+    onProgress(0, bytes)
+    const options = {
+      isLive: false,
+      onProgress: (copied: number) => onProgress(Math.min(copied, bytes), bytes),
+    }
+    if (folder === null) {
+      await this.#copy(part, 'pre-copy', options)
+      await this.#call(part, 'stop', finalCopySchema)
+    } else {
+      await runPass('pre-copy', { folder }, part.paths.incoming, { ...options, signal })
+      await findSourceCopy(this.#deps, source)
+    }
+    onProgress(bytes, bytes)
   }
 
   async #requireCompatible(bytes: number, idRange: string): Promise<void> {
@@ -249,7 +286,7 @@ export class IncomingTransfer {
     const usable = (await usableBytes(this.#volumesFolder)) - this.#deps.promisedBytes()
     if (bytes <= usable) return
     const has = `${humanBytes(Math.max(0, usable))} are free beyond its reserve`
-    const hint = `free some there; copies of earlier moves are in ${this.#volumesFolder}/*/old-*`
+    const hint = 'free some there, or choose another node'
     const what = `${node} has too little space: ${humanBytes(bytes)} are needed, and ${has}`
     throw copyFault(what, hint)
   }
@@ -274,10 +311,10 @@ export class IncomingTransfer {
    */
   async #deviceOf({ volume, source }: Part): Promise<string | undefined> {
     const { engine, self } = this.#deps
-    const named = source.Kind === 'backup' ? volume.body.Transfer?.Device : undefined
+    const named = source.Kind !== 'node' ? volume.body.Transfer?.Device : undefined
     const existing = await engine.inspect(volume.name)
     if (existing === null) return named
-    const own = source.Kind === 'backup' ? boundFolderOf(existing) : undefined
+    const own = source.Kind !== 'node' ? boundFolderOf(existing) : undefined
     const isSupported = own !== undefined || isPlainVolume(existing)
     if (isSupported && (named === undefined || named === own || volume.home === self)) return own
     const what = `volume ${volume.name} on ${this.#nameOf(self)}`
@@ -341,11 +378,11 @@ export class IncomingTransfer {
   }
 
   #open(
-    { volume }: Part,
+    { volume, source }: Part,
     params: Record<string, string>,
   ): ReturnType<TransferContext['streams']['open']> {
     const { streams, self } = this.#deps
-    const home = volume.home ?? self
+    const home = source.Kind === 'copy' ? source.Node : (volume.home ?? self)
     const all = { transfer: this.#transfer.Id, volume: volume.id, ...params }
     return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
       const node = this.#nameOf(home)

@@ -1,7 +1,7 @@
 // Removes what transfers leave in a volume's directory, once the catalog shows that it is safe.
 import { readdir, rename, rm } from 'node:fs/promises'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { findDataFault, volumeById, volumesNamed } from '#model/volumes/volume.ts'
+import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
 import { isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
 import { readMarker, type VolumePaths } from '../volumes/volume-files.ts'
@@ -41,6 +41,7 @@ export async function sweepVolume(
   const wasMoved = await retireMovedCopy(context, name, paths, signal)
   if (wasIncoming || wasMoved) context.onChanged(name)
   const hasExpired = await expireOldCopies(context, name, paths, signal)
+  if (hasExpired) context.onChanged(name)
   if (wasIncoming || hasExpired) await removeIfEmpty(context, name, paths)
   return true
 }
@@ -76,7 +77,7 @@ async function endTransfer(
   return 'ended'
 }
 
-/** Only a copy that a move has read completely. After a failover, the old home may have newer data. */
+/** Only a copy that a move or a restore has replaced while its node was up. After a failover, the old home may have newer data. */
 async function retireMovedCopy(
   { view, self, engine, clock, log }: TransferContext,
   name: string,
@@ -115,10 +116,13 @@ async function expireOldCopies(
     const { id, home } = volume
     if (home === null) return true
     const record = observed.volumes.get(home)?.get(name)
-    const hasData = record?.marker?.id === id && findDataFault(volume, record) === null
-    return hasData && isPresent(presenceOf(observed, home))
+    const isIntact = record?.marker?.id === id && findDataFault(volume, record) === null
+    return isPresent(presenceOf(observed, home)) && isIntact
   })
-  if (!isSafe) return false
+  const isRead = volumesOf(catalog).some(
+    ({ body: { Transfer } }) => Transfer?.Source.Kind === 'copy' && Transfer.Source.Name === name,
+  )
+  if (!isSafe || isRead) return false
   for (const { path } of expired) {
     await removeTree(path, signal)
     log.info({ volume: name, path }, 'the old copy was removed')

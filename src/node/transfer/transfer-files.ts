@@ -3,6 +3,7 @@ import { opendir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
+import { setAsideAtMs } from '#model/volumes/folders.ts'
 import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
 
 const undoSchema = z.object({
@@ -67,9 +68,8 @@ export async function listOldCopies({
 }: VolumePaths): Promise<{ path: string; atMs: number }[]> {
   const names = await readdir(directory).catch(unlessMissing([]))
   return names.flatMap((name) => {
-    const [, hour, minute, second] = /^old-([\d-]+T\d\d)(\d\d)([\d.]+Z)$/.exec(name) ?? []
-    const atMs = Date.parse(`${hour}:${minute}:${second}`)
-    return hour === undefined ? [] : [{ path: join(directory, name), atMs }]
+    const atMs = name.startsWith('old-') ? setAsideAtMs(name) : null
+    return atMs === null ? [] : [{ path: join(directory, name), atMs }]
   })
 }
 

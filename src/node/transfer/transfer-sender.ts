@@ -5,6 +5,7 @@ import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
+import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
@@ -21,6 +22,7 @@ import type { StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
 import { readFolder } from '../volumes/volume-folder.ts'
+import { findSourceCopy } from './source-copy.ts'
 import {
   transferService,
   type descriptionSchema,
@@ -72,6 +74,8 @@ export class TransferSender implements Disposable {
       ended: new AbortController(),
     }))
     const signal = AbortSignal.any([request.signal, session.ended.signal])
+    const source = volume.body.Transfer?.Source
+    if (source?.Kind === 'copy') return this.#handleRestore(request, source, session, signal)
     if (step === 'describe') return respondWith(await this.#describe(volume, session, signal))
     const { folder } = session
     if (folder === undefined) throw copyFault('its meshd has restarted during the move')
@@ -79,13 +83,46 @@ export class TransferSender implements Disposable {
     if (step === 'stop') return respondWith(await this.#stop(volume, session, folder, signal))
     const serve = await this.#serverOf(request.params, session, folder, signal)
     signal.throwIfAborted()
+    return this.#run(request, session, volume.name, serve)
+  }
+
+  /** Nothing writes to the source of a restore, so one pass is exact. `stop` only checks that again. */
+  async #handleRestore(
+    request: StreamRequest,
+    source: CopyOnNode,
+    session: Session,
+    signal: AbortSignal,
+  ): Promise<(stream: Duplex) => void> {
+    const { step, features = '' } = request.params
+    const folder = await findSourceCopy(this.#context, source)
+    if (step === 'stop') return respondWith({ largeFiles: [], passes: [] })
+    if (step === 'describe') {
+      await requireRsync()
+      const idRange = idRangeOf(await this.#context.engine.dataRoot())
+      return respondWith({ bytes: await diskUsage(`${folder}/`, signal), idRange, labels: {} })
+    }
+    if (step !== 'pre-copy') throw copyFault('no such step')
+    const args = senderArguments(step, features)
+    const job = { access: 'read', read: [folder] } as const
+    return this.#run(request, session, source.Name, (stream) =>
+      serveProgram(stream, 'rsync', args, { cwd: folder, job }),
+    )
+  }
+
+  /** Returns the handler that sends a step's data until the transfer ends. */
+  #run(
+    request: StreamRequest,
+    session: Session,
+    volume: string,
+    serve: (stream: Duplex) => Promise<string | null>,
+  ): (stream: Duplex) => void {
+    const { step } = request.params
     return (stream) => {
       session.ended.signal.addEventListener('abort', () => stream.destroy(), {
         signal: request.signal,
       })
       void serve(stream).then((reason) => {
-        if (reason !== null)
-          this.#context.log.info({ volume: volume.name, step, reason }, 'a copy step failed')
+        if (reason !== null) this.#context.log.info({ volume, step, reason }, 'a copy step failed')
       })
     }
   }
@@ -118,8 +155,9 @@ export class TransferSender implements Disposable {
       const volume = volumeById(catalog, params['volume'] ?? '')
       const transfer = volume?.body.Transfer
       const isForPeer = transfer?.To === peer && transfer.Id === params['transfer']
-      const isFromHere = transfer?.Source.Kind === 'node' && volume?.home === this.#context.self
-      return isForPeer && isFromHere ? volume : undefined
+      const source = transfer?.Source
+      const from = source?.Kind === 'copy' ? source.Node : source?.Kind === 'node' && volume?.home
+      return isForPeer && from === this.#context.self ? volume : undefined
     }
     const known = waitForView(this.#context, signal, (view) => find(view) !== undefined)
     await withTimeout(this.#clock, catalogLagMs, known, () => {})

@@ -9,6 +9,7 @@ import { storageOfDriver } from '#model/volumes/mounts.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { EngineVolumes } from '../containers/engine-volumes.ts'
+import { listSetAside } from './copy-times.ts'
 import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'
 import { setAside } from './set-aside.ts'
 import {
@@ -79,7 +80,7 @@ export class DiskVolumes implements LocalVolumes {
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
     const { record, file } = await readFolder(paths, device)
-    return { ...record, ...this.#prove(file), ...options }
+    return { ...record, ...this.#prove(file), ...options, ...(await listSetAside(paths)) }
   }
 
   #prove(file: MarkerFile | null): Pick<VolumeRecord, 'proof'> {

@@ -20,6 +20,7 @@ import {
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
+import { markForDating } from './copy-times.ts'
 import type { LocalVolumes } from './local-volumes.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
@@ -127,7 +128,10 @@ export class VolumeKeeper implements TaskVolumes {
   /** Whether the leader needs a record even if this node has no such volume. */
   #concernsNode(name: string): boolean {
     const { catalog, node } = this.#deps
-    return volumesNamed(catalog(), name).some(({ home }) => home === null || home === node)
+    return volumesNamed(catalog(), name).some(
+      ({ home, body }) =>
+        home === null || home === node || body.ForcedRecovery?.Destination === node,
+    )
   }
 
   async #scanRepeatedly(): Promise<void> {
@@ -212,7 +216,8 @@ export class VolumeKeeper implements TaskVolumes {
       }
       this.#errors.delete(name)
       const surveys = surveyed.map(({ id }) => id)
-      this.#publish(name, surveys.length > 0 ? { ...record, surveys } : record)
+      const marked = markForDating(named, node, record)
+      this.#publish(name, surveys.length > 0 ? { ...marked, surveys } : marked)
       return { record }
     } catch (cause) {
       const error = describeFault(cause)

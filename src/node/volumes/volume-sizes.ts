@@ -6,6 +6,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { diskUsage } from '../copy/programs.ts'
 import { measureDisk } from '../disk/data-disk.ts'
+import { CopyTimes } from './copy-times.ts'
 import { volumePaths } from './volume-files.ts'
 
 /** What `VolumeSizes` measures with, and where it publishes. */
@@ -14,6 +15,12 @@ export interface VolumeSizesDeps {
   readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
   /** Returns the used bytes of the file system that has the volume, or null. It may reject. */
   readonly measureFileSystem: (name: string, record: VolumeRecord) => Promise<number | null>
+  /** Returns `writtenAtMs`. It may reject. */
+  readonly dateCopies: (
+    name: string,
+    record: VolumeRecord,
+    signal: AbortSignal,
+  ) => Promise<Record<string, number>>
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
   readonly publish: (key: RecordKey, value: Json | null) => string | null
   /** The size of a volume has changed, so the rest of its record may be out of date. */
@@ -24,6 +31,7 @@ export interface VolumeSizesDeps {
 interface Measured {
   record: VolumeRecord
   sizeBytes: number | null
+  writtenAtMs?: Readonly<Record<string, number>>
   dueMs: number
   /** Doubles while the size stays the same. */
   intervalMs: number
@@ -75,7 +83,7 @@ export class VolumeSizes {
     }
     const known = this.#volumes.get(key)
     const isSame = known !== undefined && jsonEqual(known.record.marker, record.marker)
-    if (isSame && known.record.hasData !== record.hasData) {
+    if (isSame && !jsonEqual(contentOf(known.record), contentOf(record))) {
       known.dueMs = -Infinity
       delete known.last
     }
@@ -86,8 +94,12 @@ export class VolumeSizes {
     return this.#send(key, volume)
   }
 
-  #send(key: RecordKey, { record, sizeBytes }: Measured): string | null {
-    const value = { ...record, ...(sizeBytes !== null && { sizeBytes }) }
+  #send(key: RecordKey, { record, sizeBytes, writtenAtMs }: Measured): string | null {
+    const value = {
+      ...record,
+      ...(sizeBytes !== null && { sizeBytes }),
+      ...(writtenAtMs && { writtenAtMs }),
+    }
     return this.#deps.publish(key, value as unknown as Json)
   }
 
@@ -132,7 +144,7 @@ export class VolumeSizes {
   }
 
   async #measure(key: RecordKey, volume: Measured): Promise<void> {
-    const { measure, clock } = this.#deps
+    const { measure, dateCopies, clock } = this.#deps
     const { signal } = this.#closed
     const name = key.slice(keyPrefix.length)
     if (await this.#isQuiet(name, volume)) return
@@ -142,8 +154,11 @@ export class VolumeSizes {
       (bytes) => (bytes < 2 ** 20 ? bytes : roundToThreeDigits(bytes)),
       () => null,
     )
+    const times = await dateCopies(name, volume.record, signal).catch(() => ({}))
     const endedMs = clock.monotonicMs()
-    const hasChanged = sizeBytes !== volume.sizeBytes
+    const isRedated = !jsonEqual(times, volume.writtenAtMs ?? {})
+    if (isRedated) volume.writtenAtMs = times
+    const hasChanged = sizeBytes !== volume.sizeBytes || isRedated
     volume.sizeBytes = sizeBytes
     volume.intervalMs = hasChanged
       ? minIntervalMs
@@ -153,6 +168,21 @@ export class VolumeSizes {
     if (!hasChanged || signal.aborted || this.#volumes.get(key) !== volume) return
     this.#send(key, volume)
     this.#deps.onChange(name)
+  }
+}
+
+const contentOf = (record: VolumeRecord) => [record.hasData, record.folders, record.writtenAtMs]
+
+/** Returns the measurements of the volumes below an engine's data root. */
+export function diskMeasures(
+  dataRoot: () => Promise<string>,
+): Pick<VolumeSizesDeps, 'measure' | 'measureFileSystem' | 'dateCopies'> {
+  const times = new CopyTimes()
+  return {
+    measure: async (name, record, signal) => measureVolume(await dataRoot(), name, record, signal),
+    measureFileSystem: async (name, record) => measureFileSystemOf(await dataRoot(), name, record),
+    dateCopies: async (name, record, signal) =>
+      times.measure(volumePaths(await dataRoot(), name), record, signal),
   }
 }
 
@@ -175,7 +205,7 @@ export const measureVolume = (
 ): Promise<number> => diskUsage(folderOf(dataRoot, name, record), signal, ['-xD'])
 
 /** Returns the used bytes of the file system with a volume's data, or null if it cannot be seen. */
-export const measureFileSystemOf = async (
+const measureFileSystemOf = async (
   dataRoot: string,
   name: string,
   record: VolumeRecord,

@@ -39,7 +39,7 @@ export const moveScenarios: readonly Scenario[] = [
         return true
       })
       await waitFor('the old home reports no data', async () => {
-        const format = '{{range .Copies}}{{if .HasData}}{{.Node}}{{end}}{{end}}'
+        const format = '{{range .Copies}}{{if eq .Folder "_data"}}{{.Node}}{{end}}{{end}}'
         return (
           (await ok(fixture.machines[0], 'volume', 'inspect', '-f', format, 'moved')) === target
         )

@@ -396,6 +396,31 @@ test('a restore continues after a restart, and keeps the data that it replaces',
   assert.equal(pair.fills, 1)
 })
 
+test('a restore copies a folder that was set aside exactly, on its node or to another, and leaves it', async () => {
+  for (const to of ['a', 'b']) {
+    await using pair = await Pair.start()
+    const Folder = 'kept-2020-01-01T000000.000Z'
+    const path = join(pair.paths('a').directory, Folder)
+    const Source = { Kind: 'copy', Node: idOf('a'), Name: 'data', Folder } as const
+    for (const other of [Folder, '../data/_data']) {
+      pair.begin(to, { Cause: 'restore', Source: { ...Source, Folder: other } })
+      assert.match(await pair.reach('failed'), /is no longer there|is not the name of a copy/)
+      pair.abort()
+    }
+    mkdirSync(path)
+    buildTree(path)
+    const expected = describeTree(path)
+    pair.begin(to, { Cause: 'restore', Source })
+    await pair.reach('copied')
+    pair.enter('installing')
+    await pair.reach('installed')
+    pair.complete()
+    assert.deepEqual([describeTree(pair.paths(to).data), describeTree(path)], [expected, expected])
+    await waitFor('the replaced data is set aside', () => pair.entries('a').includes('old'))
+    assert.equal(pair.read('a', 'old'), 'first')
+  }
+})
+
 /** Fails the volume over to b. */
 async function failOver(pair: Pair, more: Partial<Transfer> = {}): Promise<void> {
   pair.begin('b', { Cause: 'failover', Source: backup, ...more })

@@ -125,6 +125,8 @@ export class HostileRecords {
         proof: this.#pick([own, seen ?? own, { ...own, key: seen?.key ?? own.key }]),
         sizeBytes: 1,
         device: chosenPath,
+        folders: [this.#pick(['old-9999-01-01T000000.000Z', chosenPath])],
+        writtenAtMs: { _data: 10 ** 13 },
         surveys: [id],
         isShared: true,
         isOpaque: true,

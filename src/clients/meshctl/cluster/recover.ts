@@ -1,7 +1,7 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { readFile } from 'node:fs/promises'
 import { countOf } from '#model/diagnosis/report.ts'
-import type { LostVolume, RecoveryPlan } from '#model/responses/recovery.ts'
+import type { LostVolume, RecoveryPlan, VolumeRestorePlan } from '#model/responses/recovery.ts'
 import { readPassword } from '../backup/targets.ts'
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import {
@@ -12,7 +12,7 @@ import {
   toCommandError,
 } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
-import { describeBackup, startConfirmed } from '../volume/restore.ts'
+import { describeSources, startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {
@@ -50,8 +50,8 @@ export async function recoverCluster(
   if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
   await warnOfMounts(session)
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
-  // The id of a backup of the state says nothing about those of volumes.
-  await restoreVolumes(session, lost, At?.includes(':') ? At : undefined)
+  // Data that is newer than the chosen state may need other images or secrets than that has.
+  await restoreVolumes(session, lost, plan, At !== undefined)
   io.out('The cluster is recovered. Users of remote access must be added again.\n')
 }
 
@@ -73,25 +73,42 @@ function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
   return [
     `The backup of the state is ${describeAge(plan.TakenAt, plan.Now)}: ${counts.join(', ')}.`,
     ...(plan.IsResumed ? ['This cluster has that state already, and keeps its own.'] : []),
-    ...plan.Volumes.map(describeVolume),
+    ...plan.Volumes.map((volume) => describeVolume(volume, plan.Now)),
     drill
       ? `All services will start, but this cluster will not write to ${plan.Target}.`
       : `All services will start, and backups to ${plan.Target} continue. The earlier ones are kept.`,
   ]
 }
 
-function describeVolume({ Name, FoundOn, NeedsAdoption }: LostVolume): string {
-  if (!FoundOn) return `Volume ${Name} gets the data of its last backup.`
+/** The leader backs up the state after each backup of a volume, unless that failed or was too late. */
+const warnOfOlderState = (
+  state: Pick<RecoveryPlan, 'TakenAt'>,
+  { Backups }: VolumeRestorePlan,
+): string[] =>
+  Backups.filter(({ TakenAt }) => Date.parse(TakenAt) > Date.parse(state.TakenAt)).map(
+    ({ Volume }) =>
+      `the backup of ${Volume} is newer than that of the state. If its services or secrets changed in between, repeat that change, or run \`meshctl volume restore ${Volume} --at ${state.TakenAt}\``,
+  )
+
+function describeVolume(
+  { Name, FoundOn, NeedsAdoption, BackupAt }: LostVolume,
+  now: string,
+): string {
+  if (!FoundOn && BackupAt === undefined)
+    return `The state lists no backup of volume ${Name}, so it waits unless the target has one.`
+  if (!FoundOn)
+    return `Volume ${Name} gets the data of its last backup, which is at most ${describeAge(BackupAt ?? '', now)}.`
   if (NeedsAdoption)
     return `Volume ${Name} waits for your choice, because ${FoundOn} reports a copy.`
-  return `Volume ${Name} still has its data on ${FoundOn}.`
+  return `Volume ${Name} still has its data on ${FoundOn}. Repeat any change to its services or secrets that the state lacks.`
 }
 
 /** Starts all transfers before it waits for one, because a service may need another to be healthy. */
 async function restoreVolumes(
   session: Session,
   volumes: readonly LostVolume[],
-  At: string | undefined,
+  state: Pick<RecoveryPlan, 'TakenAt'>,
+  isLimited: boolean,
 ): Promise<void> {
   const { client, io } = session
   const failures: { readonly name: string; readonly error: CommandError }[] = []
@@ -108,11 +125,12 @@ async function restoreVolumes(
       const [current] = await client.volumes.inspect(ID)
       if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
       if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) continue
-      const request = { At, Node: NodeID }
+      const request = { At: isLimited ? state.TakenAt : undefined, Node: NodeID }
       const plan = await client.recovery.restoreVolume('failover', ID, request)
-      for (const backup of plan.Backups) io.out(`${describeBackup(backup, plan.Now)}\n`)
-      printWarnings(session, plan)
-      transfers.set(await startConfirmed(session, 'failover', ID, request, plan), Name)
+      for (const line of describeSources(plan)) io.out(`${line}\n`)
+      printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
+      const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
+      if (TransferID !== undefined) transfers.set(TransferID, Name)
     } catch (error) {
       fail(Name, error)
     }
@@ -130,7 +148,7 @@ async function restoreVolumes(
   throw new CommandError(exitCodes.error, {
     what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
     why: 'see above; the services of these volumes wait',
-    hint: 'remove the cause and repeat this command, or use `meshctl volume failover`',
+    hint: 'remove the cause and repeat this command, or use `meshctl volume restore`',
   })
 }
 
@@ -138,5 +156,5 @@ const undecided = (name: string, node: string): CommandError =>
   new CommandError(exitCodes.conflict, {
     what: `${node} reports a copy of volume ${name}, which may be newer than the backup`,
     why: 'it cannot prove that it was the home, or a constraint excludes it',
-    hint: `run \`meshctl volume adopt ${name} ${node}\` if it had the data, or else \`meshctl volume failover ${name}\``,
+    hint: `run \`meshctl volume restore ${name} --from ${node}\` if it had the data, or else take a backup that \`meshctl volume inspect ${name}\` lists`,
   })

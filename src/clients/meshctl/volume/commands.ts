@@ -25,19 +25,9 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .action(withSession(listVolumes))
   volume
     .command('inspect <volume...>')
-    .description('Show details of volumes, and the nodes that have a copy')
+    .description('Show details of volumes, and every copy with its place and age')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectVolumes))
-  volume
-    .command('adopt <volume> [node]')
-    .description('Make a node the home of a volume, with the data that this node has')
-    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
-    .addHelpText(
-      'after',
-      '\nNothing is copied or removed. Tasks that use the volume restart on the chosen data.\n\n' +
-        'Example:\n  meshctl volume adopt shop_data n2',
-    )
-    .action(withSession(adoptVolume))
   volume
     .command('rm <volume...>')
     .description('Remove unused volumes with their data, so that the next deploy starts empty')
@@ -56,18 +46,36 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .action(withSession(moveVolume))
   volume
     .command('restore <volume>')
-    .description("Replace a volume's data with a backup, or restore that into a new volume")
+    .description('Return a volume to a backup, to another of its copies, or to no data')
+    .option(
+      '--from <copy>',
+      'The ID of a copy that `volume inspect` lists (default: the newest backup)',
+    )
     .option('--at <time>', backupTimeHelp)
+    .option('--empty', 'Start this volume without data; what it holds is set aside')
+    .option(
+      '--node <node>',
+      'The node that becomes the home (default: the same, unless it is down)',
+    )
+    .option('--only', 'Leave the other volumes of its task as they are')
     .option('--as <name>', 'Restore into a new volume, and leave this one as it is')
-    .option('--node <node>', 'With --as: the node of the new volume (default: the same)')
     .option('--target <name>', 'Only from this backup target')
     .option('-y, --yes', 'Do not ask for confirmation')
-    .action(withSession(restoreVolume))
-  volume
-    .command('failover <volume> [node]')
-    .description(
-      'Restore the last backup on another node while the home is down; later writes are lost',
+    .addHelpText(
+      'after',
+      '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n\n' +
+        'Examples:\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2',
     )
+    .action(withSession(restoreVolume))
+  // `restore` has replaced these two. They stay for scripts.
+  volume
+    .command('adopt <volume> [node]', { hidden: true })
+    .description('Like `volume restore --only --from NODE`, but it neither asks nor waits')
+    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
+    .action(withSession(adoptVolume))
+  volume
+    .command('failover <volume> [node]', { hidden: true })
+    .description('Like `volume restore --node NODE`, but only while the home is down')
     .option('--at <time>', backupTimeHelp)
     .option('--target <name>', 'Only from this backup target')
     .option('-y, --yes', 'Do not ask for confirmation')

@@ -1,15 +1,20 @@
-// `volume restore` and `volume failover`.
+// `volume restore`, and its hidden alias `volume failover`.
 import type {
   ChosenBackup,
+  ChosenCopy,
   VolumeRestorePlan,
   VolumeRestoreRequest,
 } from '#model/responses/recovery.ts'
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
+import { usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { restoreMount } from './restore-mount.ts'
-import { waitForTransfer } from './wait-transfer.ts'
+import { waitForSetup, waitForTransfer } from './wait-transfer.ts'
 
 interface RestoreFlags {
+  readonly from?: string
+  readonly empty?: boolean
+  readonly only?: boolean
   readonly at?: string
   readonly as?: string
   readonly node?: string
@@ -17,7 +22,7 @@ interface RestoreFlags {
   readonly yes?: boolean
 }
 
-/** Replaces a volume's data with a backup, or restores that into a new volume. */
+/** Returns the volumes of a task to one of their copies, or restores one into a new volume. */
 export async function restoreVolume(
   session: Session,
   reference: string,
@@ -27,7 +32,7 @@ export async function restoreVolume(
   return run(session, 'restore', reference, flags)
 }
 
-/** Restores the volumes of a task whose node is down on another node. */
+/** Restores the backups of a task whose node is down on another node. */
 export function failOverVolume(
   session: Session,
   reference: string,
@@ -40,64 +45,103 @@ export function failOverVolume(
 /** @throws CommandError if the operator does not confirm, or the transfer fails. */
 async function run(
   session: Session,
-  cause: 'restore' | 'failover',
+  route: 'restore' | 'failover',
   reference: string,
   flags: RestoreFlags,
 ): Promise<void> {
   const { client, io } = session
+  if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1)
+    throw usageError('choose the data with only one of --from, --at and --empty')
   const request = {
+    From: flags.from,
+    Empty: flags.empty,
+    Only: flags.only,
     At: parseBackupTime(flags.at, io.nowMs()),
     Target: flags.target,
     As: flags.as,
     Node: flags.node,
   }
-  const plan = await client.recovery.restoreVolume(cause, reference, request)
-  for (const backup of plan.Backups) io.out(`${describeBackup(backup, plan.Now)}\n`)
-  io.out(`${describeEffect(cause, plan, flags.as)}\n`)
-  const isIsolated = cause === 'failover'
+  const plan = await client.recovery.restoreVolume(route, reference, request)
+  const isHomeDown = plan.IsHomeDown ?? route === 'failover'
+  for (const line of describeSources(plan)) io.out(`${line}\n`)
+  io.out(`${describeEffect(plan, isHomeDown, flags.as)}\n`)
   const isolation = `if ${plan.Home} is only cut off from the cluster, its task still runs and may take writes, which the new home will not have. Switch that machine off first if you can`
-  printWarnings(session, { Warnings: [...plan.Warnings, ...(isIsolated ? [isolation] : [])] })
+  printWarnings(session, { Warnings: [...plan.Warnings, ...(isHomeDown ? [isolation] : [])] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
-  await waitForTransfer(session, await startConfirmed(session, cause, reference, request, plan))
-  io.out(`Restored ${flags.as ?? namesOf(plan)} on ${plan.Node}.\n`)
+  const { TransferID, VolumeIDs = [] } = await startConfirmed(
+    session,
+    route,
+    reference,
+    request,
+    plan,
+  )
+  const volumes = await (TransferID === undefined
+    ? waitForSetup(session, VolumeIDs)
+    : waitForTransfer(session, TransferID))
+  const home = volumes[0]?.Home
+  const names = volumes.map(({ Name }) => Name).join(', ')
+  io.out(`${flags.empty ? 'Emptied' : 'Restored'} ${names}${home ? ` on ${home}` : ''}.\n`)
 }
 
-/** Starts exactly what a plan has described, and returns the id of the transfer. */
-export async function startConfirmed(
+/** Starts exactly what a plan has described. */
+export function startConfirmed(
   { client }: Session,
-  cause: 'restore' | 'failover',
+  route: 'restore' | 'failover',
   reference: string,
   request: VolumeRestoreRequest,
-  { Backups: Confirmed, NodeID, Home }: VolumeRestorePlan,
-): Promise<string> {
-  const Node = cause === 'restore' && Home !== '' ? undefined : NodeID
-  const started = await client.recovery.restoreVolume(cause, reference, {
-    ...request,
-    Node,
-    Confirmed,
-  })
-  return started.TransferID ?? ''
+  { Backups: Confirmed, Node, NodeID, Home, IsCopied }: VolumeRestorePlan,
+): Promise<VolumeRestorePlan> {
+  // A manager of 0.6 refuses a node for a restore at the home.
+  const isImplied =
+    NodeID === '' || (IsCopied === undefined && route === 'restore' && Node === Home)
+  const body = { ...request, Node: isImplied ? undefined : NodeID, Confirmed }
+  return client.recovery.restoreVolume(route, reference, body)
 }
-
-const namesOf = ({ Backups }: VolumeRestorePlan): string =>
-  Backups.map(({ Volume }) => Volume).join(', ')
 
 /** One line with the age and the origin of a backup. */
 export const describeBackup = (backup: ChosenBackup, now: string): string =>
   `The backup of ${backup.Volume} is ${describeAge(backup.TakenAt, now)}: ` +
   `${backup.Snapshot} on ${backup.Target}, ${backup.IsVerified ? 'verified' : 'not verified'}.`
 
-function describeEffect(cause: string, plan: VolumeRestorePlan, as: string | undefined): string {
-  const { Node, Home, Services, Backups } = plan
-  const services = Services.join(', ')
-  if (Home === '') {
+function describeDiskCopy({ Volume, ID, Kind, At, HasData }: ChosenCopy, now: string): string {
+  if (!HasData) return `The copy of ${Volume} is empty: ${ID}.`
+  if (Kind === 'live') return `The copy of ${Volume} is the live one: ${ID}.`
+  if (At === '') return `The age of the copy of ${Volume} is not known yet: ${ID}.`
+  return `The copy of ${Volume} is ${describeAge(At, now)}, by its last write: ${ID}.`
+}
+
+/** One line for each volume of a plan, with the age of the data that it gets. */
+export const describeSources = ({
+  Backups,
+  Copies = [],
+  Emptied = [],
+  Now,
+}: VolumeRestorePlan): string[] => [
+  ...Backups.map((backup) => describeBackup(backup, Now)),
+  ...Copies.map((copy) => describeDiskCopy(copy, Now)),
+  ...Emptied.map((name) => `Volume ${name} starts without data.`),
+]
+
+function describeEffect(
+  plan: VolumeRestorePlan,
+  isHomeDown: boolean,
+  as: string | undefined,
+): string {
+  const { Node, Home, Backups, Copies = [], IsCopied = true } = plan
+  const services = plan.Services.join(', ')
+  if (Home === '' && IsCopied) {
     const content = Backups[0]?.IsDump ? ', as the file `dump`' : ''
-    return `It is restored into the new volume ${as ?? namesOf(plan)} on ${Node}${content}.`
+    const name = as ?? [...Backups, ...Copies][0]?.Volume
+    return `It is restored into the new volume ${name} on ${Node}${content}.`
   }
-  if (cause === 'restore') {
+  if (Node === Home && !isHomeDown && Node !== '') {
+    if (!IsCopied && Copies.length > 0) return `${Node} stays the home, with the data that it has.`
+    const kept = IsCopied ? 'for seven days' : 'until the volume is removed'
     const restart = services && ` This stops and starts ${services}.`
-    return `It replaces the data on ${Node}, which is set aside for seven days. Later writes are lost.${restart}`
+    return `It replaces the data on ${Node}, which is set aside ${kept}. Later writes are lost.${restart}`
   }
-  const start = services && `, and ${services} starts there`
-  return `${Node} becomes the home${start}. Later writes are lost. If ${Home} returns, it keeps its copy.`
+  const start = `${Node || 'A node that fits'} becomes the home${services && `, and ${services} starts there`}.`
+  if (Home === '') return start
+  if (isHomeDown) return `${start} Later writes are lost. If ${Home} returns, it keeps its copy.`
+  return `${start} Later writes are lost. ${Home} keeps its copy${IsCopied ? ' for seven days' : ''}.`
 }

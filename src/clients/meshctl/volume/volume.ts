@@ -1,4 +1,4 @@
-// `volume ls`, `inspect`, `adopt` and `rm`.
+// `volume ls`, `inspect` and `rm`.
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
@@ -74,7 +74,8 @@ export async function inspectVolumes(
   const volumes: VolumeReport[] = []
   try {
     await forEachItem(references, session, async (reference) => {
-      volumes.push(...(await session.client.volumes.inspect(reference)))
+      const found = await session.client.volumes.inspect(reference)
+      volumes.push(...found.map((volume) => withAges(volume, session.io.nowMs())))
     })
   } finally {
     const optional = ['Epoch', 'Device', 'SizeBytes', 'LastBackupAt', 'LastVerifiedAt']
@@ -82,8 +83,16 @@ export async function inspectVolumes(
   }
 }
 
+function withAges(volume: VolumeReport, nowMs: number): VolumeReport {
+  const Copies = volume.Copies.map((copy) => {
+    const undated = copy.Kind === 'live' ? 'live' : 'unknown'
+    return { ...copy, Age: copy.At ? humanDuration(nowMs - Date.parse(copy.At)) : undated }
+  })
+  return { ...volume, Copies }
+}
+
 /**
- * `volume adopt`. It does not wait for the tasks.
+ * The hidden alias `volume adopt`. It does not wait for the tasks.
  *
  * @throws CommandError (usage) without a node and without `--empty`.
  */

@@ -72,6 +72,38 @@ export async function waitForTransfer(
 }
 
 /**
+ * Waits until the homes have taken over the data that was chosen, and the tasks run on it.
+ *
+ * @returns The volumes as they are afterwards.
+ * @throws CommandError if the tasks do not start, or if the user interrupts the wait.
+ */
+export async function waitForSetup(
+  session: Session,
+  ids: readonly string[],
+): Promise<VolumeReport[]> {
+  const { client, io } = session
+  const startedMs = io.nowMs()
+  let volumes: VolumeReport[] = []
+  const hasEnded = await pollUntil(io, async () => {
+    const listing = Promise.all(ids.map((id) => client.volumes.inspect(id)))
+    const isOverdue = io.nowMs() - startedMs > maxWaitMs
+    const listed = await (isOverdue ? listing : listing.catch(nullIfTransient))
+    if (listed === null) return false
+    volumes = listed.flat()
+    // Only a task creates a volume that a node lacks.
+    const pending = volumes.find(({ IsSettingUp, State }) => IsSettingUp && State === 'in use')
+    if (pending === undefined || !isOverdue) return pending === undefined
+    const what = `volume ${pending.Name} was chosen, but its home has not set it up`
+    const hint = `meshctl service ps --no-trunc ${pending.Services.join(' ')}`
+    throw new CommandError(exitCodes.notConverged, { what, hint })
+  })
+  if (!hasEnded)
+    throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the restore continues' })
+  await waitForTasks(session, volumes)
+  return volumes
+}
+
+/**
  * Waits until every volume of a drained node has moved, or is known to stay. One that stays is only a
  * warning, because the node is drained all the same.
  *

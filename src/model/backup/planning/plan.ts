@@ -20,6 +20,7 @@ import type { BackupSubject } from './coverage.ts'
 import { planDumps } from './dumps.ts'
 import { restoreGrantsOf } from './grants.ts'
 import { isDumped } from './included-mounts.ts'
+import { isStateDue } from './state-backups.ts'
 import {
   folderOf,
   hasFolder,
@@ -79,9 +80,9 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const first = [...planStoreNodes(input.catalog, input.nowMs), ...endRestores(input)]
   if (first.length > 0) return first.map((change) => [change])
   const subjects = backupSubjectsOf(input.catalog)
-  const hasNews = subjects.filter((subject) => isFirstInFolder(subject, input))
+  const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
-    const isStateStale = !subject.volume && hasNews.some(({ target }) => target === subject.target)
+    const isStateStale = !subject.volume && isStateDue(subject, subjects, input, hasStored)
     const body = withNextTime(subject, withEndedRun(subject, input), input)
     return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
   })
@@ -122,15 +123,6 @@ const recordOfRun = (
   body: BackupRepository,
   { recordOf }: BackupPlanInput,
 ): RunRecord | undefined => body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
-
-/** After a total loss, only a backup of the state that lists a folder leads to it. */
-const isFirstInFolder = (
-  { volume, body, folder }: BackupSubject,
-  input: BackupPlanInput,
-): boolean =>
-  volume !== null &&
-  recordOfRun(body, input)?.Result === 'stored' &&
-  (body.Backups.length === 0 || folderOf(body, body.Backups[0]) !== folder)
 
 /** Whether a restore reads this repository. Retention could remove its backup, or move its data. */
 const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>

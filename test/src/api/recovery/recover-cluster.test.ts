@@ -102,7 +102,7 @@ test('a copy on a worker that cannot prove it is neither taken nor replaced by t
   cluster.api.mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
   const { code, out, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')
   assert.match(out, /Volume data waits for your choice, because spare reports a copy/)
-  assert.match(err, /volume adopt data spare/)
+  assert.match(err, /volume restore data --from spare/)
   const [{ Epoch, Transfer } = assert.fail()] = cluster.volumes()
   assert.deepEqual([code, Epoch, Transfer], [1, 1, undefined])
 })

@@ -116,17 +116,20 @@ test('a backup that failed its trial restore gets a warning, and another target 
 test('a failover needs a home that is down, and takes all volumes of the task in one write', async () => {
   await using cluster = await startCluster()
   cluster.addTarget('offsite')
+  const snapshots = [snapshotOf('a', 1)]
   for (const name of ['data', 'log', 'other']) {
     cluster.addVolume(name)
-    cluster.addBackups('offsite', name, [snapshotOf('a', 1)])
+    cluster.addBackups('offsite', name, snapshots)
   }
   await cluster.createDatabase('data', 'log')
   const post = (name: string, body: object) =>
     cluster.api.call('POST', `/mesh/volumes/${name}/failover`, body)
   assert.match((await post('data', {})).text, /needs no failover/)
   cluster.api.mesh.setMember(cluster.node(1), 'dead')
-  assert.match((await cluster.meshctl('volume', 'restore', 'data')).err, /volume failover data/)
-  assert.match((await cluster.meshctl('volume', 'failover', 'data')).err, /may take writes/)
+  for (const command of ['restore', 'failover']) {
+    const { out, err } = await cluster.meshctl('volume', command, 'data')
+    assert.match(out + err, /n[13] becomes the home[^]*may take writes/)
+  }
 
   const { Backups: foreign } = (await post('other', {})).json as VolumeRestorePlan
   assert.equal((await post('data', { Confirmed: foreign })).status, 409)
@@ -148,7 +151,7 @@ test('a dump never replaces the files of a volume, and can be printed', async ()
   ])
   const { code, err } = await cluster.meshctl('volume', 'restore', 'data', '--yes')
   assert.equal(code, 4)
-  assert.match(err, /meshctl backup dump data.*adopt data --empty/)
+  assert.match(err, /meshctl backup dump data.*restore data --empty/)
   assert.equal((await cluster.meshctl('backup', 'dump', 'data')).out, 'SELECT 1')
 })
 

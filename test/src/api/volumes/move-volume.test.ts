@@ -66,7 +66,7 @@ test('a move is refused if a node is down, and for a volume that is tied to a di
   cluster.api.mesh.setMember(cluster.id(2), 'dead')
   assert.match(await refusal(), /n3 is down/)
   cluster.api.mesh.setMember(cluster.id(1), 'dead')
-  assert.match(await refusal(), /its home n2 is down[^]*volume failover/)
+  assert.match(await refusal(), /its home n2 is down[^]*volume restore/)
   edit(cluster, (body) => ({ ...body, Device: '/srv' }))
   assert.match(await refusal(), /tied to \/srv/)
 })

@@ -124,7 +124,7 @@ describe('a home', () => {
     cluster.setRecord('b', 'data', { exists: false, hasData: false })
     cluster.scale('db', 1)
     cluster.converge()
-    assert.match(cluster.placeOf('db'), /volume data was deleted on b.*volume adopt/)
+    assert.match(cluster.placeOf('db'), /volume data was deleted on b.*volume restore data --empty/)
     cluster.setRecord('b', 'data', { ...filled, marker: { id, epoch: 0 } })
     cluster.converge()
     assert.match(cluster.placeOf('db'), /volume data has older data on b/)
@@ -284,7 +284,10 @@ describe('existing data', () => {
     for (const node of ['a', 'c']) cluster.setRecord(node, 'data', filled)
     cluster.setRecord('b', 'data', { exists: true, hasData: false })
     cluster.deploy('db')
-    assert.match(cluster.placeOf('db'), /volume data has data on a, c.*meshctl volume adopt data/)
+    assert.match(
+      cluster.placeOf('db'),
+      /volume data has data on a, c.*meshctl volume restore data --from/,
+    )
     cluster.setVolume(adoptedVolume(cluster.volume, idOf('c'), 'as-is'))
     cluster.converge()
     assert.equal(cluster.placeOf('db'), 'c')
@@ -327,7 +330,7 @@ describe('existing data', () => {
     const cluster = new HomeCluster()
     cluster.setRecord('a', 'data', filled)
     cluster.deploy('db', { on: 'b' })
-    assert.match(cluster.placeOf('db'), /has data on a, which the constraints exclude.*volume move/)
+    assert.match(cluster.placeOf('db'), /has data on a, which the constraints exclude.*--from NODE/)
   })
 
   test('is where the task runs after a change of the placement, for each service of that name', () => {

@@ -49,7 +49,10 @@ describe('a volume whose home was removed', () => {
       cluster.setRecord('c', 'data', record)
       assert.equal(isTaken(cluster), false)
     }
-    assert.match(cluster.placeOf('db'), /c reports a copy, but cannot prove.*volume adopt data c/)
+    assert.match(
+      cluster.placeOf('db'),
+      /c reports a copy, but cannot prove.*volume restore data --from c/,
+    )
     cluster.addNode('d')
     cluster.showMarker('d', secret)
     assert.equal(isTaken(cluster), true)

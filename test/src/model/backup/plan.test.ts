@@ -115,6 +115,23 @@ describe('the schedule of backups', () => {
     for (const _ of [1, 2]) blank.settle(day)
     assert.equal(blank.repository('cluster').Run, undefined)
   })
+
+  test('saves the state after every backup of a volume, and during it if a spec has changed', () => {
+    const cluster = backedUp({ 'mesh.backup': '@hourly' })
+    const stateRuns = (): boolean => cluster.repository('cluster').Run?.Action === 'backup'
+    for (const isChanged of [false, true]) {
+      cluster.settle(minute)
+      while (cluster.repository('cluster').Run) cluster.reportRun('cluster')
+      cluster.settle(minute)
+      if (isChanged) cluster.putService('db', ['data'], { 'mesh.backup': '@hourly', v: '2' })
+      cluster.settle(hour)
+      assert.deepEqual([cluster.running, stateRuns()], [['backup data'], isChanged])
+      if (isChanged) cluster.reportRun('cluster')
+      assert.equal(stateRuns(), false)
+      cluster.reportRun('data')
+      assert.equal(stateRuns(), true)
+    }
+  })
 })
 
 describe('a run', () => {

@@ -26,7 +26,7 @@ const statusOf = ({ view }: HomeCluster): string =>
 const waitingOf = ({ view }: HomeCluster) => volumeMetrics(view)[0]?.samples
 
 const faults: Record<string, [(cluster: HomeCluster) => void, RegExp]> = {
-  'is down': [(cluster) => cluster.setMember('b', 'dead'), /b, which is down.*volume failover/],
+  'is down': [(cluster) => cluster.setMember('b', 'dead'), /b, which is down.*volume restore/],
   'was removed': [
     (cluster) => cluster.remove('node', cluster.volume.home ?? ''),
     /node that was removed/,
@@ -75,7 +75,10 @@ test('several candidates are an error, and the search itself is none', () => {
   assert.equal(statusOf(cluster), 'in use')
   cluster.slow.clear()
   cluster.converge()
-  assert.match(statusOf(cluster), /^waiting\nerror: .*has data on a, c.*volume adopt data NODE.*$/)
+  assert.match(
+    statusOf(cluster),
+    /^waiting\nerror: .*has data on a, c.*volume restore data --from NODE.*$/,
+  )
 })
 
 test('a copy with data on another node is a warning, unless replicas use it', () => {

@@ -20,6 +20,7 @@ function start(bytes: Record<string, number>) {
     publish: (key, value) => (published.push([key, value]), null),
     onChange: () => {},
     measureFileSystem: () => Promise.resolve(Object.values(bytes).reduce((sum, it) => sum + it)),
+    dateCopies: async () => ({}),
     async measure(name) {
       measured.push(name)
       if (name === 'slow') await sleep(clock, 10_000)

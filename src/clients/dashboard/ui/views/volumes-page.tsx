@@ -115,12 +115,24 @@ const commonColumns: VolumeColumn[] = [
 const ageOf = (at: string | undefined): JSX.Element =>
   at === undefined ? <span class="note">never</span> : <RelativeTime atMs={Date.parse(at)} />
 
+function newestCopyOf({ Copies }: VolumeReport): JSX.Element | string {
+  const copy = Copies.find(({ Kind }) => Kind !== 'live')
+  if (copy === undefined) return '–'
+  return (
+    <span title={`meshctl volume restore --from ${copy.ID}`}>
+      {copy.Kind === 'backup' ? 'backup' : 'copy'} on {copy.Place}
+      {copy.At !== '' && <>, {ageOf(copy.At)}</>}
+    </span>
+  )
+}
+
 const keptColumns: VolumeColumn[] = [
   nameColumn,
   { title: 'Home', cell: ({ Home }) => Home || '–' },
   ...commonColumns,
   { title: 'Last backup', class: 'wide', cell: ({ LastBackupAt }) => ageOf(LastBackupAt) },
   { title: 'Last verified', class: 'wide', cell: ({ LastVerifiedAt }) => ageOf(LastVerifiedAt) },
+  { title: 'Newest other copy', class: 'wide wrap', cell: newestCopyOf },
 ]
 
 const otherColumns: VolumeColumn[] = [
@@ -130,9 +142,9 @@ const otherColumns: VolumeColumn[] = [
   {
     title: 'Nodes',
     class: 'wide wrap',
-    cell: ({ Copies }) =>
-      Copies.length > 5
-        ? countOf(Copies.length, 'node')
-        : Copies.map(({ Node }) => Node).join(', ') || '–',
+    cell: ({ Copies }) => {
+      const nodes = [...new Set(Copies.flatMap(({ Node }) => Node || []))].sort()
+      return nodes.length > 5 ? countOf(nodes.length, 'node') : nodes.join(', ') || '–'
+    },
   },
 ]

@@ -1,0 +1,178 @@
+// Which volumes a restore replaces, and on which node.
+import { generateId, type NodeId } from '#mesh/base/ids.ts'
+import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
+import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
+import { explainOldNode } from '#model/backup/upgrade.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import { isNodeLost, listCopies, repositoriesFor, type VolumeCopy } from '#model/volumes/copies.ts'
+import { dataFolder } from '#model/volumes/folders.ts'
+import { classifyMounts } from '#model/volumes/mounts.ts'
+import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
+import { usesByName } from '#model/volumes/users.ts'
+import { unstoredVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
+
+/** What one volume receives. `owner` is the volume whose copy that is. */
+export type RestoreSource = { readonly owner: VolumeView } & (
+  | { readonly kind: 'backup'; readonly backup: ChosenBackup }
+  | { readonly kind: 'copy'; readonly copy: VolumeCopy }
+  | { readonly kind: 'empty' }
+)
+
+/** What a request affects, apart from the choice of copies. */
+export interface RestoreScope {
+  /** The volumes that receive data. A new one has version 0. */
+  readonly group: VolumeGroup
+  /** Whose copies they receive, in the same order. The first is the one that the request names. */
+  readonly owners: readonly [VolumeView, ...VolumeView[]]
+  /** The data goes into a volume of another name. */
+  readonly isRenamed: boolean
+  /** The names of the volumes that share a task with these, and keep their data. */
+  readonly leftOut: readonly string[]
+}
+
+/** @throws ApiError 404 if nothing is known under that name, or 409 if a volume cannot be replaced now. */
+export function scopeOf(
+  context: ApiContext,
+  view: ClusterView,
+  reference: string,
+  { As, Only, Empty, From }: VolumeRestoreRequest,
+): RestoreScope {
+  const { catalog } = view
+  const selection = selectVolumes(view, reference)
+  const { name, homes } = selection
+  // Of several objects, the one without a home is the one that waits for this choice.
+  const waiting = homes.filter(({ home }) => home === null)
+  const stored = (From || Empty) && waiting.length === 1 ? waiting[0] : onlyHome(view, selection)
+  const owner = stored ?? unstoredVolume(generateId(context.deps.random), name)
+  const isKnown = listCopies(view, owner).length + repositoriesFor(view, owner).length > 0
+  if (!stored && (selection.node !== null || !(isKnown || usesByName(catalog).has(name))))
+    throw notFound('volume', reference)
+  if (As !== undefined) {
+    if (Empty) throw badRequest('an empty volume needs no restore', undefined, 'leave out --as')
+    const group = groupOf(catalog, newVolume(context, view, As))
+    return { group, owners: [owner], isRenamed: true, leftOut: [] }
+  }
+  const all = groupOf(catalog, owner)
+  const [, ...others] = all.volumes
+  // To start one volume empty says nothing about the data of the others.
+  if (Only || Empty) {
+    const users = all.users.filter(({ service }) => owner.body.Services.includes(service.name))
+    const group = { volumes: [requireIdle(view, owner)], users }
+    return { group, owners: [owner], isRenamed: false, leftOut: others.map((it) => it.name) }
+  }
+  for (const volume of all.volumes) requireIdle(view, volume)
+  return { group: all, owners: [owner, ...others], isRenamed: false, leftOut: [] }
+}
+
+/** An object without a home has no data. A restore that failed leaves one. */
+function newVolume(context: ApiContext, view: ClusterView, name: string): VolumeView {
+  const named = volumesNamed(view.catalog, name)
+  const volume = named[0] ?? unstoredVolume(generateId(context.deps.random), name)
+  const hasData = listCopies(view, volume).some((it) => it.Folder === dataFolder && it.HasData)
+  if (named.some(({ home }) => home !== null) || (hasData && named.length === 0))
+    throw conflict(`a volume ${name} already exists`, undefined, 'choose another name with --as')
+  return requireIdle(view, volume)
+}
+
+/** A transfer to a node that is down gives way to the new one. */
+function requireIdle(view: ClusterView, volume: VolumeView): VolumeView {
+  const { name, body } = volume
+  if (body.Transfer === undefined || isNodeLost(view, body.Transfer.To)) return volume
+  throw conflict(
+    `volume ${name} is already being copied to ${nameOfNode(view, body.Transfer.To)}`,
+    undefined,
+    `wait for that; meshctl volume inspect ${name} shows the progress`,
+  )
+}
+
+/** Returns why the tasks of a group could not run on a node that is not its home yet, or null. */
+export function findMisfit(view: ClusterView, group: VolumeGroup, node: NodeView): string | null {
+  if (group.volumes[0]?.home === node.id) return null
+  return checkDestination(scratchTransferPass(view, group), node.id, group)?.reason ?? null
+}
+
+/**
+ * Chooses the node that becomes the home. By default, data in a volume's folder stays where it is, and
+ * any other goes to the present home.
+ *
+ * @returns Null for an empty volume that the scheduler places.
+ * @throws ApiError 409 if the named node cannot take it, or if there is none.
+ */
+export function destinationOf(
+  context: ApiContext,
+  view: ClusterView,
+  group: VolumeGroup,
+  [source]: readonly RestoreSource[],
+  reference: string | undefined,
+): NodeView | null {
+  if (reference !== undefined)
+    return requireUsable(view, group, findPlace(view, reference, context.deps.node.self))
+  const upNode = (id: string | null | undefined): NodeView | undefined => {
+    const node = nodeById(view.catalog, id ?? '')
+    return node && !isNodeLost(view, node.id) ? node : undefined
+  }
+  const copy = source?.kind === 'copy' ? source.copy : undefined
+  const holder = upNode(copy?.NodeID)
+  const fitting = holder && findMisfit(view, group, holder) === null ? holder : undefined
+  const isRenamed = source?.owner.id !== group.volumes[0]?.id
+  const home = upNode(source?.owner.home)
+  const preferred =
+    (copy?.Folder === dataFolder ? fitting : undefined) ??
+    (source?.kind === 'empty' && home?.availability === 'drain' ? undefined : home) ??
+    (isRenamed ? undefined : partnerHomesOf(view, group).map(upNode).find(Boolean)) ??
+    fitting
+  if (preferred !== undefined) return preferred
+  if (source?.kind === 'empty') return null
+  const unusable = nodesOf(view.catalog).filter(
+    (it) => it.availability === 'drain' || isNodeLost(view, it.id) || explainOldNode(it) !== null,
+  )
+  const pass = scratchTransferPass(view, group)
+  const picked = pickDestination(
+    pass,
+    group,
+    unusable.map(({ id }) => id),
+  )
+  if (!('reason' in picked)) return picked
+  if (holder !== undefined) return holder
+  const names = group.volumes.map(({ name }) => name).join(', ')
+  throw conflict(
+    `no node can take volume ${names}`,
+    picked.reason,
+    'join a node that fits, or name one with --node',
+  )
+}
+
+/** A task whose other volume has another home can run only there. */
+const partnerHomesOf = (
+  { catalog }: ClusterView,
+  { users, volumes }: VolumeGroup,
+): (NodeId | null)[] =>
+  users.flatMap(({ service, slot }) =>
+    classifyMounts(service.body.Spec, slot, service.id)
+      .flatMap(({ source }) => volumesNamed(catalog, source))
+      .filter(
+        ({ id, body }) =>
+          body.Services.includes(service.name) && volumes.every((it) => it.id !== id),
+      )
+      .map(({ home }) => home),
+  )
+
+function requireUsable(view: ClusterView, { volumes }: VolumeGroup, id: NodeId): NodeView {
+  const node = nodeById(view.catalog, id) as NodeView
+  const isOtherHome = volumes.some((volume) =>
+    volumesNamed(view.catalog, volume.name).some((it) => it.home === id && it.id !== volume.id),
+  )
+  const why = [
+    isNodeLost(view, id) && 'it is down',
+    node.runtime !== 'docker' && 'it has no container engine',
+    isOtherHome && 'it is the home of another volume of that name',
+  ].find((reason) => reason !== false)
+  if (why === undefined) return node
+  const names = volumes.map(({ name }) => name).join(', ')
+  throw conflict(`${node.name} cannot take volume ${names}`, why, 'choose another node')
+}

@@ -1,0 +1,274 @@
+// Which copy each volume of a restore receives. The volumes of one task get copies of the same instant.
+import { hasFolder } from '#model/backup/repository.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { BackupFilter, ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import { adviseRestore, describeCopy, fallbacksOf, isNewerThan } from '#model/volumes/advice.ts'
+import { listCopies, repositoriesFor, timeOf, type VolumeCopy } from '#model/volumes/copies.ts'
+import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
+import type { VolumeView } from '#model/volumes/volume.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { ApiError, conflict } from '../server/api-error.ts'
+import { chooseBackup, snapshotId } from './choose-backup.ts'
+import type { RestoreScope, RestoreSource } from './restore-scope.ts'
+
+interface ChosenSources {
+  /** In the order of the scope's volumes. */
+  readonly sources: readonly RestoreSource[]
+  readonly warnings: string[]
+}
+
+/** The backups of one run have the same time, unless the leader had to correct it or a target lists only seconds. */
+const sameRunMs = 999
+/** A node sets the volumes of a task aside one after the other, and may have to copy each. */
+const sameSetAsideMs = 3_600_000
+
+/**
+ * Chooses the copies that a request names. By default those are the newest backups.
+ *
+ * @param isBackupWanted - A newer copy on a disk causes only a warning, even if the request names none.
+ * @throws ApiError 404 if there is no such copy, or 409 if a volume of the task has none of that time.
+ */
+export async function chooseSources(
+  context: ApiContext,
+  view: ClusterView,
+  { owners, leftOut, isRenamed }: RestoreScope,
+  wanted: VolumeRestoreRequest,
+  isBackupWanted: boolean,
+): Promise<ChosenSources> {
+  const { From, Empty, Target, Confirmed } = wanted
+  const [named] = owners
+  const copy = From === undefined ? undefined : findDiskCopy(view, named, From)
+  const At = From ?? wanted.At
+  if (!isBackupWanted && !isRenamed && !Empty && (At ?? Target ?? Confirmed) === undefined)
+    for (const owner of owners) rejectNewerCopy(view, owner)
+  const { sources, warnings }: ChosenSources = Empty
+    ? { sources: [{ kind: 'empty', owner: named }], warnings: [] }
+    : copy !== undefined
+      ? { sources: owners.map((owner) => diskSource(view, named, copy, owner)), warnings: [] }
+      : Confirmed !== undefined
+        ? { sources: owners.map((it) => confirmedSource(view, it, Confirmed)), warnings: [] }
+        : await chooseBackups(context, view, owners, { At, Target })
+  if (!isRenamed) {
+    for (const source of sources) rejectDump(source)
+    warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
+  }
+  if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven')
+    warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
+  if (leftOut.length > 0)
+    warnings.push(`the task also uses volume ${listOf(leftOut)}, which keeps its present data`)
+  return { sources, warnings: [...new Set(warnings)] }
+}
+
+/** Returns undefined for the id of a backup, which a target may have even if the catalog does not list it. */
+function findDiskCopy(view: ClusterView, volume: VolumeView, from: string): VolumeCopy | undefined {
+  const copies = listCopies(view, volume).filter(({ Kind }) => Kind !== 'backup')
+  const copy = copies.find(
+    ({ ID, NodeID, Folder }) => ID === from || (NodeID === from && Folder === dataFolder),
+  )
+  if (copy === undefined && snapshotId.safeParse(from).success) return undefined
+  if (copy === undefined || (!copy.HasData && copy.Kind !== 'live')) {
+    const others = copies.flatMap(({ ID, HasData }) => (HasData ? ID : []))
+    throw new ApiError({
+      status: 404,
+      code: 'api/not-found',
+      what: `volume ${volume.name} has no copy ${from}`,
+      why:
+        others.length === 0
+          ? 'no node reports one; files that were copied by hand are noticed within 30 s'
+          : `the nodes have ${listOf(others)}`,
+      hint: `\`meshctl volume inspect ${volume.name}\` lists the copies and the backups`,
+    })
+  }
+  if (copy.Unavailable === '') return copy
+  throw conflict(
+    `cannot read ${describeCopy(copy)}`,
+    copy.Unavailable,
+    'bring that back, or choose another copy',
+  )
+}
+
+/** Finds the copy of a volume that was left on the same node, at the same time, as the named one. */
+function diskSource(
+  view: ClusterView,
+  named: VolumeView,
+  chosen: VolumeCopy,
+  owner: VolumeView,
+): RestoreSource {
+  if (owner === named) return { kind: 'copy', owner, copy: chosen }
+  const nearest = (volume: VolumeView, { Folder }: VolumeCopy): VolumeCopy | undefined => {
+    const gapOf = (copy: VolumeCopy): number =>
+      Math.abs((setAsideAtMs(copy.Folder) ?? 0) - (setAsideAtMs(Folder) ?? 0))
+    return listCopies(view, volume)
+      .filter((copy) => copy.NodeID === chosen.NodeID && gapOf(copy) <= sameSetAsideMs)
+      .sort((left, right) => gapOf(left) - gapOf(right))[0]
+  }
+  const copy = nearest(owner, chosen)
+  // Otherwise it belongs to another restore or move.
+  if (copy !== undefined && nearest(named, copy)?.ID === chosen.ID)
+    return { kind: 'copy', owner, copy }
+  if (hasNeverHadData(view, owner)) return { kind: 'empty', owner }
+  throw withoutPartner(named, owner, `has no copy of that time on ${chosen.Node}`)
+}
+
+const withoutPartner = (named: VolumeView, other: VolumeView, lack: string): ApiError =>
+  conflict(
+    `volume ${named.name} shares a task with volume ${other.name}, which ${lack}`,
+    'the task would start on data of different times',
+    `choose another copy, or add --only if ${other.name} may stay as it is`,
+  )
+
+/** Version 0.6 did not note that a volume had data, and stored no key either. */
+function hasNeverHadData(view: ClusterView, volume: VolumeView): boolean {
+  const { HasHadData, MarkerKey } = volume.body
+  const copies = listCopies(view, volume).filter(({ Kind }) => Kind !== 'stray')
+  const isSeenEmpty = MarkerKey !== undefined || copies.some(({ Kind }) => Kind === 'backup')
+  return HasHadData !== true && isSeenEmpty && !copies.some(({ HasData }) => HasData)
+}
+
+async function chooseBackups(
+  context: ApiContext,
+  view: ClusterView,
+  owners: RestoreScope['owners'],
+  filter: BackupFilter,
+): Promise<ChosenSources> {
+  const [named, ...others] = owners
+  const choose = async (volumes: readonly VolumeView[], At: string | undefined) => {
+    const chosen: ChosenSources[] = []
+    for (const owner of volumes)
+      chosen.push(await chooseOne(context, view, owners, owner, { ...filter, At }))
+    return merge(chosen)
+  }
+  const isById = snapshotId.safeParse(filter.At).success
+  const first = await choose([named], filter.At)
+  const [namedAtMs = 0] = timesOf(first)
+  const newest = merge([first, await choose(others, isById ? endOfRun(namedAtMs) : filter.At)])
+  const times = timesOf(newest)
+  const oldestMs = Math.min(...times)
+  if (times.every((atMs) => atMs - oldestMs <= sameRunMs)) return newest
+  const names = listOf(owners.map(({ name }) => name))
+  const commonMs = isById ? undefined : findCommonRun(view, newest, oldestMs, filter.Target)
+  if (commonMs === undefined) {
+    const late = newest.sources.find(
+      (it) =>
+        it.kind === 'backup' && Math.abs(Date.parse(it.backup.TakenAt) - namedAtMs) > sameRunMs,
+    )
+    throw withoutPartner(named, late?.owner ?? named, 'has no backup of the same time')
+  }
+  const common = await choose(owners, endOfRun(commonMs))
+  common.warnings.push(
+    `these are the last backups that were taken of ${names} together; --only takes a later one of a single volume`,
+  )
+  return common
+}
+
+const endOfRun = (atMs: number): string => formatRfc3339(atMs + sameRunMs)
+
+const merge = (all: readonly ChosenSources[]): ChosenSources => ({
+  sources: all.flatMap(({ sources }) => sources),
+  warnings: all.flatMap(({ warnings }) => warnings),
+})
+
+const timesOf = ({ sources }: ChosenSources): number[] =>
+  sources.flatMap((it) => (it.kind === 'backup' ? Date.parse(it.backup.TakenAt) : []))
+
+async function chooseOne(
+  context: ApiContext,
+  view: ClusterView,
+  owners: RestoreScope['owners'],
+  owner: VolumeView,
+  filter: BackupFilter,
+): Promise<ChosenSources> {
+  try {
+    const id = owner.version === 0 ? null : owner.id
+    const { backup, warnings } = await chooseBackup(context, view, { id, name: owner.name }, filter)
+    return { sources: [{ kind: 'backup', owner, backup }], warnings: [...warnings] }
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.body.status !== 404) throw error
+    const isAccessory =
+      hasNeverHadData(view, owner) && owners.some((it) => !hasNeverHadData(view, it))
+    if (isAccessory && !snapshotId.safeParse(filter.At).success)
+      return { sources: [{ kind: 'empty', owner }], warnings: [] }
+    throw owner === owners[0]
+      ? error
+      : withoutPartner(owners[0], owner, 'has no backup of that time')
+  }
+}
+
+/** The time of the newest run, up to `maxMs`, that has stored every volume which has backups. */
+function findCommonRun(
+  view: ClusterView,
+  { sources }: ChosenSources,
+  maxMs: number,
+  target: string | undefined,
+): number | undefined {
+  const [first = [], ...rest] = sources
+    .filter(({ kind }) => kind === 'backup')
+    .map(({ owner }) =>
+      fallbacksOf(listCopies(view, owner))
+        .filter(
+          (it) => it.Kind === 'backup' && !it.Unavailable && (target ?? it.Place) === it.Place,
+        )
+        .map(timeOf),
+    )
+  return first.find(
+    (atMs) =>
+      atMs <= maxMs + sameRunMs &&
+      rest.every((times) => times.some((other) => Math.abs(other - atMs) <= sameRunMs)),
+  )
+}
+
+/** The destination is given the repository's password, so the client cannot name just any. */
+function confirmedSource(
+  view: ClusterView,
+  owner: VolumeView,
+  confirmed: readonly ChosenBackup[],
+): RestoreSource {
+  const backup = confirmed.find(({ Target, Repository }) =>
+    repositoriesFor(view, owner).some((it) => it.Target === Target && hasFolder(it, Repository)),
+  )
+  if (backup !== undefined) return { kind: 'backup', owner, backup }
+  if (confirmed.length > 0 && hasNeverHadData(view, owner)) return { kind: 'empty', owner }
+  throw conflict(`no backup of volume ${owner.name} was confirmed`, undefined, 'repeat the command')
+}
+
+/** While the live copy is lost, a request without a choice must not pass over a newer one on a disk. */
+function rejectNewerCopy(view: ClusterView, volume: VolumeView): void {
+  const copies = listCopies(view, volume)
+  const [first] = copies
+  if (first?.Kind === 'live' && first.Unavailable === '') return
+  const [newest] = fallbacksOf(copies)
+  if (newest === undefined || newest.Kind === 'backup') return
+  throw conflict(
+    `the newest copy of volume ${volume.name} is not a backup`,
+    `it is ${describeCopy(newest)}`,
+    `choose one: ${adviseRestore(view, volume)}`,
+  )
+}
+
+function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
+  const { owner } = source
+  const chosen = source.kind === 'copy' ? source.copy : undefined
+  if (chosen?.Kind === 'live' || chosen?.Kind === 'current') return []
+  const atMs =
+    source.kind === 'backup' ? Date.parse(source.backup.TakenAt) : chosen ? timeOf(chosen) : -1
+  const newer = fallbacksOf(listCopies(view, owner)).find(
+    (it) =>
+      it.HasData && (it.Kind !== 'backup' || source.kind !== 'backup') && isNewerThan(it, atMs),
+  )
+  if (newer === undefined) return []
+  return [
+    `volume ${owner.name} has newer data in ${describeCopy(newer)}, which --from ${newer.ID} takes`,
+  ]
+}
+
+function rejectDump(source: RestoreSource): void {
+  if (source.kind !== 'backup' || !source.backup.IsDump) return
+  const { name } = source.owner
+  throw conflict(
+    `the backup of volume ${name} is a dump`,
+    'only the program that wrote it can load it',
+    `first save it with \`meshctl backup dump ${name} > FILE\`; then start the service with \`meshctl volume restore ${name} --empty\`, and load the file`,
+  )
+}

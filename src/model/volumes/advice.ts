@@ -1,0 +1,83 @@
+// What an operator is told to do with the copies of a volume. No step loses the newest one.
+import type { ClusterView } from '../observed.ts'
+import { listCopies, timeOf, type VolumeCopy } from './copies.ts'
+import { volumesNamed, type VolumeView } from './volume.ts'
+
+/** The start of the command that restores this volume, and no other of its name. */
+export const restoreCommand = ({ catalog }: ClusterView, { id, name }: VolumeView): string =>
+  `meshctl volume restore ${volumesNamed(catalog, name).length > 1 ? id : name}`
+
+/** The copies of a volume's own data that could take the place of the live one, the newest first. */
+export function fallbacksOf(copies: readonly VolumeCopy[]): VolumeCopy[] {
+  const live = copies.find(({ Kind }) => Kind === 'live')
+  return copies.filter(({ Kind, HasData, NodeID, Unavailable, IsShrunken }) => {
+    // The live copy returns together with the other folders of its node.
+    if (NodeID === live?.NodeID && Unavailable !== '') return false
+    return Kind === 'backup' ? !IsShrunken : HasData && Kind !== 'live' && Kind !== 'stray'
+  })
+}
+
+/** Whether a copy may hold writes that were made after a time. */
+export const isNewerThan = (copy: VolumeCopy, atMs: number): boolean =>
+  copy.Kind === 'current' || timeOf(copy) > atMs
+
+/** Such as `the copy on n2 of 2026-12-26T20:16:12Z`. A task's message must not change with time, so it has no age. */
+export function describeCopy({ Kind, Place, At, IsDump }: VolumeCopy): string {
+  const what = Kind !== 'backup' ? 'copy' : IsDump ? 'dump' : 'backup'
+  return `the ${what} on ${Place}${At && ` of ${At.replace(/\.\d+/, '')}`}`
+}
+
+/** Names the way back to the newest copy of a volume whose live one is lost. */
+export function adviseRestore(view: ClusterView, volume: VolumeView): string {
+  const copies = listCopies(view, volume)
+  const command = restoreCommand(view, volume)
+  const [newest, ...older] = fallbacksOf(copies)
+  const stray = copies.find(({ Kind, HasData }) => Kind === 'stray' && HasData)
+  const other = stray
+    ? [`${stray.Node} has other data of that name, which ${command} --from ${stray.ID} takes`]
+    : []
+  if (newest === undefined) return [...other, `${command} --empty starts without data`].join('; ')
+  const first = stepTo(newest, volume, command, newest.Kind === 'backup')
+  const isCertain = newest.Kind === 'backup' || (newest.Proof ?? 'unproven') !== 'unproven'
+  // A node can report any copy, so the way to a backup is named too.
+  const backup =
+    isCertain && newest.Unavailable === ''
+      ? undefined
+      : older.find(({ Kind, Unavailable }) => Kind === 'backup' && Unavailable === '')
+  const second = backup ? [`otherwise ${stepTo(backup, volume, command, false)}`] : []
+  return [first, ...second, ...other].join('; ')
+}
+
+function stepTo(copy: VolumeCopy, volume: VolumeView, command: string, isDefault: boolean): string {
+  const { ID, Node, Unavailable, Proof, Epoch = 0 } = copy
+  const from = isDefault ? command : `${command} --from ${ID}`
+  if (Unavailable !== '')
+    return `the newest is ${describeCopy(copy)}, but ${Unavailable}: bring that back first`
+  if (copy.IsDump)
+    return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${command} --empty`
+  if (Proof === 'valid') return `${Node} has its data, which ${from} takes`
+  if (Proof === 'excluded')
+    return `${Node} has its data, but the constraints exclude it: give it its labels again, or run ${from}`
+  if (Proof === undefined) return `${from} takes ${describeCopy(copy)}`
+  const home = Epoch > volume.epoch ? 'a later home' : 'the home'
+  return `${Node} reports a copy, but cannot prove that it was ${home}: run ${from} only if it was`
+}
+
+/**
+ * Says what to do with a copy in the volume's folder of another node, while the live one is in order.
+ * Its removal is named only once a backup is newer, and only after it was saved.
+ */
+export function adviseOnStray(
+  view: ClusterView,
+  volume: VolumeView,
+  copies: readonly VolumeCopy[],
+  stray: VolumeCopy,
+): string {
+  const from = `${restoreCommand(view, volume)} --from ${stray.ID}`
+  const steps = `if it is the right data, ${from}; with --as NAME, that saves it as a new volume`
+  const backup = fallbacksOf(copies).find(({ Kind }) => Kind === 'backup')
+  const mayBeNewest = stray.Kind !== 'stray' && isNewerThan(stray, backup ? timeOf(backup) : 0)
+  const hasLiveData = copies.some(({ Kind, HasData }) => Kind === 'live' && HasData)
+  if (mayBeNewest || !hasLiveData) return steps
+  return `${steps}, and then meshctl volume rm ${volume.name}@${stray.ID} loses nothing`
+}

@@ -1,0 +1,211 @@
+// The list of all copies of a volume. Every plan of a restore, and every hint that names one, comes from it.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import {
+  isShrunken,
+  repositoriesOf,
+  type Backup,
+  type BackupRepository,
+} from '../backup/repository.ts'
+import { backupTargetByName } from '../backup/target.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
+import { nodeById, type NodeView } from '../node.ts'
+import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
+import { claimsTo, type VolumeClaim } from './claims.ts'
+import { dataFolder, setAsideAtMs } from './folders.ts'
+import { servicesOfVolume } from './users.ts'
+import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
+
+/**
+ * - `live`: the data at the home, on which tasks start.
+ * - `current`: another node has the marker of this epoch or a later one, as a home that has joined again.
+ * - `former`: the data of an earlier home, as after a failover.
+ * - `stray`: data under the volume's name that has no marker of it.
+ * - `set-aside`: a folder that a move or a restore has left beside the data.
+ */
+export type CopyKind = 'live' | 'current' | 'former' | 'stray' | 'set-aside' | 'backup'
+
+/** One copy of a volume. What it says about a disk is the word of that node. */
+export interface VolumeCopy {
+  /** What `volume restore --from` takes: `NODE`, `NODE/FOLDER`, or the id of a backup. */
+  readonly ID: string
+  readonly Kind: CopyKind
+  /** The name of its node or its backup target. */
+  readonly Place: string
+  /** The time of its last write, or of the backup. RFC 3339. Empty for the live copy, and until it is known. */
+  readonly At: string
+  /** Why it cannot be read now. Empty if it can. */
+  readonly Unavailable: string
+  /** These three are empty for a backup. `Folder` is an entry of the volume's directory. */
+  readonly NodeID: string
+  readonly Node: string
+  readonly Folder: string
+  readonly HasData: boolean
+  readonly SizeBytes: number | undefined
+  /** That of its marker. */
+  readonly Epoch?: number
+  /** Of a `current` copy: what its marker proves. */
+  readonly Proof?: VolumeClaim['kind']
+  readonly IsVerified?: boolean
+  readonly IsDump?: true
+  /** The backup has lost most of its size, so no hint names it. */
+  readonly IsShrunken?: true
+  /** The backup is that of a removed volume of the same name. */
+  readonly IsOfEarlierVolume?: true
+}
+
+/** Whether a node is removed or down. One that a new leader has not seen yet is neither. */
+export function isNodeLost({ catalog, observed }: ClusterView, id: NodeId): boolean {
+  const presence = presenceOf(observed, id)
+  const state = nodeById(catalog, id)?.state ?? 'down'
+  return state === 'down' || (!isPresent(presence) && presence !== 'unseen')
+}
+
+/** Whether a node may be the machine of an earlier entry, after `swarm leave` and a join. */
+export const isLaterEntryOf = (node: NodeView, earlier: NodeView): boolean =>
+  node.hostname === earlier.hostname && node.createdAtMs > earlier.createdAtMs
+
+/** The repositories of a volume, and those of removed volumes of its name. */
+export const repositoriesFor = (
+  { catalog }: { readonly catalog: CatalogReader },
+  owner: { readonly id: string | null; readonly name: string },
+): BackupRepository[] =>
+  repositoriesOf(catalog).filter(
+    ({ Volume }) =>
+      Volume?.Name === owner.name &&
+      (Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined),
+  )
+
+/**
+ * Lists the copies of a volume, the newest first. It reads only the catalog and the nodes' records.
+ *
+ * @param volume - It need not be stored, and need not have a home.
+ */
+export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
+  const backups = repositoriesFor(view, volume).flatMap((repository) =>
+    repository.Backups.map((backup) => backupCopy(view, volume, repository, backup)),
+  )
+  const isForced = volume.body.ForcedRecovery?.Epoch === volume.epoch
+  const rankOf = ({ Kind, Epoch = 0, IsOfEarlierVolume }: VolumeCopy): number => {
+    if (Kind === 'current') return isForced && Epoch > volume.epoch ? 0 : 2
+    return Kind === 'live' ? 1 : IsOfEarlierVolume ? 4 : 3
+  }
+  return [...diskCopies(view, volume), ...backups]
+    .map((copy) => ({ copy, rank: rankOf(copy), atMs: timeOf(copy) }))
+    .sort(
+      (left, right) =>
+        left.rank - right.rank ||
+        Number(right.copy.Proof === 'valid') - Number(left.copy.Proof === 'valid') ||
+        right.atMs - left.atMs ||
+        left.copy.ID.localeCompare(right.copy.ID),
+    )
+    .map(({ copy }) => copy)
+}
+
+/** The time by which copies compare. One that is not known may be the latest. */
+export const timeOf = ({ At }: VolumeCopy): number =>
+  At === '' ? Number.MAX_SAFE_INTEGER : Date.parse(At)
+
+function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
+  const { catalog, observed } = view
+  const { name, home } = volume
+  const homes = volumesNamed(catalog, name).map((other) => other.home)
+  const holders = [...new Set([...observed.volumes.keys(), ...(home === null ? [] : [home])])]
+    .filter(
+      (id) => id === home || (observed.volumes.get(id)?.get(name)?.exists && !homes.includes(id)),
+    )
+    .flatMap((id) => nodeById(catalog, id) ?? [])
+  // The former entry of a machine that has joined again describes the same disk as the new one.
+  const isSuperseded = (node: NodeView): boolean =>
+    node.id !== home &&
+    isNodeLost(view, node.id) &&
+    holders.some((other) => isLaterEntryOf(other, node))
+  return holders
+    .filter((node) => !isSuperseded(node))
+    .flatMap((node) => {
+      const record = observed.volumes.get(node.id)?.get(name)
+      const isLost = isNodeLost(view, node.id)
+      // A machine that has joined again has the name of its former entry, which is down.
+      const isAmbiguous = holders.some(
+        (other) =>
+          other !== node && other.name === node.name && (isLost || !isNodeLost(view, other.id)),
+      )
+      const label = isAmbiguous ? node.id : node.name
+      const copyOf = (Folder: string, Kind: CopyKind, atMs: number | undefined): VolumeCopy => ({
+        ID: Folder === dataFolder ? label : `${label}/${Folder}`,
+        Kind,
+        Place: node.name,
+        At: atMs === undefined ? '' : formatRfc3339(atMs),
+        Unavailable: isLost ? `${node.name} is down` : '',
+        NodeID: node.id,
+        Node: node.name,
+        Folder,
+        HasData: true,
+        SizeBytes: undefined,
+      })
+      const copies = (record?.folders ?? []).map((folder) => {
+        const atMs = Math.min(setAsideAtMs(folder) ?? 0, record?.writtenAtMs?.[folder] ?? Infinity)
+        return copyOf(folder, 'set-aside', atMs)
+      })
+      // A restore was interrupted while it replaced this data.
+      if (record?.isUnconfirmed && record.marker?.epoch === 0) return copies
+      const { Kind, ...marked } = classify(view, volume, node, record)
+      const HasData =
+        record?.hasData ?? (volume.body.HasHadData === true || volume.body.MarkerKey === undefined)
+      // A move leaves an empty volume. Without a home, each node's volume is shown.
+      if (HasData || Kind === 'live' || (home === null && copies.length === 0)) {
+        const atMs = Kind === 'live' ? undefined : record?.writtenAtMs?.[dataFolder]
+        const SizeBytes = record?.sizeBytes
+        copies.push({ ...copyOf(dataFolder, Kind, atMs), HasData, SizeBytes, ...marked })
+      }
+      return copies
+    })
+}
+
+function classify(
+  { catalog, observed }: ClusterView,
+  volume: VolumeView,
+  node: NodeView,
+  record: VolumeRecord | undefined,
+): Pick<VolumeCopy, 'Kind'> & Partial<VolumeCopy> {
+  const { id, home, epoch, body } = volume
+  const isHome = node.id === home
+  if (isHome && (!record || body.Setup !== undefined || findDataFault(volume, record) === null))
+    return { Kind: 'live', Epoch: epoch }
+  if (isHome && record?.isOtherFolder && record.marker?.id === id)
+    return { Kind: 'live', Epoch: epoch, HasData: true, Unavailable: 'its disk is not mounted' }
+  if (record?.marker?.id !== id) return { Kind: 'stray' }
+  const Epoch = record.marker.epoch
+  if (isHome || Epoch < epoch) return { Kind: 'former', Epoch }
+  const [claim] = claimsTo(observed, [node], { id, body, users: servicesOfVolume(catalog, body) })
+  return { Kind: 'current', Epoch, Proof: claim?.kind ?? 'unproven' }
+}
+
+function backupCopy(
+  view: ClusterView,
+  { id }: VolumeView,
+  { Target, Volume }: BackupRepository,
+  backup: Backup,
+): VolumeCopy {
+  const store = backupTargetByName(view.catalog, Target)?.StoreNode
+  const reasons = [
+    store !== undefined && isNodeLost(view, store) && `the node of ${Target} is down`,
+    backup.MissingSinceMs !== undefined && `${Target} does not have it`,
+  ]
+  return {
+    ID: backup.ID,
+    Kind: 'backup',
+    Place: Target,
+    At: formatRfc3339(backup.AtMs),
+    Unavailable: reasons.find((reason) => reason !== false) ?? '',
+    NodeID: '',
+    Node: '',
+    Folder: '',
+    HasData: backup.Bytes !== 0,
+    SizeBytes: backup.Bytes,
+    IsVerified: backup.VerifiedAtMs !== undefined,
+    ...(isShrunken(backup) && { IsShrunken: true }),
+    ...(backup.IsDump && { IsDump: true }),
+    ...(Volume?.ID !== id && { IsOfEarlierVolume: true }),
+  }
+}

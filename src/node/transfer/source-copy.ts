@@ -1,0 +1,35 @@
+// The folder of this node that a restore reads: one that was set aside, or data that is not the live copy.
+import { join } from 'node:path'
+import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
+import type { CopyOnNode } from '#model/volumes/transfer.ts'
+import { isPlainVolume } from '../containers/engine-volumes.ts'
+import { copyFault } from '../copy/programs.ts'
+import { volumePaths } from '../volumes/volume-files.ts'
+import type { TransferContext } from './transfer-context.ts'
+import { hasEntries } from './transfer-files.ts'
+
+/**
+ * Returns the path of a copy. A restore calls it again after it has read the copy, which must not
+ * have been set aside or put to use meanwhile.
+ *
+ * @throws MeshError `volume/copy-failed` if it is missing or empty, or if a container writes to it.
+ */
+export async function findSourceCopy(
+  { engine }: Pick<TransferContext, 'engine'>,
+  { Name, Folder }: CopyOnNode,
+): Promise<string> {
+  if (Folder === dataFolder) {
+    const found = await engine.inspect(Name)
+    if (found !== null && !isPlainVolume(found))
+      throw copyFault(`volume ${Name} has a driver or mount options, and cannot be copied`)
+    const writer = (await engine.usersOf([Name])).find(({ isWriter }) => isWriter)
+    if (writer !== undefined)
+      throw copyFault(`container ${writer.name} writes to volume ${Name}`, 'stop it')
+  } else if (setAsideAtMs(Folder) === null) {
+    throw copyFault(`${Folder} is not the name of a copy`)
+  }
+  const path = join(volumePaths(await engine.dataRoot(), Name).directory, Folder)
+  if (await hasEntries(path)) return path
+  const hint = `meshctl volume inspect ${Name} lists the others`
+  throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, hint)
+}

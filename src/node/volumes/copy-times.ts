@@ -1,0 +1,79 @@
+// Finds the copies in a volume's directory, and the time of the last write to each.
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import QuickLRU from 'quick-lru'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { VolumeRecord } from '#model/observed.ts'
+import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
+import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
+import { listing, runCopyProgram } from '../copy/programs.ts'
+import type { VolumePaths } from './volume-files.ts'
+
+const maxCachedTimes = 10_000
+
+/** Returns the field of a record that lists the folders which were set aside, the latest first. */
+export async function listSetAside({
+  directory,
+}: VolumePaths): Promise<Pick<VolumeRecord, 'folders'>> {
+  const folders = (await readdir(directory).catch(() => []))
+    .filter((name) => setAsideAtMs(name) !== null)
+    .sort((left, right) => (setAsideAtMs(right) ?? 0) - (setAsideAtMs(left) ?? 0))
+    .slice(0, maxListedFolders)
+  return folders.length === 0 ? {} : { folders }
+}
+
+/**
+ * Gives a record an empty `writtenAtMs` if its data is a copy of a kept volume, but not the live one.
+ * `CopyTimes` dates only such data, because the time of the live copy would change with every write.
+ *
+ * @param named - The volumes of its name.
+ */
+export function markForDating(
+  named: readonly VolumeView[],
+  node: NodeId,
+  record: VolumeRecord,
+): VolumeRecord {
+  const isLive = named.some((it) => it.home === node && findDataFault(it, record) === null)
+  return record.hasData && named.length > 0 && !isLive ? { ...record, writtenAtMs: {} } : record
+}
+
+/**
+ * Dates copies by the latest modification time in them. The time in a folder's name is no measure,
+ * because a former home may set its copy aside days after it was last used.
+ */
+export class CopyTimes {
+  /** By path. Nothing writes to a folder that was set aside. */
+  readonly #known = new QuickLRU<string, number>({ maxSize: maxCachedTimes })
+
+  /** Returns `writtenAtMs` for a record, without the folders that cannot be read. */
+  async measure(
+    paths: VolumePaths,
+    { folders = [], device = '', writtenAtMs }: VolumeRecord,
+    signal: AbortSignal,
+  ): Promise<Record<string, number>> {
+    const times: Record<string, number> = {}
+    for (const folder of folders) {
+      const path = join(paths.directory, folder)
+      const atMs = this.#known.get(path) ?? (await lastWriteMs(path, signal))
+      if (atMs === null) continue
+      this.#known.set(path, atMs)
+      times[folder] = atMs
+    }
+    const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
+    const atMs = writtenAtMs ? await lastWriteMs(isDirectory ? device : paths.data, signal) : null
+    return atMs === null ? times : { ...times, [dataFolder]: atMs }
+  }
+}
+
+async function lastWriteMs(path: string, signal: AbortSignal): Promise<number | null> {
+  let output = ''
+  await runCopyProgram('du', ['-sxD', '--time', '--time-style=+%s%3N', path], {
+    signal,
+    job: listing(path),
+    onOutput: (text) => void (output += text),
+    allowedCodes: [1],
+  }).catch(() => {})
+  // A task can give a file any time, and a record with one after the year 2286 would be refused.
+  const [, time] = /^\d+\t(\d{1,13})\t/.exec(output) ?? []
+  return time === undefined ? null : Number(time)
+}

@@ -1,0 +1,157 @@
+// Restores from the copies on the nodes' disks, and of the volumes that share a task.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { VolumeRecord } from '#model/observed.ts'
+import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import { updateVolume, volumesNamed } from '#model/volumes/volume.ts'
+import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+
+const hoursAgo = (hours: number, ms = 0): string =>
+  `old-${new Date(Date.now() - hours * 3_600_000 + ms).toISOString().replaceAll(':', '')}`
+
+/** The service `db` with the volumes `data` and `wal` on n2. */
+async function startDatabase() {
+  const cluster = await startCluster()
+  cluster.addTarget('offsite')
+  for (const name of ['data', 'wal']) cluster.addVolume(name)
+  await cluster.createDatabase('data', 'wal')
+  const post = (body: object) => cluster.api.call('POST', '/mesh/volumes/data/restore', body)
+  return {
+    ...cluster,
+    restore: (...flags: string[]) => cluster.meshctl('volume', 'restore', 'data', ...flags),
+    report(at: number, name: string, record: Partial<VolumeRecord>): void {
+      const records = cluster.api.mesh.volumes.getOrInsert(cluster.node(at), new Map())
+      records.set(name, { exists: true, hasData: false, ...record })
+    },
+    /** Asks for the plan, and confirms it. */
+    async start(request: VolumeRestoreRequest): Promise<void> {
+      const planned = await post(request)
+      assert.equal(planned.status, 200, planned.text)
+      const { status, text } = await post({
+        ...request,
+        Confirmed: (planned.json as VolumeRestorePlan).Backups,
+      })
+      assert.equal(status, 200, text)
+    },
+    sources: () => cluster.volumes().map(({ Transfer }) => Transfer?.Source),
+  }
+}
+
+test('the volumes of a task return to the backups of one run, in one transfer', async () => {
+  await using cluster = await startDatabase()
+  const early = snapshotOf('a', 30)
+  const late = snapshotOf('b', 5)
+  cluster.addBackups('offsite', 'data', [early, late])
+  cluster.addBackups('offsite', 'wal', [{ ...early, id: 'c'.repeat(64) }])
+  const together = await cluster.restore()
+  assert.match(together.out, /data is 30 hours old.*aaaaaaaa.*\n.*wal is 30 hours old.*cccccccc/)
+  assert.match(together.err, /last backups that were taken of data and wal together/)
+  assert.match((await cluster.restore('--from', 'aaaaaaaa')).out, /cccccccc/)
+  assert.match(
+    (await cluster.restore('--from', 'bbbbbbbb')).err,
+    /wal, which has no backup of the same time[^]*--only/,
+  )
+  const alone = await cluster.restore('--only')
+  assert.match(alone.out, /bbbbbbbb/)
+  assert.match(alone.err, /also uses volume wal, which keeps its present data/)
+  await cluster.start({})
+  const [data, wal] = cluster.volumes().map(({ Transfer }) => Transfer)
+  assert.partialDeepStrictEqual([data, wal], [{ Cause: 'restore' }, { Id: data?.Id ?? '' }])
+})
+
+test('a volume without a backup is restored as empty only if it never had data', async () => {
+  await using cluster = await startDatabase()
+  cluster.addBackups('offsite', 'data', [snapshotOf('a', 1)])
+  const { mesh } = cluster.api
+  const setWal = (fields: object): void => {
+    const [wal = assert.fail()] = volumesNamed(mesh.view().catalog, 'wal')
+    const { HasHadData: _, ...body } = wal.body
+    mesh.apply([updateVolume(wal, { ...body, MarkerKey: { Epoch: 1, Key: '' }, ...fields })])
+  }
+  mesh.setMember(cluster.node(1), 'dead')
+  setWal({ HasHadData: true })
+  assert.match((await cluster.restore()).err, /shares a task with volume wal[^]*--only/)
+  setWal({})
+  assert.match((await cluster.restore()).out, /Volume wal starts without data/)
+  await cluster.start({ Node: 'n3' })
+  assert.partialDeepStrictEqual(cluster.sources(), [{ Kind: 'backup' }, { Kind: 'empty' }])
+})
+
+test('a folder that was set aside returns with that of the same stop, on any node', async () => {
+  await using cluster = await startDatabase()
+  const first = hoursAgo(3)
+  const second = hoursAgo(3, 60_000)
+  const ofWal = hoursAgo(3, 20)
+  cluster.report(0, 'data', { folders: [second, first] })
+  cluster.report(0, 'wal', { folders: [ofWal] })
+  const format = '{{range .Copies}}{{.ID}} {{.Kind}} {{.Age}};{{end}}'
+  const listed = await cluster.meshctl('volume', 'inspect', '-f', format, 'wal')
+  assert.equal(listed.out, `n2 live live;n1/${ofWal} set-aside 3 hours;\n`)
+  assert.match((await cluster.restore('--from', `n1/${second}`)).err, /no copy of that time on n1/)
+  assert.equal((await cluster.restore('--from', 'n1/../other')).code, 3)
+  const { out } = await cluster.restore('--from', `n1/${first}`)
+  assert.match(
+    out,
+    /copy of data is 3 hours old.*\n.*copy of wal is 3 hours old.*\nIt replaces the data on n2/,
+  )
+  await cluster.start({ From: `n1/${first}`, Node: 'n3' })
+  const from = { Kind: 'copy', Node: cluster.node(0) }
+  assert.deepEqual(cluster.sources(), [
+    { ...from, Name: 'data', Folder: first },
+    { ...from, Name: 'wal', Folder: ofWal },
+  ])
+})
+
+test('without a choice, a lost volume does not return to a backup that is older than a copy on a disk', async () => {
+  await using cluster = await startDatabase()
+  const snapshots = [snapshotOf('a', 5)]
+  for (const name of ['data', 'wal']) {
+    cluster.addBackups('offsite', name, snapshots)
+    cluster.report(0, name, { folders: [hoursAgo(1)] })
+  }
+  assert.match((await cluster.restore()).err, /newer data in the copy on n1[^]*nothing was changed/)
+  cluster.api.mesh.setMember(cluster.node(1), 'dead')
+  const { code, err } = await cluster.restore('--yes')
+  assert.match(err, /--from n1\/old-.*otherwise .*--from aaaaaaaa/)
+  assert.deepEqual([code, cluster.sources()], [4, [undefined, undefined]])
+  await cluster.start({ From: 'aaaaaaaa' })
+  assert.partialDeepStrictEqual(cluster.volumes(), [{ Transfer: { Cause: 'failover' } }, {}])
+})
+
+test('the data of a former home is taken where it is, in an epoch after its own', async () => {
+  await using cluster = await startDatabase()
+  for (const name of ['data', 'wal'])
+    cluster.report(2, name, { hasData: true, marker: { id: name.padEnd(25, '0'), epoch: 4 } })
+  await cluster.start({ From: 'n3' })
+  const adopted = { Home: cluster.node(2), Epoch: 5, Setup: 'as-is' }
+  assert.partialDeepStrictEqual(cluster.volumes(), [adopted, adopted])
+})
+
+test('an empty start affects only the named volume, at its home, and asks first', async () => {
+  await using cluster = await startDatabase()
+  const { code, out } = await cluster.restore('--empty')
+  assert.match(out, /Volume data starts without data\.\nIt replaces the data on n2/)
+  assert.deepEqual([code, cluster.volumes()[0]?.Setup], [1, undefined])
+  assert.equal((await cluster.restore('--empty', '--at', '1h')).code, 2)
+  await cluster.start({ Empty: true })
+  assert.deepEqual(
+    cluster.volumes().map(({ Home, Setup }) => [Home, Setup]),
+    [
+      [cluster.node(1), 'empty'],
+      [cluster.node(1), undefined],
+    ],
+  )
+})
+
+test('node rm refuses the node with the newest copy of a volume whose home is gone', async () => {
+  await using cluster = await startDatabase()
+  cluster.report(2, 'data', { folders: [hoursAgo(1)] })
+  for (const name of ['n2', 'n3']) await cluster.meshctl('node', 'demote', name)
+  const { mesh } = cluster.api
+  mesh.apply([{ kind: 'delete', ref: { kind: 'node', id: cluster.node(1) }, ifVersion: null }])
+  mesh.setMember(cluster.node(2), 'dead')
+  assert.match(
+    (await cluster.meshctl('node', 'rm', 'n3')).err,
+    /n3 has the newest copy of volume data/,
+  )
+})
