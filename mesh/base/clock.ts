@@ -37,9 +37,38 @@ export function sleep(clock: Clock, delayMs: number, signal?: CancelSignal): Pro
   })
 }
 
+const minStepMs = 100
+const maxSteps = 25
+/** A timer that is later than this was held up by a pause of the process. */
+const maxTimerDelayMs = 20
+
 /**
- * Waits for `work` for at most `timeoutMs`. The timer is cancelled when `work` settles. `work` itself
- * is not cancelled, and a rejection after the timeout is ignored.
+ * Like `Clock.after`, for a timeout that concludes something about a peer, a program or a disk. While
+ * this process is suspended, blocked or starved of CPU, it cannot read the response that it waits
+ * for, and its overdue timers run first when it continues.
+ *
+ * So the second half of the time is counted in up to 25 steps, and a pause counts as one step. The
+ * first half is a single step, so that a timely response costs no wake-up.
+ */
+export function afterRunning(clock: Clock, timeoutMs: number, action: () => void): () => void {
+  const laterStepMs = Math.max(minStepMs, Math.ceil(timeoutMs / 2 / maxSteps))
+  let cancel: () => void
+  const wait = (leftMs: number, stepMs: number): void => {
+    const dueMs = clock.monotonicMs() + stepMs
+    cancel = clock.after(stepMs, () => {
+      const lateMs = Math.min(maxTimerDelayMs, Math.max(0, clock.monotonicMs() - dueMs))
+      const restMs = leftMs - stepMs - lateMs
+      if (restMs > 0) wait(restMs, Math.min(restMs, laterStepMs))
+      else action()
+    })
+  }
+  wait(timeoutMs, Math.ceil(timeoutMs / 2))
+  return () => cancel()
+}
+
+/**
+ * Waits for `work` for at most `timeoutMs`, as `afterRunning` counts them. The timer is cancelled when
+ * `work` settles. `work` itself is not cancelled, and a rejection after the timeout is ignored.
  *
  * @param onTimeout - Called at the timeout. What it returns or throws becomes the result.
  */
@@ -50,7 +79,7 @@ export function withTimeout<T, Fallback = never>(
   onTimeout: () => Fallback,
 ): Promise<T | Fallback> {
   const { promise, resolve, reject } = Promise.withResolvers<T | Fallback>()
-  const cancel = clock.after(timeoutMs, () => {
+  const cancel = afterRunning(clock, timeoutMs, () => {
     try {
       resolve(onTimeout())
     } catch (error) {

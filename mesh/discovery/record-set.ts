@@ -174,9 +174,14 @@ export class RecordSet {
     return { ranges, isComplete: true }
   }
 
+  /** Whether a tombstone or a record of an old epoch waits for `tick`. */
+  get isExpiring(): boolean {
+    return [...this.#logs.values()].some((log) => log.isExpiring)
+  }
+
   /**
    * Expires tombstones, records of old epochs, and writers that are no longer members. Call it
-   * about once a second.
+   * about once a second while `isExpiring`.
    *
    * @returns The deleted records, with null values.
    */

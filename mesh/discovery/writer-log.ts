@@ -147,6 +147,11 @@ export class WriterLog {
     return [...ranges, { ...header, since: from, records }]
   }
 
+  /** Whether `tick` has something to purge, now or later. */
+  get isExpiring(): boolean {
+    return this.#dropOlderAtMs !== null || this.#tombstones > 0
+  }
+
   /**
    * Purges old tombstones and the records of earlier epochs. Returns the latter with null values.
    */

@@ -6,7 +6,7 @@ import { request as httpsRequest, type RequestOptions } from 'node:https'
 import { getCACertificates } from 'node:tls'
 import * as z from 'zod'
 import { assert } from '../base/assert.ts'
-import type { Clock } from '../base/clock.ts'
+import { afterRunning, type Clock } from '../base/clock.ts'
 import { nodeId } from '../base/ids.ts'
 import { isLoopbackIp } from '../base/ip-address.ts'
 import { tryParseJson } from '../base/json.ts'
@@ -175,7 +175,9 @@ async function callServer(
   const send = url.protocol === 'https:' ? httpsRequest : httpRequest
   const headers = { 'content-type': 'application/json' }
   const request = send(url, { ...tls, method: 'POST', headers, agent: false })
-  const cancel = clock.after(limitMs, () => request.destroy(new Error('no response in time')))
+  const cancel = afterRunning(clock, limitMs, () =>
+    request.destroy(new Error('no response in time')),
+  )
   try {
     // After the response has begun, its stream reports an error.
     request.on('error', () => {}).end(JSON.stringify(body))

@@ -46,9 +46,12 @@ export class EffectQueue {
   send(to: Recipient, body: MessageBody, priority: readonly MemberUpdate[] = []): void {
     const { sender, broadcasts, sizes, maxPayloadBytes, retransmitLimit } = this.#deps
     const bare: SwimMessage = { ...body, sender: sender(), updates: [] }
-    const budgetBytes = maxPayloadBytes - sizes.messageBytes(bare)
-    const updates = broadcasts.take(budgetBytes, priority, retransmitLimit())
-    const message = { ...bare, updates }
+    let message = bare
+    // Measuring a message encodes it, which an idle member can spare.
+    if (priority.length > 0 || broadcasts.length > 0) {
+      const budgetBytes = maxPayloadBytes - sizes.messageBytes(bare)
+      message = { ...bare, updates: broadcasts.take(budgetBytes, priority, retransmitLimit()) }
+    }
     if (to.over === 'stream') {
       this.#effects.push({ kind: 'send-by-stream', to: to.member, message })
     } else {

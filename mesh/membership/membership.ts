@@ -29,6 +29,8 @@ import type { Member, MemberMeta } from './types.ts'
 
 /** Ticks are this frequent during a suspicion, so that a late one is not mistaken for a pause. */
 const suspicionTickMs = 100
+/** The same while a probe waits for its ack. */
+const probeTickMs = 200
 
 export interface MembershipDeps {
   readonly self: NodeId
@@ -69,7 +71,8 @@ export class Membership {
   readonly #merge: StateMerge
   readonly #handler: MessageHandler
   #isLeaving = false
-  #lastTickMs: number | null = null
+  /** The last tick, or the start of the current wait if that is later. */
+  #lastTickMs = 0
   #nextProbeMs = 0
   #nextSuccessorProbeMs = 0
   #nextGossipMs = 0
@@ -145,12 +148,14 @@ export class Membership {
     return this.#health.score
   }
 
-  /** The monotonic time at which a tick next has work to do, unless another input arrives first. */
+  /** The monotonic time at which a tick next has work to do, unless another input arrives first. It is `Infinity` for the only member. */
   get dueMs(): number {
     const gossipMs = this.#broadcasts.hasUnsent ? 0 : this.#nextGossipMs
     const isAlone = this.#table.inState('alive').length <= 1
     const broadcastMs = this.#broadcasts.length === 0 || isAlone ? Infinity : gossipMs
     if (this.#isLeaving) return broadcastMs
+    const hasInactive = this.#table.inState('dead', 'left').length > 0
+    if (this.#table.activeCount <= 1 && !hasInactive && !this.#isWaiting) return Infinity
     const suspects = this.#table.inState('suspect').map((suspect) => {
       if (suspect.check === 'due') return 0
       const checkMs = suspect.check === 'done' ? Infinity : this.#options.probeTimeoutMs
@@ -159,17 +164,21 @@ export class Membership {
         ? expiresAtMs
         : Math.min(expiresAtMs, suspect.nextProbeMs)
     })
-    const timers = [this.#nextProbeMs, this.#nextSuccessorProbeMs, this.#nextReconnectMs]
-    if (suspects.length > 0) timers.push((this.#lastTickMs ?? 0) + suspicionTickMs)
+    const timers = [this.#nextProbeMs, hasInactive ? this.#nextReconnectMs : Infinity]
+    if (this.#successorToProbe() !== null) timers.push(this.#nextSuccessorProbeMs)
+    if (this.#isWaiting) {
+      timers.push(this.#lastTickMs + (suspects.length > 0 ? suspicionTickMs : probeTickMs))
+    }
     return Math.min(broadcastMs, this.#prober.dueMs, ...timers, ...suspects)
   }
 
   /**
-   * Applies one input. The caller must send a `tick` at `dueMs`, and at least every 200 ms.
+   * Applies one input. The caller must send a `tick` at `dueMs`.
    *
    * @param nowMs - Monotonic time.
    */
   step(input: MembershipInput, nowMs: number): MembershipEffect[] {
+    if (!this.#isWaiting) this.#lastTickMs = nowMs
     switch (input.kind) {
       case 'tick':
         this.#tick(nowMs)
@@ -208,6 +217,11 @@ export class Membership {
     return this.#effects.drain()
   }
 
+  /** Whether a deadline runs that a pause of this process must extend. */
+  get #isWaiting(): boolean {
+    return this.#prober.dueMs < Infinity || this.#table.inState('suspect').length > 0
+  }
+
   #tick(nowMs: number): void {
     this.#compensateStall(nowMs)
     if (!this.#isLeaving) {
@@ -225,7 +239,7 @@ export class Membership {
    * unread in the socket.
    */
   #compensateStall(nowMs: number): void {
-    const stallMs = this.#lastTickMs === null ? 0 : nowMs - this.#lastTickMs
+    const stallMs = nowMs - this.#lastTickMs
     this.#lastTickMs = nowMs
     if (stallMs <= this.#options.stallToleranceMs) return
     this.#prober.extendDeadlines(stallMs)
@@ -251,7 +265,13 @@ export class Membership {
    */
   #tickSuccessorProbe(nowMs: number): void {
     if (nowMs < this.#nextSuccessorProbeMs) return
+    const successor = this.#successorToProbe()
     this.#nextSuccessorProbeMs = Number.POSITIVE_INFINITY
+    if (successor !== null) this.#prober.start(successor, nowMs)
+  }
+
+  #successorToProbe(): MemberEntry | null {
+    if (this.#nextSuccessorProbeMs === Number.POSITIVE_INFINITY) return null
     let next: MemberEntry | null = null
     let first: MemberEntry | null = null
     for (const entry of this.#table.inState('alive')) {
@@ -260,10 +280,10 @@ export class Membership {
       if (entry.id > this.#self && (next === null || entry.id < next.id)) next = entry
     }
     const successor = next ?? first
-    if (successor === null) return
+    if (successor === null) return null
     // In a small cluster, the regular probes already cover every member.
-    const hasRecentAck = nowMs - successor.lastAckMs < this.#options.probePeriodMs / 2
-    if (!hasRecentAck) this.#prober.start(successor, nowMs)
+    const ackAgeMs = this.#nextSuccessorProbeMs - successor.lastAckMs
+    return ackAgeMs < this.#options.probePeriodMs / 2 ? null : successor
   }
 
   /**

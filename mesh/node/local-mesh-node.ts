@@ -3,6 +3,7 @@ import { parseHostPort } from '../base/host-port.ts'
 import { generateId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
 import type { MeshError } from '../base/mesh-error.ts'
+import { Poller } from '../base/poller.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal, RecordKey } from '../discovery/types.ts'
@@ -35,6 +36,8 @@ import type { ActiveSource } from './replica/catalog-source.ts'
 import type { RoleManager } from './role-manager.ts'
 
 const keyCheckMs = 1000
+/** Outside a rotation, only the age of the key is checked. */
+const idleKeyCheckMs = 60_000
 const saveRetryMs = 10_000
 
 /** The started components of one node. */
@@ -109,9 +112,21 @@ export class LocalMeshNode implements MeshNode {
       isConnected: () => roles.isConnected,
     })
     const { source } = roles
+    const keyChecks = new Poller(deps.clock, {
+      periodMs: keyCheckMs,
+      idlePeriodMs: idleKeyCheckMs,
+      check: () => this.#advanceKeyRotation(),
+    })
+    const checkSoon = (): void => {
+      keyChecks.wake()
+      this.#renewer.checkSoon()
+    }
+    transport.onConnection(checkSoon)
     const cancels = [
+      source.watchCatalog(checkSoon),
+      source.watchLeader(checkSoon),
       () => this.#seedProber?.stop(),
-      deps.clock.every(keyCheckMs, () => this.#advanceKeyRotation()),
+      () => keyChecks.stop(),
       deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers(true)),
       source.watchCatalog(() => this.#onCatalogChange()),
       source.watchLeader(() => this.#followLeader()),
@@ -331,14 +346,17 @@ export class LocalMeshNode implements MeshNode {
   /**
    * On the leader, proposes the next step of a key rotation. The catalog records the progress, so a
    * new leader continues it.
+   *
+   * @returns Whether this node leads a rotation.
    */
-  #advanceKeyRotation(): void {
-    if (!this.#source.leader().isSelf || this.#isRotatingKeys) return
+  #advanceKeyRotation(): boolean {
+    if (!this.#source.leader().isSelf) return false
+    if (this.#isRotatingKeys) return true
     const { policy, clock, log } = this.#deps
     const catalog = this.#source.catalog()
     const changes = policy.nextKeyChangeStep(catalog, clock.nowMs())
     const isExpiring = policy.isKeyExpiring(catalog, clock.nowMs())
-    if (changes.length === 0 && !isExpiring) return
+    if (changes.length === 0 && !isExpiring) return this.#gossipKeys.length > 1
     this.#isRotatingKeys = true
     const proposal = isExpiring ? this.rotateGossipKey() : this.propose(changes)
     proposal
@@ -346,6 +364,7 @@ export class LocalMeshNode implements MeshNode {
       .finally(() => {
         this.#isRotatingKeys = false
       })
+    return true
   }
 
   #connectToMembers(): void {

@@ -9,8 +9,13 @@ import { Watchers } from './watchers.ts'
 const protocol = '/mesh/roll-call/1'
 const periodMs = 5000
 const timeoutMs = 3000
-/** Longer than an election, a manager restart or a certificate change. */
-const followTimeoutMs = 20_000
+/**
+ * 20 s, which is longer than an election, a manager restart or a certificate change. It counts probes
+ * and not time, so that a pause of this process is not held against the other nodes.
+ */
+const maxFailedProbes = 4
+/** After a longer round trip, one side may have been paused, and the time in the response is old. */
+const maxRoundTripMs = 2000
 /** The same limit as for a join. Beyond it, timestamps in certificates and logs are misleading. */
 const maxClockSkewMs = 5000
 
@@ -44,8 +49,8 @@ export class ManagerProbe {
   readonly #cancels: readonly (() => void)[]
   readonly #watchers = new Watchers<ProbeResult>()
   readonly #results = new Map<NodeId, ProbeResult>()
-  /** For each live node, when it last followed. The timeout starts when it is first seen alive. */
-  readonly #followedAtMs = new Map<NodeId, number>()
+  /** For each live node, how many probes in a row have not shown it following. */
+  readonly #failures = new Map<NodeId, number>()
 
   constructor(deps: ManagerProbeDeps) {
     this.#deps = deps
@@ -72,12 +77,11 @@ export class ManagerProbe {
 
   /** Resets the result of a dead or left node, so that it starts clean when it returns. */
   #onMembers(members: readonly Member[]): void {
-    const nowMs = this.#deps.clock.monotonicMs()
     for (const { id: node, state } of members) {
       if (node === this.#deps.self) continue
       if (state !== 'dead' && state !== 'left') {
-        if (!this.#followedAtMs.has(node)) this.#followedAtMs.set(node, nowMs)
-      } else if (this.#followedAtMs.delete(node)) {
+        if (!this.#failures.has(node)) this.#failures.set(node, 0)
+      } else if (this.#failures.delete(node)) {
         this.#record({ node, isFollowing: true, clockAheadMs: 0 })
       }
     }
@@ -85,22 +89,22 @@ export class ManagerProbe {
 
   #probeAll(): void {
     if (!this.#deps.isManager()) return
-    for (const node of this.#followedAtMs.keys()) void this.#probe(node)
+    for (const node of this.#failures.keys()) void this.#probe(node)
   }
 
   async #probe(node: NodeId): Promise<void> {
     const { clock } = this.#deps
     const sentAtMs = clock.monotonicMs()
     const response = await this.#requestStatus(node)
-    const nowMs = clock.monotonicMs()
-    const followedAtMs = this.#followedAtMs.get(node)
-    if (followedAtMs === undefined) return
-    if (response?.isFollowing === true) this.#followedAtMs.set(node, nowMs)
-    const isFollowing = response?.isFollowing === true || nowMs - followedAtMs < followTimeoutMs
-    const roundTripMs = nowMs - sentAtMs
+    const roundTripMs = clock.monotonicMs() - sentAtMs
+    const before = this.#failures.get(node)
+    if (before === undefined) return
+    const failures = response?.isFollowing === true ? 0 : before + 1
+    this.#failures.set(node, failures)
+    const isFollowing = failures < maxFailedProbes
     const previous = this.#results.get(node)?.clockAheadMs ?? 0
     const clockAheadMs =
-      response === null
+      response === null || roundTripMs > maxRoundTripMs
         ? previous
         : stabilizeSkew(previous, response.nowMs - clock.nowMs() + roundTripMs / 2)
     this.#record({ node, isFollowing, clockAheadMs })

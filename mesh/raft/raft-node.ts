@@ -55,9 +55,9 @@ export class RaftNode {
     this.#previousHardState = this.#raft.hardState
   }
 
-  /** Advances the logical clock by one tick. */
-  tick(): void {
-    tick(this.#raft)
+  /** Advances the logical clock by `count` ticks, for which a leader sends at most one heartbeat. */
+  tick(count = 1): void {
+    tick(this.#raft, count)
   }
 
   /** Handles a message from the network. */

@@ -130,22 +130,21 @@ function validateConfChange(raft: Raft, change: ConfChange): string | null {
   return null
 }
 
-/** Advances the logical clock by one tick, which drives election timeouts and heartbeats. */
-export function tick(raft: Raft): void {
-  if (raft.role === 'leader') tickLeader(raft)
+/** Advances the logical clock, which drives election timeouts and heartbeats. */
+export function tick(raft: Raft, count = 1): void {
+  raft.electionElapsed += count
+  if (raft.role === 'leader') tickLeader(raft, count)
   else tickFollower(raft)
 }
 
 function tickFollower(raft: Raft): void {
-  raft.electionElapsed++
   if (!raft.isPromotable || raft.electionElapsed < raft.randomizedElectionTicks) return
   raft.electionElapsed = 0
   step(raft, makeMessage('hup', raft.id, { from: raft.id }))
 }
 
-function tickLeader(raft: Raft): void {
-  raft.heartbeatElapsed++
-  raft.electionElapsed++
+function tickLeader(raft: Raft, count: number): void {
+  raft.heartbeatElapsed += count
   if (raft.electionElapsed >= raft.electionTicks) {
     raft.electionElapsed = 0
     if (raft.options.isCheckQuorumOn) {

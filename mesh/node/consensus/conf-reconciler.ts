@@ -26,13 +26,20 @@ export class ConfReconciler {
     this.#deps = deps
   }
 
-  /** Call this on every tick while this node is the leader and has applied an entry of its term. */
-  reconcile(): void {
+  /**
+   * Call this on every tick while this node is the leader and has applied an entry of its term.
+   *
+   * @returns Whether the voters are the catalog's managers, so that only a new entry can give it work.
+   */
+  reconcile(): boolean {
     const status = this.#deps.raft.status()
     const isChangePending = status.applied < this.#pendingIndex || isJoint(status.configuration)
-    if (isChangePending || status.leadTransferee !== 0) return
-    const step = nextMembershipStep(this.#view(status))
+    if (isChangePending || status.leadTransferee !== 0) return false
+    const view = this.#view(status)
+    const step = nextMembershipStep(view)
     if (step !== null) this.#execute(step)
+    const { voters, learners, managers } = view
+    return learners.size === 0 && voters.symmetricDifference(managers).size === 0
   }
 
   /** Returns the best target for a leadership transfer, or null if there is none. */

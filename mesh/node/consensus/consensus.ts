@@ -16,6 +16,7 @@ import type { Transport } from '../../transport/transport.ts'
 import type { LeaderView } from '../mesh-node.ts'
 import { Watchers } from '../watchers.ts'
 import { ConfReconciler } from './conf-reconciler.ts'
+import type { ConsensusWaitDeps } from './consensus-wait.ts'
 import { DiskQuota } from './disk-quota.ts'
 import { ElectionBackoff } from './election-backoff.ts'
 import { IdleCheckpoint } from './idle-checkpoint.ts'
@@ -28,6 +29,7 @@ import { ReadBarrier } from './read-barrier.ts'
 import { RemovedCheck } from './removed-check.ts'
 import { Snapshotter } from './snapshotter.ts'
 import { StateMachine } from './state-machine.ts'
+import { tickMs, TickTimer } from './tick-timer.ts'
 
 export interface ConsensusOptions extends DriverDeps {
   readonly self: NodeId
@@ -46,7 +48,8 @@ export interface ConsensusOptions extends DriverDeps {
   readonly snapshotEveryEntries?: number
 }
 
-const tickMs = 100
+/** A manager counts as idle after this many ticks without work. It covers the `IdleCheckpoint`. */
+const idleAfterTicks = 10
 const transferTimeoutMs = 2000
 const noLeader: SoftState = { lead: 0, role: 'follower' }
 
@@ -75,7 +78,14 @@ export class Consensus {
   readonly #idleCheckpoint: IdleCheckpoint
   readonly #catalogWatchers = new Watchers<CatalogDelta>()
   readonly #leaderWatchers = new Watchers<LeaderView>()
-  readonly #stopTicks: () => void
+  readonly #stallWatchers = new Watchers<null>()
+  readonly #timer: TickTimer
+  #ticksSinceWork = 0
+  /** The time up to which `#backoff` has counted. */
+  #backoffAtMs: number
+  /** The core has had a tick whose messages have not left, because the loop waits for the disk. */
+  #isTickPending = false
+  #isConfSettled = false
   #soft = noLeader
   #leaderView: LeaderView = { leader: null, isSelf: false, term: 0 }
   #applied = { index: 0, term: 0 }
@@ -88,6 +98,8 @@ export class Consensus {
   constructor(options: ConsensusOptions) {
     const { storage, transport, clock } = options
     this.#options = options
+    this.#timer = new TickTimer(clock, (count) => this.#tick(count))
+    this.#backoffAtMs = clock.monotonicMs()
     this.#raftId = options.raftId ?? raftIdOf(options.self)
     this.#group = new RaftGroup(
       { ...options, raftId: this.#raftId, catalog: () => this.#state.catalog },
@@ -124,7 +136,12 @@ export class Consensus {
       ...options,
       freeSpace: () => storage.freeSpace(),
       onLow: () => void this.transferLeadership(),
-      onStallChange: () => this.#publishLeader(),
+      onScarce: () => this.#wake(),
+      onStallChange: () => {
+        this.#recordWork()
+        this.#publishLeader()
+        this.#stallWatchers.emit([null])
+      },
     })
     this.#idleCheckpoint = new IdleCheckpoint({
       ...options,
@@ -141,36 +158,46 @@ export class Consensus {
     this.#proposals = this.#createProposals()
     this.#reads = this.#createReadBarrier()
     transport.onConnection((node, event) => this.#onConnectionChange(node, event))
-    this.#stopTicks = clock.every(tickMs, () => this.#tick())
+    this.#timer.set('active')
     this.#wake()
   }
 
   #createProposals(): Proposals {
     return new Proposals({
       ...this.#options,
+      ...this.#waitDeps(),
       leader: () => this.#leaderHint(),
       validate: (data) => this.#state.validate(data),
       append: (data) => !this.#snapshots.isBackpressured && this.#raft.proposeAll(data) === 'ok',
-      onWaiting: () => this.#wake(),
+      onWaiting: () => {
+        this.#recordWork()
+        this.#wake()
+      },
       appliedIndex: () => this.#applied.index,
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
       admissionError: (isEssential) => this.#quota.admissionError(isEssential),
-      unreachable: () => this.#group.unreachableManagers(),
+      isQuorumConnected: () => this.#group.isQuorumConnected(),
     })
   }
 
   #createReadBarrier(): ReadBarrier {
-    const { clock, random } = this.#options
     return new ReadBarrier({
-      clock,
+      ...this.#waitDeps(),
       raftId: this.#raftId,
-      bootId: random.below(2 ** 32),
+      bootId: this.#options.random.below(2 ** 32),
       readIndex: (context) => this.#raft.readIndex(context),
       appliedIndex: () => this.#applied.index,
+    })
+  }
+
+  #waitDeps(): ConsensusWaitDeps {
+    return {
+      clock: this.#options.clock,
+      mayHaveLeader: () => this.#mayHaveLeader(),
       stallError: () => this.#quota.stallError(),
       unreachable: () => this.#group.unreachableManagers(),
-    })
+    }
   }
 
   /**
@@ -190,6 +217,7 @@ export class Consensus {
    */
   barrier(): Promise<void> {
     const passed = this.#reads.barrier()
+    this.#recordWork()
     this.#wake()
     return passed
   }
@@ -197,6 +225,11 @@ export class Consensus {
   /** Returns `storage/full` or `storage/hanging` while Raft waits for the disk, or null. */
   stallError(): MeshError | null {
     return this.#quota.stallError()
+  }
+
+  /** Calls the listener when `stallError` may have changed. */
+  watchStall(listener: () => void): () => void {
+    return this.#stallWatchers.add(listener, () => [])
   }
 
   catalog(): Catalog {
@@ -248,6 +281,7 @@ export class Consensus {
       if (leader !== null && !isSelf) resolve()
     })
     this.#raft.transferLeader(successor)
+    this.#recordWork()
     this.#wake()
     await withTimeout(this.#options.clock, transferTimeoutMs, promise, () => {})
     unwatch()
@@ -263,7 +297,7 @@ export class Consensus {
 
   #shutDown(): void {
     this.#isStopped = true
-    this.#stopTicks()
+    this.#timer.stop()
     this.#quota.stop()
     this.#removedCheck.stop()
     this.#link.stop()
@@ -271,27 +305,64 @@ export class Consensus {
     this.#reads.stop()
   }
 
-  #tick(): void {
-    if (this.stallError() !== null) return this.#tickStalled()
-    this.#backoff.tick()
-    this.#raft.setElectionTicks(this.#backoff.electionTicks)
-    const mayCampaign = this.#removedCheck.mayCampaign()
-    if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick()
-    this.#campaignIfSoleVoter()
-    this.#proposals.retryPending()
-    this.#reads.tick()
-    if (this.#leaderView.isSelf) this.#confReconciler.reconcile()
+  /**
+   * The core gets no tick while the messages of the last one wait for the disk. A leader would
+   * otherwise step down because no peer has answered heartbeats that it has not sent.
+   */
+  #tick(count: number): void {
+    this.#ticksSinceWork += count
+    if (this.#isTickPending || this.stallError() !== null) this.#releaseLocalReads()
+    else this.#tickCore(count)
+    this.#proposals.tick(count * tickMs)
+    this.#reads.tick(count * tickMs)
+    const isIdleLeader = this.#leaderView.isSelf && this.#isIdle
+    const isAlone = this.#isConfSettled && this.#group.isAlone
+    this.#timer.set(isIdleLeader ? (isAlone ? 'alone' : 'leading') : 'active')
     this.#wake()
   }
 
-  /**
-   * The core gets no input while no Ready can be processed, because its output would pile up. A sole
-   * voter has applied all that was acknowledged, so it still serves reads.
-   */
-  #tickStalled(): void {
-    if (this.#leaderView.isSelf) this.#reads.releaseAll()
-    this.#proposals.retryPending()
-    this.#reads.tick()
+  #tickCore(count: number): void {
+    this.#isTickPending = true
+    this.#advanceBackoff()
+    const mayCampaign = this.#removedCheck.mayCampaign()
+    if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick(count)
+    this.#campaignIfSoleVoter()
+    if (this.#leaderView.isSelf && !this.#isConfSettled)
+      this.#isConfSettled = this.#confReconciler.reconcile()
+  }
+
+  /** A sole voter has applied all that was acknowledged, so it serves reads without its disk. */
+  #releaseLocalReads(): void {
+    const mayRelease = this.#group.isAlone || this.stallError() !== null
+    if (mayRelease && this.#leaderView.isSelf) this.#reads.releaseAll()
+  }
+
+  /** The back-off follows the time, because an idle manager has few ticks or none. */
+  #advanceBackoff(): void {
+    const count = Math.floor((this.#options.clock.monotonicMs() - this.#backoffAtMs) / tickMs)
+    this.#backoffAtMs += count * tickMs
+    this.#backoff.tick(count)
+    this.#raft.setElectionTicks(this.#backoff.electionTicks)
+  }
+
+  get #isIdle(): boolean {
+    const isWaiting = this.#proposals.isWaiting || this.#reads.isWaiting
+    return this.#ticksSinceWork >= idleAfterTicks && !isWaiting && this.stallError() === null
+  }
+
+  /** A running timer keeps its phase, so that steady work cannot put off the next tick. */
+  #recordWork(): void {
+    this.#ticksSinceWork = 0
+    this.#isConfSettled = false
+    if (this.#timer.pace === 'alone') this.#timer.set('active')
+  }
+
+  #mayHaveLeader(): boolean {
+    const stall = this.stallError()
+    if (stall !== null) return stall.fault.code === 'storage/hanging' || this.#leaderView.isSelf
+    if (this.#group.isSoleVoter || this.#soft.role === 'leader') return true
+    const leader = this.#group.nodeOf(this.#soft.lead)
+    return leader !== null && this.#options.transport.connected().includes(leader)
   }
 
   /** A sole voter need not wait for the election timeout. */
@@ -305,8 +376,18 @@ export class Consensus {
     // Drop entries while the log is full. The leader treats that as message loss and resends them.
     const isDropped = message.entries.length > 0 && this.#snapshots.isBackpressured
     if (!isDropped) this.#raft.step(message)
-    if (message.from === this.#soft.lead) this.#leaderDiscovery.recordContact(from)
+    if (message.from === this.#soft.lead) this.#onLeaderContact(from, message)
     this.#wake()
+  }
+
+  #onLeaderContact(leader: NodeId, { kind, term }: Message): void {
+    this.#leaderDiscovery.recordContact(leader)
+    // Such a heartbeat has reset the core's election timer, so the next ticks count from now.
+    const isIdle = kind === 'heartbeat' && term === this.#raft.term && this.#isIdle
+    this.#timer.set(isIdle ? 'following' : 'active')
+    if (!isIdle) return
+    this.#advanceBackoff()
+    this.#removedCheck.recordLeader()
   }
 
   /**
@@ -363,6 +444,7 @@ export class Consensus {
     this.#snapshotIfDue()
     this.#proposals.appendWaiting()
     this.#reads.sendIfNeeded()
+    this.#isTickPending = false
     if (!this.#raft.hasReady()) {
       await this.#idleCheckpoint.checkpointIfIdle()
       return false
@@ -382,6 +464,7 @@ export class Consensus {
     this.#raft.advance()
     this.#reads.release()
     this.#publishLeader()
+    if (hasWork(ready)) this.#recordWork()
     return true
   }
 
@@ -474,6 +557,13 @@ export class Consensus {
     this.#snapshots.takeIfDue(meta, () => this.#state.encode(this.#group.peers.known()))
   }
 }
+
+/** Whether a Ready has more than heartbeats and their responses. */
+const hasWork = ({ softState, hardState, entries, committed, messages }: Ready): boolean =>
+  softState !== null ||
+  hardState !== null ||
+  entries.length + committed.length > 0 ||
+  messages.some(({ kind }) => kind !== 'heartbeat' && kind !== 'heartbeat-response')
 
 /** Raft's proposal forwarding is off because it gives no reply. `Proposals` forwards instead. */
 function createRaftNode(deps: ConsensusOptions, id: RaftId, applied: number): RaftNode {

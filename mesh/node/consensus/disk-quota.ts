@@ -1,4 +1,4 @@
-import { sleep, withTimeout } from '../../base/clock.ts'
+import { afterRunning, sleep, withTimeout } from '../../base/clock.ts'
 import type { DiskSpace } from '../../base/disk.ts'
 import type { DriverDeps } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
@@ -8,19 +8,21 @@ import { isDiskFull } from '../../storage/fs-disk.ts'
 export const reserveBytes = 16 * 1024 * 1024
 /** Below this much free space the log is compacted early, so that it does not fill the disk. */
 const scarceThresholdBytes = 2 * reserveBytes
-const checkIntervalMs = 1000
+const checkIntervalMs = 2000
 /** Another program can fill the disk between checks, so admission requires a result this fresh. */
 const maxCheckAgeMs = 50
 /** Limits how long a hanging `statfs` can delay a proposal. */
 const checkTimeoutMs = 200
 const retryDelayMs = 500
-/** A write hangs once it has outlasted this many checks. A pause of the process counts as one. */
-const maxChecksPerWrite = 5
+/** A write hangs after this time. A pause of the process, or its lack of CPU, does not count. */
+const hangTimeoutMs = 5000
 
 export interface DiskQuotaDeps extends DriverDeps {
   readonly freeSpace: () => Promise<DiskSpace>
   /** Called each time that free space drops below the reserve, so that a leader can step down. */
   readonly onLow: () => void
+  /** Called after each check that finds space scarce, so that an idle log is compacted too. */
+  readonly onScarce: () => void
   /** Called when `stallError` may have changed. */
   readonly onStallChange: () => void
 }
@@ -37,25 +39,30 @@ export class DiskQuota {
   #space: DiskSpace = { freeBytes: Infinity, where: '' }
   #isLow = false
   #isStalled = false
-  /** The checks since the current write began. Null between writes. */
-  #checksInWrite: number | null = null
+  #isHanging = false
+  #cancelHangTimeout = (): void => {}
   #checkedAtMs = Number.NEGATIVE_INFINITY
   #pendingCheck: Promise<void> | null = null
 
   constructor(deps: DiskQuotaDeps) {
     this.#deps = deps
-    this.#stopChecks = deps.clock.every(checkIntervalMs, () => this.#onTimer())
+    void this.#check()
+    this.#stopChecks = deps.clock.every(checkIntervalMs, () => void this.#check())
   }
 
   get isScarce(): boolean {
     return this.#space.freeBytes < scarceThresholdBytes
   }
 
-  /** Returns why a new proposal must be refused, or null. An essential one may use the reserve. */
+  /**
+   * Returns why a new proposal must be refused, or null. An essential one may use the reserve. A
+   * hanging disk is no reason, because the proposal can wait for it.
+   */
   async admissionError(isEssential: boolean): Promise<MeshError | null> {
     const isStale = this.#deps.clock.monotonicMs() - this.#checkedAtMs > maxCheckAgeMs
-    if (isStale) await withTimeout(this.#deps.clock, checkTimeoutMs, this.#check(), () => {})
-    return this.stallError() ?? (this.#isLow && !isEssential ? this.#fullError() : null)
+    const check = isStale ? this.#check() : this.#pendingCheck
+    if (check !== null) await withTimeout(this.#deps.clock, checkTimeoutMs, check, () => {})
+    return this.#isStalled || (this.#isLow && !isEssential) ? this.#fullError() : null
   }
 
   /** Returns `storage/full` while a write is waiting for space, `storage/hanging`, or null. */
@@ -86,35 +93,33 @@ export class DiskQuota {
 
   stop(): void {
     this.#stopChecks()
+    this.#cancelHangTimeout()
     this.#abort.abort()
   }
 
-  get #isHanging(): boolean {
-    return (this.#checksInWrite ?? 0) > maxChecksPerWrite
-  }
-
   async #timed<T>(action: () => Promise<T>): Promise<T> {
-    this.#checksInWrite = 0
+    this.#cancelHangTimeout = afterRunning(this.#deps.clock, hangTimeoutMs, () => {
+      this.#deps.log.error({}, 'the disk hangs: raft log writes are stalled')
+      this.#setHanging(true)
+    })
     try {
       return await action()
     } finally {
-      const wasHanging = this.#isHanging
-      this.#checksInWrite = null
-      if (wasHanging) this.#deps.onStallChange()
+      this.#cancelHangTimeout()
+      this.#setHanging(false)
     }
+  }
+
+  #setHanging(isHanging: boolean): void {
+    if (isHanging === this.#isHanging) return
+    this.#isHanging = isHanging
+    this.#deps.onStallChange()
   }
 
   #setStalled(isStalled: boolean): void {
     if (isStalled === this.#isStalled) return
     this.#isStalled = isStalled
     if (isStalled) this.#deps.log.error({}, 'the disk is full: raft log writes are stalled')
-    this.#deps.onStallChange()
-  }
-
-  #onTimer(): void {
-    void this.#check()
-    if (this.#checksInWrite === null || this.#checksInWrite++ !== maxChecksPerWrite) return
-    this.#deps.log.error({}, 'the disk hangs: raft log writes are stalled')
     this.#deps.onStallChange()
   }
 
@@ -132,13 +137,13 @@ export class DiskQuota {
 
   async #readFreeSpace(): Promise<void> {
     const { freeSpace, clock, log, onLow } = this.#deps
-    const atMs = clock.monotonicMs()
+    this.#checkedAtMs = clock.monotonicMs()
     try {
       this.#space = await freeSpace()
-      this.#checkedAtMs = atMs
     } catch (error) {
       return log.warn({ err: error }, 'cannot read the free disk space')
     }
+    if (this.isScarce) this.#deps.onScarce()
     const isLow = this.#space.freeBytes < reserveBytes
     if (isLow === this.#isLow || this.#abort.signal.aborted) return
     this.#isLow = isLow

@@ -23,9 +23,12 @@ export class ElectionBackoff {
     return this.#baseTicks * 2 ** Math.max(0, this.#elections - ordinaryElections)
   }
 
-  tick(): void {
-    this.#ticksSinceElection++
-    if (this.#elections > 0 && this.#ticksSinceElection % decayTicks === 0) this.#elections--
+  tick(count = 1): void {
+    const decays = (ticks: number): number => Math.floor(ticks / decayTicks)
+    const before = this.#ticksSinceElection
+    this.#ticksSinceElection += count
+    if (this.#elections === 0) return
+    this.#elections = Math.max(0, this.#elections - decays(before + count) + decays(before))
   }
 
   /** Records a campaign, or a change of term or leader. Those within one timeout count once. */

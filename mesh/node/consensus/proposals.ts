@@ -1,6 +1,5 @@
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import { isFault, MeshError } from '../../base/mesh-error.ts'
+import { isFault, MeshError, type Fault } from '../../base/mesh-error.ts'
 import type { ApplyResult, Transaction } from '../../catalog/types.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
@@ -11,11 +10,10 @@ import {
   proposeReplyCodec,
   type ProposeReply,
 } from '../../wire/transaction.ts'
+import { ConsensusWait, maxConsensusWaitMs, type ConsensusWaitDeps } from './consensus-wait.ts'
 
 /** The protocol over which a manager forwards a transaction to the leader. */
 export const proposeProtocol = '/mesh/propose/1'
-/** How long a proposal waits for a leader and for its result. */
-const proposeTimeoutMs = 4000
 const maxPending = 1024
 const maxPendingBytes = 32 * 1024 * 1024
 /** Limits the proposals appended per Ready. A single transaction may be this large. */
@@ -27,9 +25,8 @@ export type LeaderHint =
   | { readonly kind: 'self'; readonly term: number }
   | { readonly kind: 'other'; readonly node: NodeId }
 
-export interface ProposalsDeps {
+export interface ProposalsDeps extends ConsensusWaitDeps {
   readonly transport: Transport
-  readonly clock: Clock
   readonly leader: () => LeaderHint
   /** Appends to the local log as leader, all or none. Returns false if Raft dropped them. */
   readonly append: (data: readonly Uint8Array[]) => boolean
@@ -44,8 +41,8 @@ export interface ProposalsDeps {
   readonly isAdmitted: (node: NodeId) => boolean
   /** Returns why the local log accepts no new entries, or null. */
   readonly admissionError: (isEssential: boolean) => Promise<MeshError | null>
-  /** Returns the names of the unreachable managers, for error messages. */
-  readonly unreachable: () => readonly string[]
+  /** Whether a majority of the voters is connected, so that a leader can be elected. */
+  readonly isQuorumConnected: () => boolean
 }
 
 interface PendingProposal {
@@ -53,11 +50,14 @@ interface PendingProposal {
   readonly data: Uint8Array
   /** Another manager forwarded it, so it is not forwarded again. */
   readonly isForwarded: boolean
-  readonly deadlineMs: number
+  readonly wait: ConsensusWait
   readonly deferred: PromiseWithResolvers<ApplyResult>
   /** The term in which this node appended it as leader, or null. */
   appendedInTerm: number | null
-  isInFlight: boolean
+  /** The request to a leader that has no reply yet, or null. */
+  inFlight: { readonly to: NodeId } | null
+  /** The last reply was a refusal, as from a leader whose disk is full. */
+  isRefused: boolean
   /** It may be in some leader's log, so a timeout leaves its outcome unknown. */
   isSent: boolean
   /** The leader's result, withheld until this node has applied that index. */
@@ -67,7 +67,7 @@ interface PendingProposal {
 /**
  * Tracks transactions until they are applied. A leader appends them to its log, and a follower
  * forwards them to the leader. After a lost message or leader it retries until the timeout, which
- * is safe because a request id is applied only once.
+ * is safe because a request id is applied only once. `ConsensusWait` has the time limits.
  */
 export class Proposals {
   readonly #deps: ProposalsDeps
@@ -82,6 +82,10 @@ export class Proposals {
   constructor(deps: ProposalsDeps) {
     this.#deps = deps
     deps.transport.onRequest(proposeProtocol, (from, frame) => this.#handleRequest(from, frame))
+  }
+
+  get isWaiting(): boolean {
+    return this.#pending.size > 0
   }
 
   /**
@@ -103,7 +107,7 @@ export class Proposals {
       this.#pending.get(transaction.request)?.deferred.promise ??
       this.#deps.resultOf(transaction.request)
     if (existing !== undefined) return existing
-    if (this.#isStopped) throw this.#notAcceptedError()
+    if (this.#isStopped) throw new MeshError({ code: 'raft/stopped' })
     const data = encodeTransaction(transaction)
     this.#checkLimits(data.length)
     if (admissionError !== null) throw admissionError
@@ -112,10 +116,11 @@ export class Proposals {
       request: transaction.request,
       data,
       isForwarded,
-      deadlineMs: this.#deps.clock.monotonicMs() + proposeTimeoutMs,
+      wait: new ConsensusWait(this.#deps),
       deferred: Promise.withResolvers(),
       appendedInTerm: null,
-      isInFlight: false,
+      inFlight: null,
+      isRefused: false,
       isSent: false,
       leaderResult: null,
     }
@@ -158,14 +163,28 @@ export class Proposals {
     return batch
   }
 
-  /** Completes, expires or retries each proposal. Call it on a tick, a new leader or a snapshot. */
+  /**
+   * A proposal that may be in a log waits as long as a leader is possible. To give up earlier would
+   * report a failure for a write that then takes effect.
+   */
+  tick(elapsedMs: number): void {
+    if (!this.isWaiting) return
+    const mayHaveLeader = this.#deps.mayHaveLeader()
+    const mayElect = this.#deps.isQuorumConnected()
+    for (const { wait, isSent, isRefused } of this.#pending.values()) {
+      wait.advance(elapsedMs, isRefused || !(mayHaveLeader || (isSent && mayElect)))
+    }
+    this.retryPending()
+  }
+
+  /** Completes, expires or retries each proposal. Call it on a new leader or a snapshot. */
   retryPending(): void {
-    const nowMs = this.#deps.clock.monotonicMs()
     for (const pending of this.#pending.values()) {
       const result = this.#deps.resultOf(pending.request) ?? this.#visibleResult(pending)
       if (result !== undefined) this.#finish(pending, () => pending.deferred.resolve(result))
-      else if (nowMs >= pending.deadlineMs) this.#expire(pending)
-      else this.#attempt(pending)
+      else if (!pending.wait.isExpired) this.#attempt(pending)
+      // After a refusal, the reply to the last attempt decides whether nothing was written.
+      else if (!pending.isRefused || pending.inFlight === null) this.#expire(pending)
     }
   }
 
@@ -173,7 +192,7 @@ export class Proposals {
   stop(): void {
     this.#isStopped = true
     for (const pending of this.#pending.values()) {
-      if (!pending.isInFlight) this.#handleReply(pending, pending.leaderResult)
+      if (pending.inFlight === null) this.#handleReply(pending, pending.leaderResult)
     }
   }
 
@@ -187,7 +206,7 @@ export class Proposals {
   }
 
   #attempt(pending: PendingProposal): void {
-    if (pending.isInFlight || pending.leaderResult !== null) return
+    if (pending.leaderResult !== null) return
     const leader = this.#deps.leader()
     if (leader.kind === 'self') this.#enqueue(pending, leader.term)
     else if (leader.kind === 'other') this.#forward(pending, leader.node)
@@ -196,25 +215,34 @@ export class Proposals {
   #enqueue(pending: PendingProposal, term: number): void {
     // It is already in this term's log, so it will be applied unless leadership is lost.
     if (pending.appendedInTerm === term) return
+    pending.inFlight = null
+    pending.isRefused = false
     this.#waiting.add(pending)
     this.#deps.onWaiting()
   }
 
+  /** A new leader gets the proposal at once, because the old one may never reply. */
   #forward(pending: PendingProposal, leader: NodeId): void {
-    const { transport, clock } = this.#deps
+    const { transport } = this.#deps
     if (pending.isForwarded) return this.#rejectForwarded(pending)
-    if (!transport.connected().includes(leader)) return
-    const remainingMs = pending.deadlineMs - clock.monotonicMs()
-    pending.isInFlight = true
+    if (pending.inFlight?.to === leader || !transport.connected().includes(leader)) return
+    const inFlight = { to: leader }
+    pending.inFlight = inFlight
     const wasSent = pending.isSent
+    // The reply to an earlier request is ignored from now on, so that one counts as sent for good.
     pending.isSent = true
-    transport.request(leader, proposeProtocol, pending.data, remainingMs).then(
+    const onReply = (reply: ProposeReply | null): void => {
+      if (pending.inFlight !== inFlight) return
+      pending.isRefused = reply?.kind === 'not-leader'
+      if (pending.isRefused) pending.isSent = wasSent
+      this.#handleReply(pending, reply?.kind === 'done' ? reply.result : null)
+    }
+    transport.request(leader, proposeProtocol, pending.data, maxConsensusWaitMs).then(
       (frame) => {
         const reply = proposeReplyCodec.decode(frame)
-        if (!isRefused(reply) && reply.kind === 'not-leader') pending.isSent = wasSent
-        this.#handleReply(pending, !isRefused(reply) && reply.kind === 'done' ? reply.result : null)
+        onReply(isRefused(reply) ? null : reply)
       },
-      () => this.#handleReply(pending, null),
+      () => onReply(null),
     )
   }
 
@@ -225,7 +253,7 @@ export class Proposals {
   }
 
   #handleReply(pending: PendingProposal, leaderResult: ApplyResult | null): void {
-    pending.isInFlight = false
+    pending.inFlight = null
     pending.leaderResult = leaderResult
     const result = this.#visibleResult(pending)
     if (result !== undefined) this.#finish(pending, () => pending.deferred.resolve(result))
@@ -240,19 +268,13 @@ export class Proposals {
   }
 
   #expire(pending: PendingProposal): void {
-    const { request, isSent, deferred } = pending
+    const { request, isSent, deferred, wait } = pending
     // Fail even if the leader's result is known, because the caller could not read its write yet.
-    const error = isSent
-      ? new MeshError({ code: 'raft/outcome-unknown', request })
-      : this.#notAcceptedError()
-    this.#finish(pending, () => deferred.reject(error))
-  }
-
-  #notAcceptedError(): MeshError {
-    if (this.#isStopped) return new MeshError({ code: 'raft/stopped' })
-    return this.#deps.leader().kind === 'self'
-      ? new MeshError({ code: 'raft/overloaded', pending: this.#pending.size })
-      : new MeshError({ code: 'raft/no-leader', unreachable: this.#deps.unreachable() })
+    const expired = isSent ? wait.unknownOutcome(request) : wait.fault()
+    const stopped: Fault = isSent
+      ? { code: 'raft/outcome-unknown', request, reason: 'this manager has stopped' }
+      : { code: 'raft/stopped' }
+    this.#finish(pending, () => deferred.reject(new MeshError(this.#isStopped ? stopped : expired)))
   }
 
   #finish(pending: PendingProposal, notify: () => void): void {

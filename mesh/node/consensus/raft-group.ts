@@ -48,6 +48,19 @@ export class RaftGroup {
     return voters.length === 1 && voters[0] === this.#deps.raftId && votersOutgoing.length === 0
   }
 
+  /** Whether this node is the only voter, and there is no learner. */
+  get isAlone(): boolean {
+    return this.isSoleVoter && this.confState.learners.length === 0
+  }
+
+  /** Whether this node and those that it is connected to are a majority of the voters. */
+  isQuorumConnected(): boolean {
+    const { self, transport } = this.#deps
+    const present = new Set([self, ...transport.connected()])
+    const count = this.voters().filter((node) => present.has(node)).length
+    return 2 * count > this.confState.voters.length
+  }
+
   isManager(node: NodeId): boolean {
     return this.#deps.policy.roleOf(this.#deps.catalog(), node) === 'manager'
   }

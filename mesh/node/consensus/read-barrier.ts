@@ -1,27 +1,22 @@
-import type { Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { RaftId, ReadState } from '../../raft/types.ts'
+import { ConsensusWait, type ConsensusWaitDeps } from './consensus-wait.ts'
 
-const barrierTimeoutMs = 4000
 /** A ReadIndex request or its response may be lost, with or without a change of leader. */
 const retryIntervalMs = 200
 const maxWaiters = 10_000
 const maxRequests = 64
 
-export interface ReadBarrierDeps {
-  readonly clock: Clock
+export interface ReadBarrierDeps extends ConsensusWaitDeps {
   readonly raftId: RaftId
   /** A random number that distinguishes this process's requests from those before a restart. */
   readonly bootId: number
   readonly readIndex: (context: Uint8Array) => void
   readonly appliedIndex: () => number
-  /** Returns the error that currently stalls Raft, or null. */
-  readonly stallError: () => MeshError | null
-  readonly unreachable: () => readonly string[]
 }
 
 interface Waiter {
-  readonly deadlineMs: number
+  readonly wait: ConsensusWait
   readonly deferred: PromiseWithResolvers<void>
   /** The index that must be applied before it resolves. Null until the leader has responded. */
   index: number | null
@@ -36,19 +31,24 @@ export class ReadBarrier {
   #lastRequestId = 0
   #hasNewWaiters = false
   #lastSentAtMs = 0
+  #isStopped = false
 
   constructor(deps: ReadBarrierDeps) {
     this.#deps = deps
   }
 
+  get isWaiting(): boolean {
+    return this.#waiters.size > 0
+  }
+
   /** Resolves once this node has applied everything that was committed before the call. */
   barrier(): Promise<void> {
+    if (this.#isStopped) return Promise.reject(new MeshError({ code: 'raft/stopped' }))
     if (this.#waiters.size >= maxWaiters) {
       return Promise.reject(new MeshError({ code: 'raft/overloaded', waiting: maxWaiters }))
     }
-    const deadlineMs = this.#deps.clock.monotonicMs() + barrierTimeoutMs
     const deferred = Promise.withResolvers<void>()
-    this.#waiters.add({ deadlineMs, deferred, index: null })
+    this.#waiters.add({ wait: new ConsensusWait(this.#deps), deferred, index: null })
     this.#hasNewWaiters = true
     return deferred.promise
   }
@@ -83,10 +83,14 @@ export class ReadBarrier {
     this.release()
   }
 
-  tick(): void {
+  /** Expires barriers, and repeats a request that may have been lost. */
+  tick(elapsedMs: number): void {
+    if (!this.isWaiting) return
     const nowMs = this.#deps.clock.monotonicMs()
+    const isBlocked = !this.#deps.mayHaveLeader()
     for (const waiter of this.#waiters) {
-      if (nowMs >= waiter.deadlineMs) this.#expire(waiter)
+      waiter.wait.advance(elapsedMs, isBlocked)
+      if (waiter.wait.isExpired) this.#fail(waiter, new MeshError(waiter.wait.fault()))
     }
     if (this.#deps.stallError() !== null) return
     const hasUnconfirmed = [...this.#waiters].some((waiter) => waiter.index === null)
@@ -94,6 +98,7 @@ export class ReadBarrier {
   }
 
   stop(): void {
+    this.#isStopped = true
     for (const waiter of this.#waiters) this.#fail(waiter, new MeshError({ code: 'raft/stopped' }))
   }
 
@@ -125,12 +130,6 @@ export class ReadBarrier {
     const view = new DataView(context.buffer, context.byteOffset, context.byteLength)
     const isFromThisProcess = view.getUint32(8) === this.#deps.bootId
     return isFromThisProcess ? Number(view.getBigUint64(12)) : null
-  }
-
-  #expire(waiter: Waiter): void {
-    const { unreachable, stallError } = this.#deps
-    const noLeader = { code: 'raft/no-leader', unreachable: unreachable() } as const
-    this.#fail(waiter, stallError() ?? new MeshError(noLeader))
   }
 
   #fail(waiter: Waiter, error: MeshError): void {

@@ -1,6 +1,7 @@
 import type { NodeId } from '../../base/ids.ts'
 import type { DriverDeps } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import { Poller } from '../../base/poller.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { checkRequestCodec, checkResponseCodec } from '../../wire/manager-messages.ts'
@@ -39,7 +40,7 @@ export interface RemovedCheckDeps extends DriverDeps {
  */
 export class RemovedCheck {
   readonly #deps: RemovedCheckDeps
-  readonly #stopRetries: () => void
+  readonly #retries: Poller
   /** The connected managers that have responded. */
   readonly #responded = new Set<NodeId>()
   #delayUntilMs: number
@@ -49,7 +50,12 @@ export class RemovedCheck {
   constructor(deps: RemovedCheckDeps) {
     this.#deps = deps
     this.#delayUntilMs = deps.clock.monotonicMs() + maxCampaignDelayMs
-    this.#stopRetries = deps.clock.every(retryIntervalMs, () => this.#checkAll())
+    this.#retries = new Poller(deps.clock, {
+      periodMs: retryIntervalMs,
+      // A connected worker becomes a manager without a connection event.
+      idlePeriodMs: 10 * retryIntervalMs,
+      check: () => this.#checkAll(),
+    })
     deps.transport.onRequest(checkProtocol, (_from, frame) => this.#handleRequest(frame))
   }
 
@@ -61,11 +67,8 @@ export class RemovedCheck {
   /** Whether all known managers have responded, or the delay has passed. Call it on every tick. */
   mayCampaign(): boolean {
     const { clock, managers, self, transport, hasLeader } = this.#deps
+    if (hasLeader()) this.recordLeader()
     const nowMs = clock.monotonicMs()
-    if (hasLeader()) {
-      this.#leaderSeenAtMs = nowMs
-      this.#delayUntilMs = nowMs
-    }
     // While isolated, restart the delay, so that it runs from the first connection to a manager.
     const isIsolated =
       nowMs - this.#leaderSeenAtMs > minIsolationMs && transport.managers().length === 0
@@ -75,19 +78,27 @@ export class RemovedCheck {
     return managers().every((node) => node === self || this.#responded.has(node))
   }
 
+  /** Call it when a leader is in contact and no tick follows. */
+  recordLeader(): void {
+    this.#leaderSeenAtMs = this.#deps.clock.monotonicMs()
+    this.#delayUntilMs = this.#leaderSeenAtMs
+  }
+
   onConnectionChange(node: NodeId, event: 'up' | 'down' | 'refused'): void {
     this.#responded.delete(node)
+    this.#retries.wake()
     if (event === 'up' && this.#deps.transport.managers().includes(node)) this.#check(node)
   }
 
   stop(): void {
-    this.#stopRetries()
+    this.#retries.stop()
   }
 
-  #checkAll(): void {
-    for (const node of this.#deps.transport.managers()) {
-      if (!this.#responded.has(node)) this.#check(node)
-    }
+  /** Returns whether a manager has yet to respond. */
+  #checkAll(): boolean {
+    const silent = this.#deps.transport.managers().filter((node) => !this.#responded.has(node))
+    for (const node of silent) this.#check(node)
+    return silent.length > 0
   }
 
   #check(peer: NodeId): void {

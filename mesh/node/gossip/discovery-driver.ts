@@ -2,6 +2,7 @@ import { backoffMs } from '../../base/backoff.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Json } from '../../base/json.ts'
 import { errorMessage, MeshError } from '../../base/mesh-error.ts'
+import { Poller } from '../../base/poller.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
 import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
 import type {
@@ -36,7 +37,7 @@ import type { RecordSigner } from './record-signer.ts'
 export interface DiscoveryDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly transport: ClusterTransport
   /**
-   * Records are kept only for members. It is checked every second, which drops a removed node's
+   * Records are kept only for members. It is checked every 10 s, which drops a removed node's
    * records.
    */
   readonly isMember: (node: NodeId) => boolean
@@ -90,6 +91,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   readonly #waiting = new Set<NodeId>()
   /** The peers that have raised this node's epoch. */
   readonly #bumpedBy = new Set<NodeId>()
+  readonly #expiry: Poller
   readonly #cancels: (() => void)[]
   /** The epoch and version up to which this node's records have been broadcast. */
   #published = { epoch: 0, through: 0 }
@@ -112,8 +114,13 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     transport.onConnection((node, event) => {
       if (event === 'up') this.#onPeerUp(node)
     })
+    const check = (): boolean => {
+      this.#watchers.emit(this.#records.tick(clock.monotonicMs()))
+      return this.#records.isExpiring
+    }
+    this.#expiry = new Poller(clock, { periodMs: tickMs, idlePeriodMs: syncPeriodMs, check })
     this.#cancels = [
-      clock.every(tickMs, () => this.#watchers.emit(this.#records.tick(clock.monotonicMs()))),
+      () => this.#expiry.stop(),
       clock.every(syncPeriodMs, () => this.#syncWithAny()),
     ]
     // Even an empty broadcast announces the new epoch, which expires the previous run's records.
@@ -172,6 +179,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   }
 
   #publishSoon(): void {
+    this.#expiry.wake()
     if (this.#isBatchDue) return
     this.#isBatchDue = true
     this.#deps.clock.after(batchMs, () => {
@@ -235,6 +243,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
       changed.push(...result.changed)
       merged++
     }
+    if (merged > 0) this.#expiry.wake()
     this.#watchers.emit(changed)
     return merged
   }

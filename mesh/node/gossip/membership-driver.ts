@@ -54,8 +54,6 @@ export interface MembershipDriverOptions {
 
 /** Ticks happen when due, but the minimum interval batches updates that arrive close together. */
 const minTickMs = 25
-/** Half of a probe period, so that an idle member ticks only to probe. */
-const maxTickMs = 200
 const samplePeriodMs = 1000
 /** Three gossip rounds, each to three peers. */
 const leaveDelayMs = 300
@@ -74,14 +72,14 @@ export class MembershipDriver {
   readonly #log: Log
   readonly #logThrottle: LogThrottle
   readonly #watchers = new Watchers<Member>()
-  #stopSamples: () => void = () => {}
   #meta: MemberMeta
   #tickedMs: number
+  #sampledMs: number
   #nextTick: { readonly atMs: number; readonly cancel: () => void } | null = null
   #isStopped = false
 
   constructor(deps: MembershipDriverDeps, { self, meta, membership }: MembershipDriverOptions) {
-    const { datagrams, transport, clock, random, log, eventLoopDelayMs } = deps
+    const { datagrams, transport, clock, random, log } = deps
     checkMetaSize(meta)
     this.#meta = meta
     this.#deps = deps
@@ -106,10 +104,8 @@ export class MembershipDriver {
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
+    this.#sampledMs = this.#tickedMs
     this.#scheduleTick()
-    if (eventLoopDelayMs === null) return
-    const sample = (): void => this.#step({ kind: 'event-loop-delay', delayMs: eventLoopDelayMs() })
-    this.#stopSamples = clock.every(samplePeriodMs, sample)
   }
 
   /** Returns all known members, including this node. */
@@ -180,7 +176,6 @@ export class MembershipDriver {
   stop(): void {
     this.#isStopped = true
     this.#pushPull.stop()
-    this.#stopSamples()
     this.#nextTick?.cancel()
   }
 
@@ -200,6 +195,7 @@ export class MembershipDriver {
   /** @param from - The address or the node that sent the input. */
   #step(input: MembershipInput, from = ''): void {
     if (this.#isStopped) return
+    this.#sampleDelay(input.kind !== 'tick' && this.#nextTick === null)
     const changed: Member[] = []
     for (const effect of this.#membership.step(input, this.#deps.clock.monotonicMs())) {
       this.#perform(effect, changed, from)
@@ -208,18 +204,30 @@ export class MembershipDriver {
     this.#watchers.emit(changed)
   }
 
+  /** @param wasAlone - No tick was due, so the sample covers a long time and says nothing about now. */
+  #sampleDelay(wasAlone: boolean): void {
+    const { eventLoopDelayMs, clock } = this.#deps
+    if (eventLoopDelayMs === null) return
+    const nowMs = clock.monotonicMs()
+    if (nowMs - this.#sampledMs < samplePeriodMs) return
+    this.#sampledMs = nowMs
+    const delayMs = eventLoopDelayMs()
+    if (!wasAlone) this.#membership.step({ kind: 'event-loop-delay', delayMs }, nowMs)
+  }
+
   #tick(): void {
     this.#nextTick = null
     this.#tickedMs = this.#deps.clock.monotonicMs()
     this.#step({ kind: 'tick' })
   }
 
-  /** Moves the next tick forward if needed. An early tick is harmless. */
+  /** Also puts the next tick off, as when an ack has ended the wait for it. */
   #scheduleTick(): void {
-    const { dueMs } = this.#membership
-    const atMs = this.#tickedMs + Math.min(maxTickMs, Math.max(minTickMs, dueMs - this.#tickedMs))
-    if (this.#nextTick !== null && this.#nextTick.atMs <= atMs) return
+    const atMs = Math.max(this.#tickedMs + minTickMs, this.#membership.dueMs)
+    if (this.#nextTick?.atMs === atMs) return
     this.#nextTick?.cancel()
+    this.#nextTick = null
+    if (atMs === Infinity) return
     // Timers truncate to whole milliseconds.
     const delayMs = Math.max(0, Math.ceil(atMs - this.#deps.clock.monotonicMs()))
     this.#nextTick = { atMs, cancel: this.#deps.clock.after(delayMs, () => this.#tick()) }

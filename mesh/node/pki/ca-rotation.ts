@@ -1,4 +1,5 @@
 import type { NodeId } from '../../base/ids.ts'
+import { Poller } from '../../base/poller.ts'
 import type { RotationMark, TrustBundle } from '../../catalog/policy.ts'
 import type { ApplyResult, Change } from '../../catalog/types.ts'
 import type { DiscoveryRecord } from '../../discovery/types.ts'
@@ -27,6 +28,7 @@ export interface CaRotationDriverDeps extends Pick<MeshNodeDeps, 'policy' | 'clo
  */
 export class CaRotationDriver {
   readonly #deps: CaRotationDriverDeps
+  readonly #checks: Poller
   readonly #cancels: readonly (() => void)[]
   readonly #marks = new Map<NodeId, RotationMark>()
   readonly #up = new Set<NodeId>()
@@ -37,8 +39,11 @@ export class CaRotationDriver {
 
   constructor(deps: CaRotationDriverDeps) {
     this.#deps = deps
+    this.#checks = new Poller(deps.clock, { periodMs: checkMs, check: () => this.#check() })
+    deps.roles.onIdentity(() => this.#checks.wake())
     this.#cancels = [
-      deps.clock.every(checkMs, () => this.#check()),
+      () => this.#checks.stop(),
+      deps.roles.source.watchCatalog(() => this.#checks.wake()),
       deps.discovery.watch((records) => this.#onRecords(records)),
       deps.membership.watch((members) => this.#onMembers(members)),
     ]
@@ -48,14 +53,16 @@ export class CaRotationDriver {
     for (const cancel of this.#cancels) cancel()
   }
 
-  #check(): void {
+  /** Returns false if only a change of the catalog or of the identity can give it work. */
+  #check(): boolean {
     const { roles, policy } = this.#deps
     const trust = policy.trustBundle(roles.source.catalog())
     // A catalog that was only loaded from disk may list outdated roots.
-    if (trust === null || !roles.isConnected) return
+    if (trust === null || !roles.isConnected) return true
     this.#updateRoots(trust)
     this.#publishProgress(trust)
     this.#advance(trust)
+    return trust.rotation !== null || this.#isSavingRoots
   }
 
   #updateRoots({ trustedPem, signerPem, rotation }: TrustBundle): void {

@@ -1,13 +1,14 @@
 import { unreachable } from '../../base/assert.ts'
 import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import { Poller } from '../../base/poller.ts'
 import type { RenewalIssued, RenewalReply } from '../../wire/renewal-message.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
-/**
- * It polls instead of watching the catalog, because a log replay passes through outdated states.
- */
+/** A check follows a change with this delay, because a log replay passes through outdated states. */
 const checkMs = 500
+/** No event shows that the wall clock has reached the renewal time, or that a feed has ended. */
+const idleCheckMs = 5000
 const initialRetryMs = 1000
 const maxRetryMs = 60_000
 /** Longer than an election or a manager restart. */
@@ -51,32 +52,43 @@ export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' |
  */
 export class CertRenewer {
   readonly #deps: CertRenewerDeps
-  readonly #stopChecks: () => void
+  readonly #checks: Poller
   #failures = 0
   #notBeforeMs = 0
   #issuerNotBeforeMs: number | null = null
-  #connectedAtMs: number
+  #disconnectedAtMs: number | null
   #isRequesting = false
   #isStopped = false
 
   constructor(deps: CertRenewerDeps) {
     this.#deps = deps
-    this.#connectedAtMs = deps.clock.monotonicMs()
-    this.#stopChecks = deps.clock.every(checkMs, () => this.#check())
+    this.#disconnectedAtMs = deps.clock.monotonicMs()
+    this.#checks = new Poller(deps.clock, {
+      periodMs: checkMs,
+      idlePeriodMs: idleCheckMs,
+      check: () => this.#check(),
+    })
+  }
+
+  /** Call it when the catalog, the leader or a connection has changed. */
+  checkSoon(): void {
+    this.#checks.wake()
   }
 
   stop(): void {
     this.#isStopped = true
-    this.#stopChecks()
+    this.#checks.stop()
   }
 
-  #check(): void {
+  /** Returns whether a renewal is in progress or may soon be needed. */
+  #check(): boolean {
     const { clock, isConnected } = this.#deps
     const nowMs = clock.monotonicMs()
-    if (isConnected()) this.#connectedAtMs = nowMs
-    if (this.#isStopped || this.#isRequesting || nowMs < this.#notBeforeMs) return
+    this.#disconnectedAtMs = isConnected() ? null : (this.#disconnectedAtMs ?? nowMs)
+    if (this.#isStopped || this.#isRequesting || nowMs < this.#notBeforeMs) return true
     const reason = this.#renewalReason(nowMs)
     if (reason !== null) void this.#attempt(reason)
+    return reason !== null || this.#disconnectedAtMs !== null || this.#issuerNotBeforeMs !== null
   }
 
   #renewalReason(nowMs: number): RenewalReason | null {
@@ -85,7 +97,7 @@ export class CertRenewer {
     if (clock.nowMs() >= renewAtMs()) return 'due'
     if (this.#deps.isNotYetValid()) return 'not-yet-valid'
     if (this.#isTimeForIssuer(nowMs)) return 'issuer-changed'
-    return nowMs - this.#connectedAtMs >= disconnectedMs ? 'disconnected' : null
+    return nowMs - (this.#disconnectedAtMs ?? nowMs) >= disconnectedMs ? 'disconnected' : null
   }
 
   #isTimeForIssuer(nowMs: number): boolean {

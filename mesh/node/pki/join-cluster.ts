@@ -4,6 +4,7 @@ import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
+import { maxConsensusWaitMs } from '../consensus/consensus-wait.ts'
 import type { JoinParams, MeshNodeDeps, NodeRegistration } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
@@ -29,6 +30,8 @@ export async function joinCluster(
   const keys = await generateNodeKeys()
   const joined = await requestJoin({
     ...target,
+    // A slow manager admits the node even if it has stopped waiting.
+    replyTimeoutMs: target.timeoutMs + 2 * maxConsensusWaitMs,
     clock: deps.clock,
     request: {
       certificateRequest: createCertificateRequest(keys),

@@ -11,7 +11,7 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
 import { CertRenewer, type RenewalReason } from './cert-renewer.ts'
 
-/** A manager waits up to 4 s for its linearizable read before it replies. */
+/** A manager without a leader replies after 4 s. One that takes longer is overloaded; the next is asked. */
 const requestTimeoutMs = 6000
 
 export interface RenewalClientDeps extends Pick<
@@ -69,7 +69,7 @@ function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
 }
 
 /**
- * The check runs twice a second, so it verifies the signature only when the certificate or the CA
+ * The check runs often, so it verifies the signature only when the certificate or the CA
  * changes.
  */
 function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean {

@@ -1,5 +1,6 @@
 import { unreachable } from '../../base/assert.ts'
 import { backoffMs, jitterMs } from '../../base/backoff.ts'
+import { afterRunning } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { CatalogView } from '../../catalog/catalog-view.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
@@ -164,7 +165,7 @@ export class CatalogFollower {
 
   #restartTimeout(stream: FrameStream): void {
     this.#cancelTimeout()
-    this.#cancelTimeout = this.#deps.clock.after(feedTimeoutMs, () => {
+    this.#cancelTimeout = afterRunning(this.#deps.clock, feedTimeoutMs, () => {
       this.#abandon(stream, 'no heartbeat from the manager')
     })
   }

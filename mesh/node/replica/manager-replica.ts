@@ -5,15 +5,15 @@ import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../.
 import { barrierCodec, barrierProtocol, fullFeedProtocol } from '../../wire/catalog-feed-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { encodeTransaction, proposeReplyCodec } from '../../wire/transaction.ts'
+import { maxConsensusWaitMs } from '../consensus/consensus-wait.ts'
 import { proposeProtocol } from '../consensus/proposals.ts'
 import type { LeaderView } from '../mesh-node.ts'
 import { Watchers } from '../watchers.ts'
 import { CatalogFollower, type CatalogFollowerDeps } from './catalog-follower.ts'
 import type { CatalogSource } from './catalog-source.ts'
 
-/** As long as Raft waits for a leader. */
-const timeoutMs = 4000
 const leaderPollMs = 1000
+const pollTimeoutMs = 4000
 
 export interface ManagerReplicaDeps extends CatalogFollowerDeps {
   readonly self: NodeId
@@ -30,12 +30,14 @@ export class ManagerReplica implements CatalogSource {
   readonly #deps: ManagerReplicaDeps
   readonly #leaderWatchers = new Watchers<LeaderView>()
   readonly #stopPolls: () => void
+  /** Each ends a wait for the feed. */
+  readonly #catchUps = new Set<(isDone: boolean) => void>()
   #leader: LeaderView = { leader: null, isSelf: false, term: 0 }
 
   constructor(deps: ManagerReplicaDeps) {
     this.#deps = deps
     this.follower = new CatalogFollower({ ...deps, protocol: fullFeedProtocol })
-    this.#stopPolls = deps.clock.every(leaderPollMs, () => void this.#readIndex())
+    this.#stopPolls = deps.clock.every(leaderPollMs, () => void this.#readIndex(pollTimeoutMs))
   }
 
   catalog(): CatalogReader {
@@ -51,7 +53,7 @@ export class ManagerReplica implements CatalogSource {
     const { leader } = this.#leader
     if (leader === null) throw this.#unavailableError()
     const reply = await this.#deps.transport
-      .request(leader, proposeProtocol, encodeTransaction(transaction), timeoutMs)
+      .request(leader, proposeProtocol, encodeTransaction(transaction), maxConsensusWaitMs)
       .then((frame) => proposeReplyCodec.decode(frame))
       .catch(() => ({ kind: 'unknown' }) as const)
     if (!isRefused(reply) && reply.kind === 'not-leader') throw this.#unavailableError()
@@ -79,21 +81,26 @@ export class ManagerReplica implements CatalogSource {
   stop(): Promise<void> {
     this.#stopPolls()
     this.follower.stop()
+    for (const end of this.#catchUps) end(false)
     return Promise.resolve()
   }
 
   /** Returns whether the catalog now has every write that was acknowledged before the call. */
   async #catchUp(): Promise<boolean> {
-    const index = await this.#readIndex()
+    const index = await this.#readIndex(maxConsensusWaitMs)
     if (index === null) return false
     const { promise, resolve } = Promise.withResolvers<boolean>()
     if (this.catalog().index >= index) return true
     const unwatch = this.watchCatalog((delta) => delta.index >= index && resolve(true))
-    return withTimeout(this.#deps.clock, timeoutMs, promise, () => false).finally(unwatch)
+    this.#catchUps.add(resolve)
+    return withTimeout(this.#deps.clock, maxConsensusWaitMs, promise, () => false).finally(() => {
+      unwatch()
+      this.#catchUps.delete(resolve)
+    })
   }
 
   /** Has the manager of the feed pass a read barrier, and notes the leader that it names. */
-  async #readIndex(): Promise<number | null> {
+  async #readIndex(timeoutMs: number): Promise<number | null> {
     const { transport, self } = this.#deps
     const manager = this.follower.manager()
     const request = manager && transport.request(manager, barrierProtocol, Buffer.of(), timeoutMs)

@@ -1,5 +1,7 @@
 import type { ApplyResult, Transaction } from '../../catalog/types.ts'
 import type { NodeId } from '../../base/ids.ts'
+import { isFault, MeshError } from '../../base/mesh-error.ts'
+import { Poller } from '../../base/poller.ts'
 import type { Consensus } from '../consensus/consensus.ts'
 import { ActiveSource, type CatalogSource } from './catalog-source.ts'
 import { ManagerReplica, type ManagerReplicaDeps } from './manager-replica.ts'
@@ -13,22 +15,39 @@ const checkPeriodMs = 250
 export class ManagerSource extends ActiveSource implements CatalogSource {
   readonly #consensus: Consensus
   readonly #deps: Omit<ManagerReplicaDeps, 'stallError'>
-  readonly #stopChecks: () => void
+  readonly #checks: Poller
+  /** Each starts a waiting request again, on the current source. */
+  readonly #attempts = new Set<() => void>()
   #replica: ManagerReplica | null = null
 
   constructor(consensus: Consensus, deps: Omit<ManagerReplicaDeps, 'stallError'>) {
     super(consensus)
     this.#consensus = consensus
     this.#deps = deps
-    this.#stopChecks = deps.clock.every(checkPeriodMs, () => this.#check())
+    const check = (): boolean => {
+      this.#check()
+      return this.#replica !== null
+    }
+    this.#checks = new Poller(deps.clock, { periodMs: checkPeriodMs, check })
+    consensus.watchStall(() => this.#checks.wake())
   }
 
   propose(transaction: Transaction, isEssential?: boolean): Promise<ApplyResult> {
-    return this.current.propose(transaction, isEssential)
+    let attempts = 0
+    // The request id makes a repetition harmless.
+    return this.#onCurrent((source) => {
+      const isRepeated = attempts++ > 0
+      return source.propose(transaction, isEssential).catch((error: unknown) => {
+        if (!isRepeated || isFault(error, 'raft/outcome-unknown')) throw error
+        const { request } = transaction
+        const reason = 'the disk of this manager was unusable'
+        throw new MeshError({ code: 'raft/outcome-unknown', request, reason }, { cause: error })
+      })
+    })
   }
 
   barrier(): Promise<void> {
-    return this.current.barrier()
+    return this.#onCurrent((source) => source.barrier())
   }
 
   transferLeadership(among?: readonly NodeId[]): Promise<void> {
@@ -36,9 +55,33 @@ export class ManagerSource extends ActiveSource implements CatalogSource {
   }
 
   async stop(): Promise<void> {
-    this.#stopChecks()
+    this.#checks.stop()
     await this.#replica?.stop()
     await this.#consensus.stop()
+  }
+
+  override switchTo(source: CatalogSource): void {
+    super.switchTo(source)
+    for (const attempt of this.#attempts) attempt()
+  }
+
+  /** Runs a request, and again after each switch. Only the current source can make its result visible. */
+  #onCurrent<T>(request: (source: CatalogSource) => Promise<T>): Promise<T> {
+    const { promise, resolve } = Promise.withResolvers<T>()
+    let latest: Promise<T>
+    const attempt = (): void => {
+      const result = request(this.current)
+      latest = result
+      const settle = (): void => {
+        if (latest !== result) return
+        this.#attempts.delete(attempt)
+        resolve(result)
+      }
+      result.then(settle, settle)
+    }
+    this.#attempts.add(attempt)
+    attempt()
+    return promise
   }
 
   #check(): void {

@@ -2,7 +2,7 @@
 // request and one JSON response over TLS.
 import { connect, type TLSSocket } from 'node:tls'
 import type * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
+import { afterRunning, type Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '../../wire/frames.ts'
 import { handshakeErrorReason } from '../../identity/tls-options.ts'
@@ -55,7 +55,7 @@ export function readControlMessage<T>(
       resolve(message)
     }
     const onEnd = (): void => fail('the connection ended before a complete message arrived')
-    const cancelTimer = options.clock.after(options.timeoutMs, () =>
+    const cancelTimer = afterRunning(options.clock, options.timeoutMs, () =>
       fail(`no complete message within ${options.timeoutMs} ms`),
     )
     const release = (): void => {
@@ -103,7 +103,9 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
       socket.on('error', () => socket.destroy())
       resolve(socket)
     }
-    const cancelTimer = clock.after(timeoutMs, () => fail(`no response within ${timeoutMs} ms`))
+    const cancelTimer = afterRunning(clock, timeoutMs, () =>
+      fail(`no response within ${timeoutMs} ms`),
+    )
     const release = (): void => {
       cancelTimer()
       socket.off('error', onError).off('close', onClose).off('secureConnect', onSecure)

@@ -34,6 +34,8 @@ export interface JoinOptions {
   readonly request: Omit<JoinRequest, 'version' | 'secret' | 'nowMs'>
   /** Covers the whole exchange, including the manager's Raft write. */
   readonly timeoutMs: number
+  /** How long to wait for the reply once connected. The default is `timeoutMs`. */
+  readonly replyTimeoutMs?: number
   readonly clock: Clock
 }
 
@@ -58,7 +60,6 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   if ('refused' in token) {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
   }
-  const deadlineMs = clock.monotonicMs() + options.timeoutMs
   // No root is trusted yet. `checkServer` verifies the server before anything is sent.
   const socket = await dialControl({ ...options, alpn: [joinAlpn] }).catch(
     rethrowAs({ code: 'join/unreachable', host, port }),
@@ -68,7 +69,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     const clusterId = checkServer(socket, token, nowMs)
     const request: JoinRequest = { ...options.request, version: 1, secret: token.secret, nowMs }
     socket.write(encodeControlMessage(request))
-    const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs())
+    const timeoutMs = options.replyTimeoutMs ?? options.timeoutMs
     const read = { schema: joinReply, maxBytes: maxJoinReplyBytes, timeoutMs, clock }
     const reply = await readControlMessage(socket, read).catch(
       rethrowAs({ code: 'join/bad-reply' }),

@@ -1,6 +1,7 @@
 import type { TLSSocket } from 'node:tls'
 import { assert } from '../../base/assert.ts'
 import type { DriverDeps } from '../../base/log.ts'
+import { Poller } from '../../base/poller.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
@@ -29,28 +30,29 @@ interface Tracked {
 export class MemberConnections {
   readonly #deps: MemberConnectionsDeps
   readonly #tracked = new Map<TLSSocket, Tracked>()
-  #stopChecks: (() => void) | null = null
+  #checks: Poller | null = null
 
   constructor(deps: MemberConnectionsDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    assert(this.#stopChecks === null, 'start is called only once')
-    this.#stopChecks = this.#deps.clock.every(checkMs, () => this.#check())
+    assert(this.#checks === null, 'start is called only once')
+    this.#checks = new Poller(this.#deps.clock, { periodMs: checkMs, check: () => this.#check() })
   }
 
   add(socket: TLSSocket, peer: PeerIdentity): void {
     const authenticated = new AuthenticatedPeer(socket, peer, this.#deps.identity())
     this.#tracked.set(socket, { authenticated, untrustedSinceMs: null })
     socket.once('close', () => this.#tracked.delete(socket))
+    this.#checks?.wake()
   }
 
   stop(): void {
-    this.#stopChecks?.()
+    this.#checks?.stop()
   }
 
-  #check(): void {
+  #check(): boolean {
     for (const [socket, tracked] of this.#tracked) {
       const reason = this.#closeReason(tracked)
       if (reason === null) continue
@@ -58,6 +60,7 @@ export class MemberConnections {
       this.#deps.log.info({ node, reason }, 'closed the API connection of a member')
       socket.destroy()
     }
+    return this.#tracked.size > 0
   }
 
   #closeReason(tracked: Tracked): string | null {

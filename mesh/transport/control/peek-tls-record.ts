@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
+import { afterRunning, type Clock } from '../../base/clock.ts'
 
 const headerBytes = 5
 /** RFC 8446 §5.1. */
@@ -16,7 +16,7 @@ export function peekTlsRecord(
   onRecord: (record: Buffer) => void,
 ): void {
   let received = Buffer.alloc(0)
-  const cancelTimer = clock.after(timeoutMs, () => socket.destroy())
+  const cancelTimer = afterRunning(clock, timeoutMs, () => socket.destroy())
   const onData = (chunk: Buffer): void => {
     received = Buffer.concat([received, chunk])
     if (received.length < headerBytes) return

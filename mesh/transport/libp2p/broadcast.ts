@@ -2,11 +2,14 @@ import { randomBytes } from 'node:crypto'
 import { assert } from '../../base/assert.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { DriverDeps } from '../../base/log.ts'
+import { Poller } from '../../base/poller.ts'
 import { catchHandlerErrors } from './framed-stream.ts'
 import { maxPublishedBytes, messageIdBytes, type Libp2pHost } from './libp2p-host.ts'
 import type { PeerConnections } from './peer-connections.ts'
 
 const checkMs = 1000
+/** A stream can also end while its connection stays. */
+const idleCheckMs = 10_000
 /** Long enough for a new peer to get its stream, even on a busy machine. */
 const reidentifyAfterChecks = 5
 
@@ -28,7 +31,7 @@ export class Broadcast {
   readonly #listeners = new Map<string, ((data: Uint8Array) => void)[]>()
   /** For each node, the number of consecutive checks that found no gossipsub stream. */
   readonly #missed = new Map<NodeId, number>()
-  #stopChecks: (() => void) | null = null
+  #checks: Poller | null = null
 
   /** @param topics - Every topic that will be published or subscribed to. */
   constructor(deps: BroadcastDeps, topics: readonly string[]) {
@@ -42,12 +45,16 @@ export class Broadcast {
   start(): void {
     const { host, clock } = this.#deps
     for (const topic of this.#topics) host.services.pubsub.subscribe(topic)
-    this.#stopChecks = clock.every(checkMs, () => this.#check())
+    const check = (): boolean => this.#check()
+    this.#checks = new Poller(clock, { periodMs: checkMs, idlePeriodMs: idleCheckMs, check })
+    for (const event of ['connection:open', 'connection:close'] as const) {
+      host.addEventListener(event, () => this.#checks?.wake())
+    }
   }
 
   stop(): void {
-    this.#stopChecks?.()
-    this.#stopChecks = null
+    this.#checks?.stop()
+    this.#checks = null
   }
 
   publish(topic: string, data: Uint8Array): void {
@@ -75,7 +82,7 @@ export class Broadcast {
    * a check.
    */
   onConnectionEnd(node: NodeId): void {
-    if (this.#stopChecks !== null && !this.#hasStream(node)) this.#reidentify(node)
+    if (this.#checks !== null && !this.#hasStream(node)) this.#reidentify(node)
   }
 
   #onMessage(topic: string, message: Uint8Array): void {
@@ -86,10 +93,12 @@ export class Broadcast {
     }
   }
 
-  #check(): void {
+  /** Returns whether a stream is missing. */
+  #check(): boolean {
     const nodes = this.#deps.peers.nodes()
     for (const node of this.#missed.keys()) if (!nodes.includes(node)) this.#missed.delete(node)
     for (const node of nodes) this.#checkNode(node)
+    return this.#missed.size > 0
   }
 
   #checkNode(node: NodeId): void {

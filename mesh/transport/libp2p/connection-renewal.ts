@@ -1,8 +1,11 @@
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
+import { Poller } from '../../base/poller.ts'
 
 const checkMs = 1000
+/** A certificate counts as expiring long before it ends. */
+const idleCheckMs = 10_000
 /** The node with the smaller id dials first. The other one dials after this many checks. */
 const fallbackDialAfterChecks = 3
 /** After this many checks without a replacement, invalid connections are closed. */
@@ -34,7 +37,7 @@ export interface ConnectionRenewalDeps<Connection> {
  */
 export class ConnectionRenewal<Connection extends object> {
   readonly #deps: ConnectionRenewalDeps<Connection>
-  #stopChecks: (() => void) | null = null
+  #checks: Poller | null = null
   /** For each node, the number of consecutive checks that found no valid connection. */
   readonly #waited = new Map<NodeId, number>()
   readonly #dialing = new Set<NodeId>()
@@ -45,18 +48,29 @@ export class ConnectionRenewal<Connection extends object> {
   }
 
   start(): void {
-    assert(this.#stopChecks === null, 'start is called only once')
-    this.#stopChecks = this.#deps.clock.every(checkMs, () => this.#check())
+    assert(this.#checks === null, 'start is called only once')
+    this.#checks = new Poller(this.#deps.clock, {
+      periodMs: checkMs,
+      idlePeriodMs: idleCheckMs,
+      check: () => this.#check(),
+    })
+  }
+
+  /** Call it when this node's certificate or its trusted roots have changed. */
+  checkSoon(): void {
+    this.#checks?.wake()
   }
 
   stop(): void {
-    this.#stopChecks?.()
+    this.#checks?.stop()
   }
 
-  #check(): void {
+  /** Returns whether a node waits for a replacement. */
+  #check(): boolean {
     const connections = this.#deps.connections()
     for (const node of this.#waited.keys()) if (!connections.has(node)) this.#waited.delete(node)
     for (const [node, open] of connections) this.#checkNode(node, open)
+    return this.#waited.size > 0
   }
 
   #checkNode(node: NodeId, connections: readonly Connection[]): void {

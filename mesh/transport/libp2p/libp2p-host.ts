@@ -114,7 +114,8 @@ const gossipOptions = (topics: readonly string[]): Parameters<typeof gossipsub>[
   globalSignaturePolicy: 'StrictNoSign',
   msgIdFn: (message) => message.data.subarray(0, messageIdBytes),
   // Peer scoring would penalise members that share an address, for example behind a NAT.
-  scoreParams: { IPColocationFactorWeight: 0, behaviourPenaltyWeight: 0 },
+  // No score is in use, so their decay need not wake the process every second.
+  scoreParams: { IPColocationFactorWeight: 0, behaviourPenaltyWeight: 0, decayInterval: 60_000 },
   maxInboundDataLength: messageIdBytes + maxPublishedBytes,
   maxOutboundBufferSize: 4 * 1024 * 1024,
 })

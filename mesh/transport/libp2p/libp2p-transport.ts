@@ -183,6 +183,7 @@ export class Libp2pTransport implements ClusterTransport {
   useIdentity(identity: NodeIdentity): void {
     assert(identity.peerId === this.#options.identity.peerId, 'the peer id never changes')
     this.#current.identity = identity
+    this.#renewal.checkSoon()
   }
 
   /** Returns the member that listens at `address`, even a duplicate of this node, or null. */

@@ -2,7 +2,7 @@
 //
 // request:   id (u32) | payload
 // response:  id (u32) | status (u8: 0 ok, 1 failed) | payload, or an error code as text
-import type { Clock } from '../../base/clock.ts'
+import { afterRunning, type Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { errorMessage, MeshError, type FaultCode } from '../../base/mesh-error.ts'
@@ -47,7 +47,7 @@ export class RequestClient {
       return Promise.reject(this.#fault('transport/unreachable', reason))
     }
     return new Promise((resolve, reject) => {
-      const cancelTimer = this.#clock.after(timeoutMs, () => {
+      const cancelTimer = afterRunning(this.#clock, timeoutMs, () => {
         this.#pending.delete(id)
         reject(this.#fault('transport/timeout', `no response within ${timeoutMs} ms`))
       })

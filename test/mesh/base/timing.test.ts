@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
-import { sleep, Watchdog, withTimeout } from '#mesh/base/clock.ts'
+import { afterRunning, sleep, Watchdog, withTimeout } from '#mesh/base/clock.ts'
+import { Poller } from '#mesh/base/poller.ts'
+import { MachineClock } from '#test/sim/raft/machine-clock.ts'
 import { LogThrottle, TokenBucket } from '#mesh/base/rate-limit.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
@@ -75,4 +77,35 @@ test('the log throttle passes each key once a minute', () => {
   assert.equal(throttle.shouldLog('a'), false)
   clock.advance(1)
   assert.equal(throttle.shouldLog('a'), true)
+})
+
+test('a timeout does not count a pause of its own process, wherever that falls', () => {
+  for (const pauseAtMs of [0, 1000, 2500]) {
+    const world = new FakeClock()
+    const clock = new MachineClock(world, (callback) => callback())
+    let isExpired = false
+    afterRunning(clock, 3000, () => (isExpired = true))
+    world.advance(pauseAtMs)
+    clock.pause()
+    world.advance(60_000)
+    clock.resume()
+    world.advance(100)
+    assert.equal(isExpired, false, `paused at ${pauseAtMs} ms`)
+    world.advance(1500)
+    assert.equal(isExpired, true)
+  }
+})
+
+test('a poller checks often only while it has work or was woken', () => {
+  const clock = new FakeClock()
+  const checks: number[] = []
+  const check = (): boolean => checks.push(clock.monotonicMs()) < 2
+  const poller = new Poller(clock, { periodMs: 100, idlePeriodMs: 1000, check })
+  clock.advance(1500)
+  poller.wake()
+  clock.advance(500)
+  poller.stop()
+  poller.wake()
+  clock.advance(5000)
+  assert.deepEqual(checks, [100, 200, 1200, 1600])
 })

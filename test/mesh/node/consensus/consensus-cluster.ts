@@ -1,3 +1,4 @@
+import type { Clock } from '#mesh/base/clock.ts'
 import { isId, nodeId, type NodeId, type NodeRole } from '#mesh/base/ids.ts'
 import { silentLog, type Log } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -14,6 +15,7 @@ import {
 } from '#mesh/node/consensus/raft-incarnation.ts'
 import { segmentBytesOf } from '#mesh/node/consensus/snapshotter.ts'
 import { RaftStorage } from '#mesh/storage/raft-storage.ts'
+import type { Transport } from '#mesh/transport/transport.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
@@ -101,6 +103,13 @@ export interface ConsensusClusterOptions {
   readonly maxLogBytes?: number
   /** Additional nodes that the managers connect to. */
   readonly reachable?: readonly string[]
+  /** Replaces what the process of a manager sees, for example to pause it. */
+  readonly wrap?: (name: string, parts: ProcessParts) => ProcessParts
+}
+
+export interface ProcessParts {
+  readonly clock: Clock
+  readonly transport: Transport
 }
 
 /** Runs `Consensus` for several managers in one process, with a fake clock, network and disks. */
@@ -114,10 +123,12 @@ export class ConsensusCluster {
   readonly #log: Log
   readonly snapshotEveryEntries: number
   readonly #maxLogBytes: number
+  readonly #wrap: ConsensusClusterOptions['wrap']
 
   constructor(names: readonly string[], options: ConsensusClusterOptions = {}) {
     this.#random = new SeededRandom(options.seed ?? 1)
     this.#names = [...names, ...(options.reachable ?? [])]
+    this.#wrap = options.wrap
     this.#log = options.log ?? silentLog
     this.snapshotEveryEntries = options.snapshotEvery ?? 10_000
     this.#maxLogBytes = options.maxLogBytes ?? 64 * 1024 * 1024
@@ -178,13 +189,13 @@ export class ConsensusCluster {
     const fatals: Error[] = []
     const host = this.host(name)
     const { raftId } = await loadRaftIncarnation(disk)
+    const parts = { clock: this.clock, transport: host.transport }
     const consensus = new Consensus({
       self,
       raftId,
       policy: testPolicy,
       storage,
-      transport: host.transport,
-      clock: this.clock,
+      ...(this.#wrap?.(name, parts) ?? parts),
       random: this.#random,
       log,
       fatal: (error) => fatals.push(error),
@@ -281,7 +292,7 @@ export class ConsensusCluster {
   }
 
   /** Advances the clock until the promise settles. */
-  async runUntilSettled<T>(promise: Promise<T>, limitMs = 10_000): Promise<T> {
+  async runUntilSettled<T>(promise: Promise<T>, limitMs = 30_000): Promise<T> {
     let isSettled = false
     const markSettled = (): void => {
       isSettled = true

@@ -14,6 +14,7 @@ function setUp(bootId = 1) {
     bootId: bootId,
     readIndex: (context) => contexts.push(context),
     appliedIndex: () => state.applied,
+    mayHaveLeader: () => false,
     stallError: () => null,
     unreachable: () => ['bob'],
   })
@@ -63,7 +64,7 @@ test('retries a lost request with a new context', async () => {
   const barrier = reads.barrier()
   reads.sendIfNeeded()
   clock.advance(250)
-  reads.tick()
+  reads.tick(250)
   assert.equal(contexts.length, 2)
   const [first, second] = contexts
   assert.ok(first && second)
@@ -102,6 +103,6 @@ test('times out without a response, and names the unreachable managers', async (
     (error) => isFault(error, 'raft/no-leader') && String(error.fault['unreachable']) === 'bob',
   )
   clock.advance(4000)
-  reads.tick()
+  reads.tick(4000)
   await rejection
 })

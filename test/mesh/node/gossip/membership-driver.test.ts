@@ -78,9 +78,20 @@ test('one seed is enough to learn all members and their metadata', () => {
 })
 
 test('event loop delay raises the local health score', () => {
-  const { clock, drivers } = cluster(['a'], () => 450)
-  clock.advance(1000)
+  const { clock, drivers, seeds } = cluster(['a', 'b'], () => 450)
+  for (const driver of drivers) driver.join(seeds)
+  clock.advance(1500)
   assert.equal(drivers[0]?.health, 2)
+})
+
+test('the only member has no tick, until it learns of another', () => {
+  let samples = 0
+  const { clock, drivers, seeds } = cluster(['a', 'b'], () => samples++)
+  clock.advance(60_000)
+  assert.equal(samples, 0)
+  drivers[0]?.join(seeds)
+  clock.advance(1000)
+  assert.equal(drivers[1]?.members().length, 2)
 })
 
 test('ignores malformed packets', () => {

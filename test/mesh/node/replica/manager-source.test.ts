@@ -92,6 +92,19 @@ for (const [kind, breakDisk] of Object.entries(faults)) {
     })
   }
 
+  test(`a write that waits for a ${kind} disk succeeds through the catalog in memory`, async () => {
+    const cluster = await startCluster()
+    const name = await cluster.agreedLeader()
+    const { consensus, host } = cluster.manager(name)
+    const source = new ManagerSource(consensus, { ...depsOf(cluster), ...host, self: idOf(name) })
+    const disk = cluster.disks.get(name)
+    assert.ok(disk !== undefined)
+    breakDisk(disk)
+    const written = source.propose({ request: 'r', atMs: 1, changes: [createService('web')] })
+    assert.equal((await cluster.runUntilSettled(written, 10_000)).kind, 'applied')
+    assert.ok(hasService(source.catalog(), 'web'))
+  })
+
   test(`a manager with a ${kind} disk does not count towards the quorum`, async () => {
     const cluster = await startCluster()
     const leader = await cluster.agreedLeader()
