@@ -169,7 +169,7 @@ describe('imports', () => {
 
   test('only one file of the daemon builds deadlines, so that all use the injected clock', () => {
     const builder =
-      /AbortSignal\.timeout\(|(?:\.after|setTimeout)\([^;{}]{0,80}?=>\s*[\w.#]+\.abort\(/
+      /AbortSignal\.timeout\(|(?:\.after|afterRunning|setTimeout)\([^;{}]{0,80}?=>\s*[\w.#]+\.abort\(/
     assert.deepEqual(
       pathsMatching(builder).filter((path) => /^src\/(?!clients\/|ingress\/)/.test(path)),
       ['src/platform/runtime/deadline.ts'],

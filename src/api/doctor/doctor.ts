@@ -1,5 +1,6 @@
 // Handlers for `/mesh/doctor`.
 import * as z from 'zod'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
@@ -74,6 +75,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   ),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
+  pausedMs: figureSchema.optional(),
   failing: z.array(text).max(32).optional(),
   backupProblems: z.array(text).max(16).optional(),
   programProblems: programProblemsSchema.optional(),
@@ -176,6 +178,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
     cleanupError,
     snapshotError,
     failing: failingControllers(),
+    pausedMs: Math.round(context.deps.eventLoopDelayMs()),
   }
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }
@@ -256,7 +259,9 @@ async function examineImages(context: ApiContext): Promise<Examination['images']
 function hasQuorum(context: ApiContext): Promise<boolean> {
   return context
     .linearizableView()
-    .catch(() => context.linearizableView())
+    .catch((error: unknown) =>
+      isFault(error, 'raft/no-leader') ? context.linearizableView() : Promise.reject(error),
+    )
     .then(
       () => true,
       () => false,
@@ -264,7 +269,7 @@ function hasQuorum(context: ApiContext): Promise<boolean> {
 }
 
 function resultOf(result: QueryOutcome<TimedObservation>, isSelf: boolean): NodeResult {
-  if ('error' in result) return { kind: 'silent', error: result.error }
+  if ('error' in result) return { kind: 'silent', ...result }
   const { startedAtMs, endedAtMs, observation } = result.value
   if (isSelf) return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).

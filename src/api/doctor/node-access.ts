@@ -8,10 +8,10 @@ import type { ApiContext } from '../server/api-context.ts'
 const engineTimeoutMs = 8000
 
 /**
- * The limits for reading `sendSlowJson` from another node. An observation takes at most 10 s. An
- * early failure is retried, because a busy node may miss the deadline for the headers.
+ * The limits for reading `sendSlowJson` from another node. An observation takes at most 10 s of the
+ * node's running time, so one that lacks CPU needs longer. An early failure is retried.
  */
-export const slowQueryLimits = { timeoutMs: 15_000, retryWithinMs: 4000 }
+export const slowQueryLimits = { timeoutMs: 30_000, retryWithinMs: 4000 }
 
 /** Returns the parts of this node that `src/node/doctor` reads. */
 export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {

@@ -1,7 +1,7 @@
 import { generateId } from '#mesh/base/ids.ts'
 import { backoffMs, jitterMs, retryWhile } from '#mesh/base/backoff.ts'
-import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { isFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { sleep } from '#mesh/base/clock.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
@@ -22,11 +22,6 @@ import { apiAddress } from './render.ts'
 import { queryFlag, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
 import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-errors.ts'
-
-/**
- * One second longer than the mesh waits for a leader, so that its more specific error comes first.
- */
-const consensusTimeoutMs = 5_000
 
 const maxStreams = 256
 
@@ -66,8 +61,7 @@ export class ApiContext {
    */
   async linearizableView(): Promise<ClusterView> {
     this.requireManager()
-    const timeoutFault: Fault = { code: 'raft/no-leader', unreachable: [] }
-    await this.#awaitConsensus(this.deps.node.barrier(), timeoutFault)
+    await this.#awaitConsensus(this.deps.node.barrier())
     return this.deps.view()
   }
 
@@ -93,7 +87,7 @@ export class ApiContext {
     const { catalog } = this.localView()
     const request = generateId(this.deps.random)
     const proposed = this.deps.node.propose(changes, { request })
-    const result = await this.#awaitConsensus(proposed, { code: 'raft/outcome-unknown', request })
+    const result = await this.#awaitConsensus(proposed)
     if (result.kind === 'refused') throw this.#toApiError(result.refusal, changes)
     this.deps.audit.noteChanges(changes, catalog)
     return result.index
@@ -149,11 +143,10 @@ export class ApiContext {
     }
   }
 
-  async #awaitConsensus<T>(work: Promise<T>, timeoutFault: Fault): Promise<T> {
+  /** It adds no time limit, because only the mesh can tell a slow leader from a lost one. */
+  async #awaitConsensus<T>(work: Promise<T>): Promise<T> {
     try {
-      return await withTimeout(this.deps.clock, consensusTimeoutMs, work, () => {
-        throw new MeshError(timeoutFault)
-      })
+      return await work
     } catch (error) {
       // If the node has since been demoted, report that, unless the write may have been committed.
       if (!isFault(error, 'raft/outcome-unknown')) this.requireManager()

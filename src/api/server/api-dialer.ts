@@ -177,6 +177,8 @@ interface NodeRequest {
   readonly path: NodePath
   readonly signal: AbortSignal
   readonly clock: Clock
+  /** The node is alive. Once it has accepted the connection, only `signal` ends the wait. */
+  readonly isAlive?: boolean
 }
 
 /** Starts a request to another node. The caller ends it, and gives it a deadline. */
@@ -193,15 +195,18 @@ export function requestTo(
  * Sends a request without a body to another node, and resolves when the response headers arrive. The
  * caller must read or destroy the response.
  *
- * @throws Error if the connection fails, or if no headers arrive within 3 s.
+ * @throws Error if the connection fails, or if no headers arrive within 3 s; see `isAlive`.
  */
-export function requestFromNode(
+export async function requestFromNode(
   node: NodeEndpoint,
   options: NodeRequest,
 ): Promise<IncomingMessage> {
-  const { method = 'GET', path, signal, clock } = options
+  const { method = 'GET', path, signal, clock, isAlive } = options
   const outgoing = requestTo(node, path, { method, signal })
-  return withTimeout(clock, responseTimeoutMs, responseTo(outgoing), () => {
+  const response = responseTo(outgoing)
+  return withTimeout(clock, responseTimeoutMs, response, () => {
+    // The kernel accepts a connection however busy the process is.
+    if (isAlive === true && outgoing.socket?.connecting === false) return response
     outgoing.destroy()
     throw new Error(`no response within ${responseTimeoutMs / 1000} s`)
   })

@@ -128,15 +128,16 @@ function knownErrorBody(error: MeshError): ErrorBody | null {
         status: 503,
         code,
         what: 'it is not known whether the change took effect',
-        why: 'the leader was lost before it confirmed the commit',
+        why: error.fault.reason ?? 'the leader was lost before it confirmed the commit',
         hint: 'inspect the object, and repeat the request if the change is missing',
       }
     case 'raft/overloaded':
       return {
         status: 503,
         code,
-        what: 'this manager has too many pending requests, so nothing was written',
-        hint: 'try again in a moment',
+        what: 'the managers are overloaded, so nothing was read or written',
+        why: error.fault.reason ?? 'this manager has too many pending requests',
+        hint: 'try again in a moment; running services are not affected',
       }
     case 'storage/full':
       return {

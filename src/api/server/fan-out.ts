@@ -7,10 +7,10 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
-import { presenceOf, type ClusterView } from '#model/observed.ts'
+import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { withDeadline } from '#platform/runtime/deadline.ts'
+import { DeadlineError, withDeadline } from '#platform/runtime/deadline.ts'
 import {
   readErrorMessage,
   requestFromNode,
@@ -59,10 +59,10 @@ interface RemoteQuery<Report> {
 /** `local` gives this node's own report. */
 type NodeQuery<Report> = RemoteQuery<Report> & { readonly local: () => Report | Promise<Report> }
 
-/** The times are this node's wall clock. An `error` completes a sentence about the node. */
+/** The times are this node's wall clock. An `error` completes a sentence about the node. `isSlow` means that the node is alive, and the time ran out. */
 export type QueryOutcome<Report> =
   | { readonly value: Report; readonly sentAtMs: number; readonly receivedAtMs: number }
-  | { readonly error: string }
+  | { readonly error: string; readonly isSlow?: true }
 
 /** The reports of the nodes that responded, and the other nodes. */
 export interface NodeReports<Report> {
@@ -110,16 +110,21 @@ export class FanOut {
 
   /** Queries one other node, which only a manager may do. */
   async queryRemote<Report>(id: NodeId, query: RemoteQuery<Report>): Promise<QueryOutcome<Report>> {
-    const { node, clock, dialApi } = this.#deps
+    const { node, clock, dialApi, view } = this.#deps
     if (node.role !== 'manager') return { error: 'can be read only through a manager' }
     const { method, path, schema, timeoutMs = 4000, retryWithinMs = -Infinity } = query
     for (let attempt = 1; ; attempt++) {
       const endpoint = dialApi(id)
       const sentAtMs = clock.nowMs()
+      const isAlive = isPresent(presenceOf(view().observed, id))
       const result = await withDeadline(clock, timeoutMs, async (timeout) => {
         const signal = AbortSignal.any([timeout, query.signal ?? timeout])
-        return readReport(await requestFromNode(endpoint, { method, path, signal, clock }), schema)
-      }).catch((error: Error) => ({ error: `cannot be reached: ${error.message}` }))
+        const request = { method, path, signal, clock, isAlive }
+        return readReport(await requestFromNode(endpoint, request), schema)
+      }).catch((error: Error) => ({
+        error: `cannot be reached: ${error.message}`,
+        ...(isAlive && error instanceof DeadlineError && { isSlow: true as const }),
+      }))
       const receivedAtMs = clock.nowMs()
       if ('value' in result) return { ...result, sentAtMs, receivedAtMs }
       if (attempt === 2 || receivedAtMs - sentAtMs > retryWithinMs) return result

@@ -4,7 +4,7 @@ import type { RedactedObject } from '#model/diagnosis/redaction.ts'
 import type { HttpClient } from './http-client.ts'
 
 /** Longer than the daemon waits for a quorum and for other nodes. */
-const timeoutMs = 45_000
+const timeoutMs = 120_000
 
 /** The calls of `meshctl doctor` and `meshctl debug bundle`. They reject with `ClientError`. */
 export class DoctorClient {

@@ -10,6 +10,8 @@ import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
 
 /** Longer than the API waits for a leader, so that its more specific error comes first. */
 const idleTimeoutMs = 30_000
+/** Longer than an overloaded manager waits for a read and then for a commit, so that it gives the cause. */
+const writeTimeoutMs = 120_000
 const maxResponseBytes = 256 * 1024 * 1024
 
 /** One API request. `path` has no version prefix, and `body` is sent as JSON. */
@@ -158,7 +160,8 @@ export class HttpClient implements Disposable {
   }
 
   #send(endpoint: DaemonEndpoint, call: ApiCall): Promise<{ status: number; text: string }> {
-    const { timeoutMs = idleTimeoutMs } = call
+    const isRead = call.method === 'GET'
+    const { timeoutMs = isRead ? idleTimeoutMs : writeTimeoutMs } = call
     const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>()
     const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
     const body = call.file ?? (call.body === undefined ? undefined : JSON.stringify(call.body))
@@ -171,7 +174,7 @@ export class HttpClient implements Disposable {
       readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
     })
     req.on('error', fail)
-    req.on('timeout', () => req.destroy(timeoutError(timeoutMs)))
+    req.on('timeout', () => req.destroy(timeoutError(timeoutMs, isRead)))
     if (call.upload === undefined) {
       req.end(body)
       return promise
@@ -186,7 +189,10 @@ export class HttpClient implements Disposable {
   }
 }
 
-const timeoutError = (ms: number): Error => new Error(`no response within ${ms / 1000} s`)
+const timeoutError = (ms: number, isRead = true): Error =>
+  new Error(
+    `no response within ${ms / 1000} s${isRead ? '' : '; the request may still take effect'}`,
+  )
 
 async function* chunksOf(
   res: IncomingMessage,

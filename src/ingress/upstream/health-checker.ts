@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
 import { connect, isIP } from 'node:net'
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -72,7 +72,7 @@ export class HealthChecker {
     let cancelTimer: (() => void) | null = null
     const run = async (): Promise<void> => {
       abort = new AbortController()
-      cancelTimer = clock.after(timeoutMs, () => abort.abort())
+      cancelTimer = afterRunning(clock, timeoutMs, () => abort.abort())
       const failure = await probe(target, abort.signal).catch((error: unknown) =>
         abort.signal.aborted
           ? `no response within ${timeoutMs} ms`

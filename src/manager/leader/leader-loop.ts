@@ -1,13 +1,14 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import { isInFuture, sleep } from '#mesh/base/clock.ts'
+import { afterRunning, isInFuture, sleep } from '#mesh/base/clock.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { withFencing } from '../orchestrator/change-set.ts'
-import { initialLeaderState, type LeaderState } from '../orchestrator/lost-nodes.ts'
+import { initialLeaderState, postponeTimers, type LeaderState } from '../orchestrator/lost-nodes.ts'
 import { Reconciler, type ReconcileResult } from '../orchestrator/reconcile.ts'
 import type { Explanation } from '../scheduler/explain.ts'
+import { PauseMeter } from './pause-meter.ts'
 import { whileLeader } from './while-leader.ts'
 import type { LeaderController, LeaderTerm, WhileLeaderDeps } from './while-leader.ts'
 
@@ -31,6 +32,10 @@ const maxBackoffMs = 2_000
  * periodic full pass relies on that too.
  */
 const resyncMs = 60_000
+/** A commit that takes longer, or a pass that is later, shows that this leader was held up. */
+const maxDelayMs = 2_000
+/** The time for reading what the nodes have sent meanwhile. */
+const catchUpMs = 1_000
 
 /** Runs the orchestrator and the scheduler whenever this node leads. */
 export const manageTasks = (deps: LeaderDeps): LeaderController<LeaderLoop> =>
@@ -48,10 +53,16 @@ export class LeaderLoop {
   #refusals = 0
   #lastPassAtMs = 0
   #cancelRequeue = (): void => {}
+  /** The monotonic time of the next deadline, such as that of an update. */
+  #dueAtMs = Infinity
+  readonly #pauses: PauseMeter
+  /** The time that slow commits have taken since the last pass. */
+  #blockedMs = 0
 
   constructor(term: LeaderTerm, deps: LeaderDeps) {
     this.#term = term
     this.#deps = deps
+    this.#pauses = term.scope.use(new PauseMeter(deps.clock))
     term.scope.defer(deps.watchView(() => void term.controller.run()))
     term.scope.defer(() => this.#cancelRequeue())
     deps.log.info({ term: term.view.term }, 'this node is the leader')
@@ -65,10 +76,14 @@ export class LeaderLoop {
   /** Reconciles and commits once, pauses, and arranges the next pass if one is needed without an event. */
   async pass(signal: AbortSignal): Promise<void> {
     const { view, clock } = this.#deps
-    const current = view()
     this.#cancelRequeue()
+    if (clock.monotonicMs() > this.#dueAtMs + maxDelayMs) await this.#catchUp()
+    this.#dueAtMs = Infinity
+    if (signal.aborted) return
+    const current = view()
     if (current.catalog.index < this.#writtenIndex) return
     const { changes, hasMoreWork, requeueAtMs } = this.#reconcile(current)
+    this.#dueAtMs = clock.monotonicMs() + Math.max(0, (requeueAtMs ?? Infinity) - clock.nowMs())
     const isRefused = changes.length > 0 && !(await this.#commit(changes, current.catalog))
     this.#refusals = isRefused ? this.#refusals + 1 : 0
     // Without a refusal, the back-off is `passPeriodMs`. A pause of 0 still lets Raft run.
@@ -80,10 +95,18 @@ export class LeaderLoop {
     else if (dueInMs < Infinity && !signal.aborted) this.#cancelRequeue = clock.after(dueInMs, run)
   }
 
+  /** A deadline has passed while this process did not run, so what meets it may still be unread. */
+  #catchUp(): Promise<void> {
+    return new Promise((resolve) => afterRunning(this.#deps.clock, catchUpMs, resolve))
+  }
+
   #reconcile(view: ClusterView): ReconcileResult {
     const { clock, random, log, createReconciler } = this.#deps
     const nowMs = clock.nowMs()
     this.#followClock(nowMs)
+    const lostMs = Math.max(this.#pauses.take(), this.#blockedMs)
+    this.#blockedMs = 0
+    if (lostMs > 0) this.#state = postponeTimers(this.#state, lostMs, nowMs)
     const reconciler = this.#reconciler ?? createReconciler?.() ?? new Reconciler()
     // A reconciler that throws may have lost track of what has changed, so it is not used again.
     this.#reconciler = null
@@ -93,14 +116,20 @@ export class LeaderLoop {
       if (!this.#state.evicted.has(node)) log.warn({ node }, 'node lost; rescheduling its tasks')
     }
     this.#state = result.state
+    const { absentSinceMs, unhealthySinceMs, evicted } = result.state
+    const failing = [...absentSinceMs.keys(), ...unhealthySinceMs.keys()]
+    this.#pauses.setMeasuring(failing.some((node) => !evicted.has(node)))
     return result
   }
 
   /** Proposes the changes with their fence. Returns false if a concurrent write has won. */
   async #commit(changes: readonly Change[], catalog: CatalogReader): Promise<boolean> {
-    const { node, log } = this.#deps
+    const { node, log, clock } = this.#deps
     const fenced = withFencing(changes, catalog, this.#term.view)
-    const result = await node.propose(fenced, { isEssential: true })
+    const lateAtMs = clock.monotonicMs() + maxDelayMs
+    const result = await node.propose(fenced, { isEssential: true }).finally(() => {
+      this.#blockedMs += Math.max(0, clock.monotonicMs() - lateAtMs)
+    })
     if (result.kind === 'refused') {
       log.debug({ refusal: result.refusal.code }, 'reconciliation conflicted with another write')
       return false

@@ -240,6 +240,26 @@ export interface LeaderState {
   readonly leadsSinceMs?: number
 }
 
+/**
+ * Returns the state without `lostMs` of waiting. In that time the leader did not run, or waited for a
+ * commit, so it would not have seen a node return.
+ */
+export function postponeTimers(state: LeaderState, lostMs: number, nowMs: number): LeaderState {
+  const postpone = (timers: ReadonlyMap<NodeId, number>): ReadonlyMap<NodeId, number> =>
+    new Map(
+      [...timers].map(([node, sinceMs]) => [
+        node,
+        state.evicted.has(node) ? sinceMs : Math.min(nowMs, sinceMs + lostMs),
+      ]),
+    )
+  return {
+    ...state,
+    absentSinceMs: postpone(state.absentSinceMs),
+    silentSinceMs: postpone(state.silentSinceMs),
+    unhealthySinceMs: postpone(state.unhealthySinceMs),
+  }
+}
+
 /** The state with which a leader starts its term. */
 export const initialLeaderState: LeaderState = {
   absentSinceMs: new Map(),

@@ -147,6 +147,8 @@ export interface IngressPrivileges {
 
 /** Everything that one node observes. */
 export interface NodeObservation {
+  /** The longest time in the last minute for which the daemon did not run. Absent before 0.7. */
+  readonly pausedMs?: number | undefined
   readonly version: string
   /** Null with the `process` runtime. */
   readonly engine: {
@@ -211,8 +213,8 @@ export type NodeResult =
       /** How far its wall clock is ahead of the coordinator's, give or take `uncertaintyMs`. */
       readonly clock: { readonly aheadMs: number; readonly uncertaintyMs: number }
     }
-  /** `error` completes a sentence about the node. */
-  | { readonly kind: 'silent'; readonly error: string }
+  /** `error` completes a sentence about the node. A slow node is alive, but took too long. */
+  | { readonly kind: 'silent'; readonly error: string; readonly isSlow?: true }
   /** The coordinator is a worker, which may not call other nodes. */
   | { readonly kind: 'skipped' }
 

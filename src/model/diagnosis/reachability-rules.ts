@@ -38,6 +38,10 @@ const uses: Readonly<Record<ClusterPortKind, string>> = {
 }
 
 const readLog = 'read `journalctl -u meshd` there'
+const reduceLoad =
+  'check the CPU load, the free memory and the disk of the machine; its tasks keep running'
+/** A daemon that stops for this long may miss all pings of a probe. */
+const minPauseMs = 2000
 
 /** Reports the cluster ports that are blocked, and the paths that lose large packets. */
 export const clusterPortsCheck: DoctorCheck = {
@@ -83,6 +87,17 @@ export function judgeReachability(examination: Examination): Reachability {
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
   const unbound = new Map(observed.map((node) => [node.id, unboundPortsOf(node, observed)]))
+  const slow = new Set(
+    examination.nodes.flatMap(({ id, result }) =>
+      result.kind === 'silent' && result.isSlow ? [id] : [],
+    ),
+  )
+  const paused = pausedNodesOf(observed)
+  for (const { name: node, observation } of paused.values()) {
+    const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
+    const Problem = `the machine is overloaded: meshd did not run for ${seconds} s, and missed pings`
+    problems.push({ node, Severity: 'warning', Problem, Remedy: reduceLoad })
+  }
   const failed: FailedProbe[] = []
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
   for (const { id, name: from, observation } of observed) {
@@ -94,6 +109,7 @@ export function judgeReachability(examination: Examination): Reachability {
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
       if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
+      if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
       failed.push({ from, to: names.get(node) ?? node, kind, port, error: error ?? '' })
     }
   }
@@ -151,6 +167,18 @@ function describeUnbound(
   ]
 }
 
+/** Returns the nodes whose own pause explains an unanswered ping, which is then no sign of a firewall. */
+function pausedNodesOf(observed: readonly ObservedNode[]): Map<string, ObservedNode> {
+  const hasMissedPing = (id: string): boolean =>
+    observed.some(({ observation: { peers } }) =>
+      peers.some(({ node, kind, error }) => node === id && kind === 'gossip-udp' && error !== null),
+    )
+  const paused = observed.filter(
+    ({ id, observation: { pausedMs = 0 } }) => pausedMs >= minPauseMs && hasMissedPing(id),
+  )
+  return new Map(paused.map((node) => [node.id, node]))
+}
+
 type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
 
 const outageOf = (Problem: string, Remedy: string): Explanation => {
@@ -193,6 +221,11 @@ function explainUnchecked(
     ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )
   if (result.kind !== 'silent' || isControlBlocked) return null
+  if (result.isSlow) {
+    const Problem =
+      'not checked, because the machine is overloaded: meshd runs, but did not answer in time'
+    return { Severity: 'error', Problem, Remedy: reduceLoad }
+  }
   return {
     Severity: 'error',
     Problem: `not checked, because it ${result.error}`,

@@ -1,4 +1,4 @@
-import { Watchdog } from '#mesh/base/clock.ts'
+import { afterRunning } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshError } from '#mesh/base/mesh-error.ts'
 import { reserveBytes } from '#mesh/node/consensus/disk-quota.ts'
@@ -24,7 +24,7 @@ export interface DiskMonitorDeps extends DriverDeps {
 
 const checkPeriodMs = 1000
 const checksPerProbe = 5
-/** A busy disk can take seconds for a sync. */
+/** A busy disk can take seconds for a sync. Time in which the daemon gets no CPU does not count. */
 const hangTimeoutMs = 10_000
 /** Above the limit at which a disk counts as full, so that the state does not flap. */
 const recoveredBytes = 1.25 * reserveBytes
@@ -33,7 +33,7 @@ const minBytesForRefill = 2 * reserveBytes
 /** Reports and logs whether the disk of the data directory is full, hangs or rejects writes. */
 export class DiskMonitor implements AsyncDisposable {
   readonly #deps: DiskMonitorDeps
-  readonly #watchdog: Watchdog
+  readonly #stopChecks: () => void
   #check: Promise<void> | null = null
   #checks = 0
   #measured: DiskFault['kind'] | null = null
@@ -42,8 +42,7 @@ export class DiskMonitor implements AsyncDisposable {
 
   constructor(deps: DiskMonitorDeps) {
     this.#deps = deps
-    this.#watchdog = new Watchdog(deps.clock, checkPeriodMs, (silentMs) => {
-      if (silentMs >= hangTimeoutMs) this.#measured = 'hanging'
+    this.#stopChecks = deps.clock.every(checkPeriodMs, () => {
       this.#report()
       this.#startCheck()
     })
@@ -53,15 +52,20 @@ export class DiskMonitor implements AsyncDisposable {
   /** Waits for a write in progress. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isStopped = true
-    this.#watchdog[Symbol.dispose]()
+    this.#stopChecks()
     await this.#check
   }
 
   #startCheck(): void {
-    this.#check ??= this.#measure().then((kind) => {
+    if (this.#check !== null) return
+    const cancelTimeout = afterRunning(this.#deps.clock, hangTimeoutMs, () => {
+      this.#measured = 'hanging'
+      this.#report()
+    })
+    this.#check = this.#measure().then((kind) => {
+      cancelTimeout()
       this.#check = null
       this.#measured = kind
-      this.#watchdog.feed()
       this.#report()
     })
   }

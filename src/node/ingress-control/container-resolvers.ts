@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram'
 import { isIP, isIPv6 } from 'node:net'
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ResolverQuery } from '#wire/ingress-message.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -37,7 +37,7 @@ export class ContainerResolvers {
     const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4').unref()
     socket.on('error', () => resolve(null))
     socket.on('message', (response) => resolve(response.toString('base64')))
-    const cancelTimeout = this.#clock.after(timeoutMs, () => resolve(null))
+    const cancelTimeout = afterRunning(this.#clock, timeoutMs, () => resolve(null))
     this.#inFlight += 1
     try {
       inNetworkNamespace(pid, () => socket.bindSync())

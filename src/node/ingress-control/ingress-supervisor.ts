@@ -11,6 +11,7 @@ import type { EdgeCredentials } from '#model/edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
 import { LogTail } from '#platform/runtime/log/log-tail.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
@@ -415,8 +416,8 @@ export class IngressSupervisor {
       child.kill()
       throw error
     }
-    const deadlineMs = clock.monotonicMs() + startTimeoutMs
-    while (clock.monotonicMs() < deadlineMs && child.exitStatus === null) {
+    using limit = deadline(clock, startTimeoutMs)
+    while (!limit.isExpired && child.exitStatus === null) {
       const link = await this.#connect()
       if (link !== null) return this.#attach(link)
       await sleep(clock, connectRetryMs)

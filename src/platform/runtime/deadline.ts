@@ -1,5 +1,5 @@
 // Time limits as abort signals, on the injected clock.
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 
 /** The default reason of a deadline that has expired. */
 export class DeadlineError extends Error {}
@@ -13,7 +13,8 @@ export interface Deadline extends Disposable {
 }
 
 /**
- * Starts a time limit. Declare it with `using`, because its timer keeps the process alive.
+ * Starts a time limit. Declare it with `using`, because its timer keeps the process alive. A pause of
+ * this process extends it; see `afterRunning`.
  *
  * @param reason - Returns the reason of the signal at the limit. Default: a `DeadlineError`.
  */
@@ -29,7 +30,7 @@ export function deadline(
     get isExpired() {
       return expiry.signal.aborted
     },
-    [Symbol.dispose]: clock.after(timeoutMs, () => expiry.abort(reason())),
+    [Symbol.dispose]: afterRunning(clock, timeoutMs, () => expiry.abort(reason())),
   }
 }
 

@@ -1,39 +1,43 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { onTimerDelay } from './system-clock.ts'
 
-/**
- * Equal to the Raft tick, so that both timers fire together and an idle process wakes only once.
- */
-const tickMs = 100
-/** One minute of history: `sample` is called once a second. */
-const maxSamples = 60
+const historySeconds = 60
 
 /** Measures how late the event loop runs its timers. Dispose it to stop the measurement. */
 export interface EventLoopDelay extends Disposable {
   /** Returns the largest delay since the previous call, in milliseconds. */
   sample(): number
-  /** Returns the largest delay of the last 60 samples and of the time since the last one. */
+  /** Returns the largest delay of the last minute. */
   recentMs(): number
 }
 
-/** Starts measuring the delay of this thread's event loop with a 100 ms timer. */
-export function watchEventLoopDelay(clock: Clock): EventLoopDelay {
-  const samples: number[] = []
+/**
+ * Starts measuring the delay of this thread's event loop. It observes the timers that run anyway, so
+ * it never wakes an idle process. A manager with work has one every 100 ms.
+ */
+export function watchEventLoopDelay(clock: Clock, subscribe = onTimerDelay): EventLoopDelay {
+  /** The largest delay of each second, in a ring. */
+  const history = Array.from({ length: historySeconds }, () => ({ second: 0, delayMs: 0 }))
+  const currentSecond = (): number => Math.floor(clock.monotonicMs() / 1000)
   let maxDelayMs = 0
-  let lastTickMs = clock.monotonicMs()
-  const stop = clock.every(tickMs, () => {
-    const nowMs = clock.monotonicMs()
-    maxDelayMs = Math.max(maxDelayMs, nowMs - lastTickMs - tickMs)
-    lastTickMs = nowMs
+  const stop = subscribe((delayMs) => {
+    maxDelayMs = Math.max(maxDelayMs, delayMs)
+    const second = currentSecond()
+    const slot = history[second % historySeconds]
+    if (slot === undefined) return
+    slot.delayMs = slot.second === second ? Math.max(slot.delayMs, delayMs) : delayMs
+    slot.second = second
   })
   return {
     sample() {
       const delayMs = maxDelayMs
       maxDelayMs = 0
-      samples.push(delayMs)
-      if (samples.length > maxSamples) samples.shift()
       return delayMs
     },
-    recentMs: () => Math.max(maxDelayMs, ...samples),
+    recentMs() {
+      const oldest = currentSecond() - historySeconds
+      return Math.max(...history.map(({ second, delayMs }) => (second > oldest ? delayMs : 0)))
+    },
     [Symbol.dispose]: stop,
   }
 }

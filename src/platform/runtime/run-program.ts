@@ -3,11 +3,13 @@
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { once } from 'node:events'
 import { Readable, type Writable } from 'node:stream'
+import { afterRunning } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { JobProtections, ProgramJob } from '../kernel/sandbox/program-job.ts'
 import { syscallArchitectures } from '../kernel/sandbox/raw-syscall.ts'
 import { entryScripts } from './paths.ts'
+import { systemClock } from './system-clock.ts'
 
 /** How to run a program. */
 export interface ProgramOptions {
@@ -171,7 +173,8 @@ async function awaitExit(
   const abort = (): void => stop('aborted')
   signal?.addEventListener('abort', abort)
   scope.defer(() => signal?.removeEventListener('abort', abort))
-  if (timeoutMs !== undefined) scope.use(setTimeout(() => stop('timeout'), timeoutMs))
+  if (timeoutMs !== undefined)
+    scope.defer(afterRunning(systemClock, timeoutMs, () => stop('timeout')))
 
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => {

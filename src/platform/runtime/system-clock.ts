@@ -24,13 +24,32 @@ export const systemClock: Clock = {
   },
 }
 
+const delayListeners = new Set<(delayMs: number) => void>()
+
+/** Reports how late each timer of `systemClock` runs. Returns a function that unsubscribes. */
+export function onTimerDelay(listener: (delayMs: number) => void): () => void {
+  delayListeners.add(listener)
+  return () => void delayListeners.delete(listener)
+}
+
+/** Only a process that measures the delay pays for it. */
+function measured(delayMs: number, action: () => void): () => void {
+  if (delayListeners.size === 0) return action
+  const dueMs = performance.now() + Math.max(0, delayMs)
+  return () => {
+    const lateMs = Math.max(0, performance.now() - dueMs)
+    for (const listener of delayListeners) listener(lateMs)
+    action()
+  }
+}
+
 function after(delayMs: number, action: () => void): () => void {
   let timer: NodeJS.Timeout
   const wait = (leftMs: number): void => {
     timer =
       leftMs > maxTimeoutMs
         ? setTimeout(() => wait(leftMs - maxTimeoutMs), maxTimeoutMs)
-        : setTimeout(action, Math.max(0, leftMs))
+        : setTimeout(measured(leftMs, action), Math.max(0, leftMs))
   }
   wait(delayMs)
   return () => clearTimeout(timer)

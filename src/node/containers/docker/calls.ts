@@ -7,11 +7,16 @@ import { engineFault, isEngineFault } from '../engine-fault.ts'
 
 /** Timeout of a request that does not wait for a container. */
 const callTimeoutMs = 15_000
+/** Short, because it bounds the time to detect a hung engine. */
+const healthTimeoutMs = 5_000
+/** Ends, with the first timeout, before the 30 s after which the tasks of the node are replaced. */
+const slowHealthTimeoutMs = 20_000
 const maxJsonLineLength = 1024 * 1024
 
 /** Gives each Docker API call a timeout, and converts dockerode's errors to `EngineFault`s. */
 export class DockerCalls {
   readonly #clock: Clock
+  #isSlow = false
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -30,6 +35,21 @@ export class DockerCalls {
       engineFault('engine/unreachable', `no response within ${timeoutMs / 1000} s`),
     )
     return await this.runUntil(limit.signal, action)
+  }
+
+  /**
+   * Runs a health check. After one that was slow the next gets more time, so that an engine on an
+   * overloaded machine is not taken for a hung one.
+   *
+   * @throws As `run`.
+   */
+  async checkHealth<T>(action: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const startedMs = this.#clock.monotonicMs()
+    try {
+      return await this.run(action, this.#isSlow ? slowHealthTimeoutMs : healthTimeoutMs)
+    } finally {
+      this.#isSlow = this.#clock.monotonicMs() - startedMs >= healthTimeoutMs / 2
+    }
   }
 
   /** Runs a call without a timeout. Rejects with the reason of `signal` if that aborts first. */

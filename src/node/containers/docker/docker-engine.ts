@@ -85,8 +85,6 @@ const stopMarginMs = 15_000
 const mountTimeoutMs = 600_000
 /** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
 const lastLineTimeoutMs = 3_000
-/** Short, because `describe` and `ping` are the health check: this bounds the time to detect a hung engine. */
-const describeTimeoutMs = 5_000
 /** More than one line is read, because Docker may interleave stdout and stderr out of order. */
 const lastLinesQuery: LogQuery = {
   stdout: true,
@@ -207,11 +205,11 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async describe(): Promise<EngineDescription> {
-    const info = await this.#calls.run(async (signal) => {
+    const info = await this.#calls.checkHealth(async (signal) => {
       const response = (await this.#client.info()) as EngineInfo
       await this.#requireAccepting(signal)
       return response
-    }, describeTimeoutMs)
+    })
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
@@ -231,7 +229,7 @@ export class DockerEngine implements ContainerEngine {
 
   /** For `GET /info`, the engine starts `runc` and `docker-init`. This request starts nothing. */
   async ping(): Promise<void> {
-    await this.#calls.run((signal) => this.#requireAccepting(signal), describeTimeoutMs)
+    await this.#calls.checkHealth((signal) => this.#requireAccepting(signal))
     for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
   }
 

@@ -1,5 +1,5 @@
 import type Docker from 'dockerode'
-import { type Clock, Watchdog } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock, Watchdog } from '#mesh/base/clock.ts'
 import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
@@ -224,7 +224,7 @@ export class DockerImages {
       if (silentMs >= progressMs) timeOut(stalled)
       else if (silentMs > 0) onProgress(`${summary.text}: ${stalled}`)
     })
-    const cancelResponseTimer = this.#clock.after(responseMs, () =>
+    const cancelResponseTimer = afterRunning(this.#clock, responseMs, () =>
       timeOut(`no response from the registry within ${responseMs / 1000} s`),
     )
     const cancelTransferTimer = this.#clock.after(transferTimeoutMs, () =>

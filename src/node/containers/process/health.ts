@@ -1,5 +1,5 @@
 import { execFile, type ChildProcess } from 'node:child_process'
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { Healthcheck } from '#model/container-spec.ts'
 import { type ContainerState, lastLineOf } from '../container-engine.ts'
 
@@ -87,7 +87,9 @@ export class ProcessHealth {
       this.#schedule()
     })
     // The `timeout` option of execFile takes only whole milliseconds below 2^31.
-    this.#cancel = clock.after((check.Timeout || defaultIntervalNs) / nsPerMs, () => this.#kill())
+    this.#cancel = afterRunning(clock, (check.Timeout || defaultIntervalNs) / nsPerMs, () =>
+      this.#kill(),
+    )
   }
 
   /** Also closes the pipes, which a child of the check may still hold open. */

@@ -73,15 +73,18 @@ export class TaskNetworks implements TaskOverlays {
 
   async prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult> {
     const { clock } = this.#deps
-    let deadlineMs = clock.monotonicMs() + prepareTimeoutMs
+    // It adds up the delays and not the time, so that a pause of the daemon fails no task.
+    let waitedMs = 0
     for (let attempt = 0; ; attempt++) {
       const result = await this.#tryPrepare(task)
       if ('overlays' in result) return result
-      if (result.isEngineDown === true) deadlineMs = clock.monotonicMs() + prepareTimeoutMs
-      if (!result.isTransient || signal.aborted || clock.monotonicMs() >= deadlineMs) {
+      if (result.isEngineDown === true) waitedMs = 0
+      if (!result.isTransient || signal.aborted || waitedMs >= prepareTimeoutMs) {
         return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
       }
-      await sleep(clock, backoffMs(attempt, initialRetryMs, maxRetryMs), signal)
+      const delayMs = backoffMs(attempt, initialRetryMs, maxRetryMs)
+      await sleep(clock, delayMs, signal)
+      waitedMs += delayMs
     }
   }
 

@@ -3,9 +3,11 @@ import { once } from 'node:events'
 import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
+import * as z from 'zod'
 import type { NodePath } from '#api/server/api-dialer.ts'
 import { FanOut } from '#api/server/fan-out.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 test('a call gives the status and the message of a node, and 503 if the node does not respond', async () => {
@@ -43,4 +45,29 @@ test('a call gives the status and the message of a node, and 503 if the node doe
   await once(server, 'request')
   clock.advance(1000)
   assert.equal((await silent).status, 503)
+})
+
+test('a query waits its whole time for a node that is alive, and 3 s for one that is down', async () => {
+  await using server = createServer()
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const target = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const dial = () => ({ target, agent: new Agent() })
+  const clock = new FakeClock()
+  const cluster = new FakeCluster()
+  const id = cluster.addNode('n2')
+  const deps = { node: new FakeMesh(clock), view: () => cluster.view, clock }
+  const fanOut = new FanOut({ ...deps, dialApi: dial, dialStream: dial })
+  const outcomes: unknown[] = []
+  for (const state of ['alive', 'dead'] as const) {
+    cluster.setMember('n2', state)
+    const query = { path: '/mesh/doctor/self', schema: z.unknown(), timeoutMs: 30_000 } as const
+    const outcome = fanOut.queryRemote(id, query)
+    await once(server, 'request')
+    await clock.run(30_000)
+    outcomes.push(await outcome)
+  }
+  assert.deepEqual(outcomes, [
+    { error: 'cannot be reached: no response within 30 s', isSlow: true },
+    { error: 'cannot be reached: no response within 3 s' },
+  ])
 })

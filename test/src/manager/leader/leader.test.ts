@@ -8,6 +8,7 @@ import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
 import type { LeaderView } from '#mesh/node/mesh-node.ts'
 import { manageTasks } from '#manager/leader/leader-loop.ts'
 import { Reconciler } from '#manager/orchestrator/reconcile.ts'
+import { MachineClock } from '#test/sim/raft/machine-clock.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
@@ -18,6 +19,8 @@ let nextSeed = 1
 class FakeManager {
   readonly cluster: FakeCluster
   readonly clock: FakeClock
+  /** The clock of the leader's process, which a test can pause. */
+  readonly process: MachineClock
   readonly writtenAtMs: number[] = []
   readonly errors: unknown[] = []
   createReconciler = (): Reconciler => new Reconciler()
@@ -42,6 +45,7 @@ class FakeManager {
   constructor(cluster = new FakeCluster(), clock = new FakeClock()) {
     this.cluster = cluster
     this.clock = clock
+    this.process = new MachineClock(clock, (callback) => callback())
     this.#localCatalog = cluster.catalog
     this.leader = manageTasks({
       node: {
@@ -58,7 +62,7 @@ class FakeManager {
         this.#onViewChange = listener
         return () => (this.#onViewChange = () => {})
       },
-      clock: this.clock,
+      clock: this.process,
       random: new SeededRandom(nextSeed++),
       log: { ...silentLog, error: ({ err }) => void this.errors.push(err) },
       createReconciler: () => this.createReconciler(),
@@ -202,6 +206,26 @@ test('runs a pass when a deadline is due, without a change of the view', async (
   assert.ok(mesh.cluster.runnable.every((task) => task.node === idOf('n1')))
   await mesh.clock.run(300)
   assert.equal(mesh.cluster.runnable.filter((task) => task.node === null).length, 2)
+})
+
+test('counts neither its own pause nor a slow commit against an absent node', async () => {
+  for (const cause of ['pause', 'commit']) {
+    const mesh = meshWithService()
+    const isKept = () => mesh.cluster.runnable.every((task) => task.node === idOf('n1'))
+    mesh.elect(1)
+    await mesh.clock.run(1000)
+    if (cause === 'commit') mesh.writeDelayMs = 20_000
+    mesh.change(() => mesh.cluster.setMember('n1', 'dead'))
+    await mesh.clock.run(500)
+    mesh.writeDelayMs = 1
+    if (cause === 'pause') mesh.process.pause()
+    await mesh.clock.run(20_000)
+    mesh.process.resume()
+    await mesh.clock.run(10_000)
+    assert.ok(isKept(), cause)
+    await mesh.clock.run(5000)
+    assert.ok(!isKept(), cause)
+  }
 })
 
 test('retries after a version conflict, without duplicates or a new barrier', async () => {

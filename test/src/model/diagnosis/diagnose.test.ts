@@ -509,3 +509,19 @@ test('a worker skips the checks that need a manager', () => {
     'raft volumes images jobs traffic backups notifications',
   )
 })
+
+test('an overloaded node is named as such, and no firewall or clock is blamed', () => {
+  const isBlocked: Faults['isBlocked'] = (_from, to, kind) => to === 'n2' && kind === 'gossip-udp'
+  const error = 'cannot be reached: no response within 30 s'
+  for (const faults of [
+    { observations: { n2: { pausedMs: 4500 } }, isBlocked },
+    { results: { n2: { kind: 'silent', error, isSlow: true } } },
+  ] satisfies Faults[]) {
+    const findings = reportOf(faults).Findings
+    assert.deepEqual(
+      findings.map(({ Nodes }) => Nodes),
+      [['n2']],
+    )
+    assert.match(findings[0]?.Remedy ?? '', /^check the CPU load/)
+  }
+})

@@ -1,26 +1,31 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Clock } from '#mesh/base/clock.ts'
+import { sleep } from '#mesh/base/clock.ts'
 import { watchEventLoopDelay } from '#platform/runtime/event-loop-delay.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
-test('samples the largest delay once and keeps it in the recent maximum', () => {
-  let nowMs = 0
-  const ticks: (() => void)[] = []
-  const clock: Clock = {
-    nowMs: () => nowMs,
-    monotonicMs: () => nowMs,
-    after: () => () => {},
-    every: (_, action) => {
-      ticks.push(action)
-      return () => {}
-    },
-  }
-  const delay = watchEventLoopDelay(clock)
-  for (const atMs of [100, 280, 380]) {
-    nowMs = atMs
-    for (const tick of ticks) tick()
-  }
+test('samples the largest delay once and keeps it in the recent maximum for a minute', () => {
+  const clock = new FakeClock()
+  let report = (_delayMs: number): void => {}
+  using delay = watchEventLoopDelay(clock, (listener) => {
+    report = listener
+    return () => {}
+  })
+  for (const delayMs of [1, 80, 2]) report(delayMs)
   assert.equal(delay.sample(), 80)
   assert.equal(delay.sample(), 0)
+  clock.advance(59_000)
+  report(3)
   assert.equal(delay.recentMs(), 80)
+  clock.advance(1000)
+  assert.equal(delay.recentMs(), 3)
+})
+
+test('sees a blocked event loop through any timer of the system clock', async () => {
+  using delay = watchEventLoopDelay(systemClock)
+  const slept = sleep(systemClock, 10)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60)
+  await slept
+  assert.ok(delay.sample() >= 40)
 })

@@ -2,9 +2,10 @@ import assert from 'node:assert/strict'
 import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
 import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
-import { readJsonLines, toEngineFault } from '#node/containers/docker/calls.ts'
+import { DockerCalls, readJsonLines, toEngineFault } from '#node/containers/docker/calls.ts'
 import { failed, rejected } from '#node/task/task-result.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const byteByByte = (text: string): Readable =>
   Readable.from([...Buffer.from(text)].map((byte) => Buffer.from([byte])))
@@ -44,4 +45,20 @@ test('the hint for missing iptables chains is the whole remedy, also in the stat
     assert.match(problem, /^the engine's iptables chains are missing.*: driver failed/)
     assert.equal(remedy, 'restart the engine')
   }
+})
+
+test('an engine that misses a health check gets more time until it is fast again', async () => {
+  const clock = new FakeClock()
+  const calls = new DockerCalls(clock)
+  const outcomes: boolean[] = []
+  for (const tookMs of [12_000, 12_000, 12_000, 10, 12_000, 60_000]) {
+    const respond = () => new Promise<void>((resolve) => clock.after(tookMs, resolve))
+    const passed = calls.checkHealth(respond).then(
+      () => true,
+      () => false,
+    )
+    await clock.run(tookMs)
+    outcomes.push(await passed)
+  }
+  assert.deepEqual(outcomes, [false, true, true, true, false, false])
 })
