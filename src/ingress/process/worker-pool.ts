@@ -285,6 +285,8 @@ export class WorkerPool {
 
   #listen(worker: PoolWorker): void {
     worker.isListening = true
+    // A standby has no address, and the first message starts the timers of a worker.
+    if (this.#addresses.size === 0) return
     worker.handle.post({ kind: 'ports', closed: [], opened: [...this.#addresses.values()] })
   }
 

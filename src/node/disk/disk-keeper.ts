@@ -116,14 +116,19 @@ export class DiskKeeper implements Disposable {
   }
 
   async #check(): Promise<void> {
-    const level = await this.#engineLevel()
-    if (this.#deps.clock.monotonicMs() >= this.#cleanupDueMs || level !== this.#cleanedLevel) {
-      // A cleanup can take minutes, and the scheduler should avoid the node meanwhile.
-      if (level === 'critical') await this.#report()
-      this.#cleanedLevel = level
-      await this.#clean()
-    }
-    await this.#report()
+    const all = await this.#judge(this.#paths)
+    const level = worstPressure(all.slice(0, this.#engineDirs.length))?.level
+    const isDue = this.#deps.clock.monotonicMs() >= this.#cleanupDueMs
+    if (!isDue && level === this.#cleanedLevel) return this.#report(all)
+    // A cleanup can take minutes, and the scheduler should avoid the node meanwhile.
+    if (level === 'critical') this.#report(all)
+    this.#cleanedLevel = level
+    await this.#clean()
+    this.#report(await this.#judge(this.#paths))
+  }
+
+  get #paths(): string[] {
+    return [...this.#engineDirs, this.#deps.dataDir]
   }
 
   async #clean(): Promise<void> {
@@ -163,11 +168,10 @@ export class DiskKeeper implements Disposable {
     this.#error = reason
   }
 
-  async #report(): Promise<void> {
-    const { dataDir, clock, log, onPressure } = this.#deps
-    const paths = [...this.#engineDirs, dataDir]
-    const all = await this.#judge(paths)
-    for (const [at, path] of paths.entries()) this.#levels.set(path, all[at]?.level)
+  /** @param all - The pressure on each of `#paths`. */
+  #report(all: readonly (DiskPressure | null)[]): void {
+    const { clock, log, onPressure } = this.#deps
+    for (const [at, path] of this.#paths.entries()) this.#levels.set(path, all[at]?.level)
     const pressure = worstPressure(all)
     if (pressure === null) this.#relievedAtMs = clock.monotonicMs()
     const isBrief = clock.monotonicMs() - this.#relievedAtMs < minHighMs

@@ -230,12 +230,14 @@ export class HostNetworks implements Disposable {
   async #poll(): Promise<void> {
     if (this.#lock === null) return
     const checksum = legacyFilterChecksum()
+    // While the DNS server has the port on a gateway, no other program can take it.
+    const mayPortChange = this.#bridged.length === 0 || this.#faults.isDnsPortTaken
     const hasChanged =
       checksum === null ||
       checksum !== this.#legacyChecksum ||
       wrongSysctls(this.#bridged).length > 0 ||
       !jsonEqual(readNameServers(), this.#nameServers) ||
-      (await isDnsPortTaken()) !== this.#faults.isDnsPortTaken
+      (mayPortChange && (await isDnsPortTaken()) !== this.#faults.isDnsPortTaken)
     if (hasChanged && !this.#isClosed) this.#check()
   }
 
