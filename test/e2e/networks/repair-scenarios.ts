@@ -103,14 +103,17 @@ export const repairScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [, second] = fixture.machines
       await using pair = await startPair(fixture, 'drift')
-      const marks = '/proc/sys/net/ipv4/conf/mb-*/src_valid_mark'
-      const state = () => onHost(second, `ip rule; ip route show table 7947; cat ${marks} || true`)
+      const format = '{{index .Options "com.docker.network.bridge.name"}}'
+      const bridge = await second.engine?.docker('network', 'inspect', '-f', format, 'drift')
+      const sysctl = `/proc/sys/net/ipv4/conf/${bridge}/src_valid_mark`
+      const listing = `ip rule | grep ${bridge}; ip route show table 7947 dev ${bridge}; cat ${sysctl}`
+      const state = () => onHost(second, `(${listing}) || true`)
       const before = await state()
       for (const change of [
-        'ip route flush table 7947',
-        'ip rule delete pref 80',
-        `echo 0 | tee ${marks}`,
-        'for each in $(ls /proc/sys/net/ipv4/conf | grep ^mb-); do ip link delete $each; done',
+        `ip route flush table 7947 dev ${bridge}`,
+        `ip rule delete iif ${bridge}`,
+        `echo 0 >${sysctl}`,
+        `ip link delete ${bridge}`,
       ]) {
         await onHost(second, change)
         await waitFor(`${change} is undone`, async () => (await state()) === before)
