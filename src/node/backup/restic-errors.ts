@@ -43,6 +43,18 @@ export function classifyFailure(
   return known?.kind ?? 'failed'
 }
 
+const configRetry = /^(?:Stat|Load)\(<config\/.*\) returned error, retrying after \S+ (.*)\n/gm
+
+/**
+ * Whether restic has twice failed to open the repository. Later versions go on for 15 minutes, also with a
+ * refused key (findings/restic-retries-refused-key.sh), and the time limit of a caller would hide the reason.
+ */
+export const cannotOpen = (errors: string): boolean => [...errors.matchAll(configRetry)].length >= 2
+
+/** Whether `restic snapshots` has failed. It only warns if it cannot list or read them, and exits with 0. */
+export const isListIncomplete = (output: Buffer, errors: string): boolean =>
+  /^could not load snapshots:/m.test(errors) || (!output.includes('{') && errors.trim() !== '')
+
 /** With `--json`, these take the place of lines of text. In 0.14, `error` has no message. */
 const errorLine = z.union([
   z.object({ message: z.string() }).transform(({ message }) => message),
@@ -55,6 +67,7 @@ const noise =
 /** Returns the last lines of the error output, without the stack trace that 0.14 prints after some errors. */
 export function describeErrors({ errors, code }: Ending): string {
   const lines = errors
+    .replaceAll(configRetry, 'unable to open config file: $1\n')
     .split(/[\r\n]+/)
     .flatMap(
       (line) =>

@@ -11,7 +11,8 @@ import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
-import { classifyFailure, describeErrors } from './restic-errors.ts'
+import { cannotOpen, classifyFailure, describeErrors, isListIncomplete } from './restic-errors.ts'
+import { guardLocks } from './restic-locks.ts'
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
@@ -78,6 +79,7 @@ interface ResticCall {
 
 const dataTimeoutMs = 24 * 3600_000
 const defaultOutputBytes = 8 << 20
+const maxWatchedLength = 8192
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
 /** Version 0.14 does not name the file that it cannot decrypt. */
 const damagedIndex =
@@ -190,11 +192,8 @@ export class Restic {
 
   /** Lists the snapshots, oldest first, without invalid ones, which a worker can add. With `ids`, it reads only those. */
   async snapshots(...ids: string[]): Promise<ResticSnapshot[]> {
-    // restic only warns if it cannot list or read them, so an empty list counts only without a warning.
-    const hasFailed = (output: Buffer, errors: string): boolean =>
-      /^could not load snapshots:/m.test(errors) || (!output.includes('{') && errors.trim() !== '')
     const list = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable(), {
-      hasFailed,
+      hasFailed: isListIncomplete,
     })
     return (list ?? [])
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
@@ -336,6 +335,11 @@ export class Restic {
   }
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
+    const execute = (): Promise<Buffer> => this.#execute(args, call)
+    return (await guardLocks(this.#repository, args[0] ?? '', execute)) ?? Buffer.alloc(0)
+  }
+
+  async #execute(args: readonly string[], call: ResticCall): Promise<Buffer> {
     const { signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
     const {
       output,
@@ -362,13 +366,21 @@ export class Restic {
       write: [access.job.write ?? [], files.write ?? [], caches, temporary.path].flat(),
     }
     const env = { ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC', TMPDIR: temporary.path }
+    const stuck = new AbortController()
+    let firstErrors = ''
+    const onErrors = (text: string): void => {
+      if (firstErrors.length > maxWatchedLength || !cannotOpen((firstErrors += text))) return
+      const reason = `restic ${args[0]} failed: ${describeErrors({ code: null, errors: firstErrors })}`
+      stuck.abort(new MeshError({ code: 'backup/failed', reason }))
+    }
     const exit = await run(restic, [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...env },
       job,
+      onErrors,
       output,
       maxOutputBytes,
       timeoutMs,
-      signal,
+      signal: AbortSignal.any([stuck.signal, signal ?? stuck.signal]),
       cwd,
       input,
     })

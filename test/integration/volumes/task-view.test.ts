@@ -64,12 +64,13 @@ for (const [name, [before, inTask, after, expected]] of Object.entries(cases)) {
   })
 }
 
+function run(command: string): string {
+  const [shell = '', ...args] = dumpCommand(command)
+  const { status, stdout } = spawnSync(shell, args, { encoding: 'utf8' })
+  return `${status} ${stdout}`
+}
+
 test('a dump fails if any command of its pipe does, also where /bin/sh lacks pipefail', () => {
-  const run = (command: string): string => {
-    const [shell = '', ...args] = dumpCommand(command)
-    const { status, stdout } = spawnSync(shell, args, { encoding: 'utf8' })
-    return `${status} ${stdout}`
-  }
   assert.equal(run('(echo half; exit 3) | cat'), '3 half\n')
   assert.equal(run(`printf '%s' "it's $#" | cat # a comment`), "0 it's 0")
 })

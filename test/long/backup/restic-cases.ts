@@ -11,6 +11,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { PassThrough } from 'node:stream'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
@@ -187,7 +188,7 @@ export function testManager(): void {
     await once(server.listen(0, '127.0.0.1'), 'listening')
     const address = `s3:http://127.0.0.1:${(server.address() as AddressInfo).port}/backups`
     const restic = new Restic({ ...names, address, secret: 'old:key' })
-    await assert.rejects(restic.snapshots(), /backup\/failed.*Access Key Id/)
+    await assert.rejects(restic.snapshots(), /snapshots failed: .*Access Key Id/)
   })
 
   test('damage fails a restore, and is not read as a missing backup', async () => {
@@ -209,6 +210,23 @@ export function testManager(): void {
     await assert.rejects(restic.snapshots(), /backup\/failed/)
     shellIn(dir, 'rm config')
     await assert.rejects(restic.exists(), /backup\/failed.*lacks the file config/)
+  })
+
+  test('a restore leaves the lock of a backup that still runs', async () => {
+    await using setup = await startProxy(null)
+    const restic = new Restic(setup.direct(folder))
+    await restic.prepare()
+    const locks = () => readdir(join(setup.dir, folder, 'locks'))
+    const input = new PassThrough()
+    const backup = restic.backupBytes('file', input as never)
+    await waitFor('the run has its lock', async () =>
+      (await locks()).some((it) => it.length === 64),
+    )
+    await new Restic(setup.direct(folder)).prepareRestore()
+    const left = await locks()
+    input.end('content')
+    await backup
+    assert.equal(left.length, 1)
   })
 
   test('the lock of a killed run stops neither the next backup nor its pruning', async () => {

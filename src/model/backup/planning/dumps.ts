@@ -23,6 +23,8 @@ export interface DumpPlan {
 /** The leader learns of traffic in rounds of this length. */
 const idleMarginMs = 2000
 
+const idOf = (change: Change): string => ('object' in change ? change.object.id : '')
+
 const commandOf = ({ service }: VolumeUse): string | null => backupSettingsOf(service.labels).dump
 
 const dumpingUsers = ({ users }: BackupSubject): VolumeUse[] =>
@@ -52,7 +54,6 @@ export function planDumps(
   }
   const wakes = [...woken].flatMap((it) => planWake(catalog, it, 'for a backup', nowMs))
   // Two services may need the same third one.
-  const idOf = (change: Change): string => ('object' in change ? change.object.id : '')
   return { dumps, wakes: [...new Map(wakes.map((it) => [idOf(it), it])).values()] }
 }
 

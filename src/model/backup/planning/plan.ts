@@ -346,8 +346,21 @@ function trialDueMs({ body, stored }: BackupSubject, nowMs: number): number {
   const past = (atMs = 0): number => (isInFuture(atMs, nowMs) ? 0 : atMs)
   const { verify } = body.Outcomes
   if (verify === undefined) return past(stored?.createdAtMs) + firstTrialDelayMs
+  if (verify.Failures === 0 && isUntriedDump(body.Backups, verify.EndedAtMs)) return nowMs
   const retryMs = retryDelaysMs[verify.Failures] ?? dayMs
   return past(verify.EndedAtMs) + (verify.Failures === 0 ? trialIntervalMs : retryMs)
+}
+
+/**
+ * Whether the newest backup is a dump after backups of files, and no dump of the week before it is verified.
+ * A service that mostly sleeps has few dumps, and the weekly trial restore would miss them all.
+ */
+function isUntriedDump(backups: readonly Backup[], lastTrialMs: number): boolean {
+  const [newest, previous] = backups
+  if (!newest?.IsDump || previous === undefined || previous.IsDump) return false
+  const isRecent = ({ IsDump, VerifiedAtMs = -Infinity }: Backup): boolean =>
+    IsDump === true && VerifiedAtMs > newest.AtMs - trialIntervalMs
+  return lastTrialMs < newest.AtMs && !backups.some(isRecent)
 }
 
 interface DueRun {

@@ -44,13 +44,14 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   }
   for (const [folder, expired] of IsReadOnly ? [] : byFolder) {
     const restic = context.open(item, folder)
+    const ids = expired.map(({ id }) => id)
+    const forget = (): Promise<void> => restic.forget(ids, Upload === 'full')
     try {
-      // The current folder's stale locks were removed before the backup, but a failed upload may leave one.
-      if (folder !== current || Upload !== undefined) await restic.prepare()
-      await restic.forget(
-        expired.map(({ id }) => id),
-        Upload === 'full',
-      )
+      // A failed upload leaves a lock, and so does a pruning during which this manager was killed.
+      await forget().catch((error: unknown) => {
+        if (!isFault(error, 'backup/locked')) throw error
+        return restic.prepare().then(forget)
+      })
       removed.push(...expired.map(({ id }) => id.slice(0, 8)))
     } catch (error) {
       // A manager that died during the previous run has left its lock, which expires within 30 minutes.

@@ -51,3 +51,18 @@ test('a stopped service never wakes', () => {
   cluster.put('service', 'db', { ...body, Spec }, [nameClaim('service', 'db')])
   assert.equal(backUp(), 'files, asleep')
 })
+
+test('a rare dump gets a trial restore, although the last one was recent', () => {
+  const { cluster, fallAsleep, backUp } = sleepingDatabase()
+  const wokeAtMs = cluster.nowMs
+  backUp()
+  fallAsleep(wokeAtMs)
+  backUp()
+  cluster.request('verify', 'data')
+  cluster.reportRun('data')
+  fallAsleep(cluster.nowMs)
+  backUp()
+  assert.deepEqual(cluster.running, ['verify data'])
+  cluster.reportRun('data')
+  assert.deepEqual(cluster.running, [])
+})

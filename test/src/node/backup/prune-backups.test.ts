@@ -12,7 +12,11 @@ type FaultCode = 'backup/failed' | 'backup/locked' | 'backup/no-repository'
 const ids = { 'r.3': 'cccccccc', 'r.2': 'bbbbbbbb', r: 'aaaaaaaa' }
 
 /** @param faults - By `CALL FOLDER`. */
-async function run(faults: Record<string, FaultCode>, last?: BackupOutcome['Result']) {
+async function run(
+  faults: Record<string, FaultCode>,
+  last?: BackupOutcome['Result'],
+  isStale = false,
+) {
   const item: RunItem = {
     Target: 't',
     Name: 'r',
@@ -37,7 +41,7 @@ async function run(faults: Record<string, FaultCode>, last?: BackupOutcome['Resu
     }
     const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
     return {
-      prepare: async () => {},
+      prepare: async () => void (isStale && delete faults[`forget ${folder}`]),
       snapshots: () => call('list', () => [snapshot]),
       forget: (expired: string[]) =>
         call('forget', () => forgotten.push(`${folder}/${expired.join()}`)),
@@ -82,4 +86,9 @@ test('a lock is an error, except right after a run that failed', async () => {
   const faults = { 'forget r': 'backup/locked' } as const
   assert.equal((await prune(faults, 'succeeded')).failed, 'r')
   assert.equal((await prune(faults, 'failed')).failed, undefined)
+})
+
+test('a stale lock is removed', async () => {
+  const { forgotten, failed } = await prune({ 'forget r': 'backup/locked' }, 'succeeded', true)
+  assert.deepEqual([forgotten.length, failed], [2, undefined])
 })

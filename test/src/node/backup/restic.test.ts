@@ -184,3 +184,10 @@ test('an empty list with a warning does not mean that there is no backup', async
   assert.deepEqual(await resticOf(repository).snapshots(), [])
   await assert.rejects(resticOf(repository).snapshots('a'), /access denied/)
 })
+
+test('a restic that keeps trying to open the repository is stopped, and its reason is shown', async (t) => {
+  const retry = 'echo "Stat(<config/>) returned error, retrying after 1.2s: the key is unknown" >&2'
+  fakeRestic(t, `${retry}; ${retry}; exec /bin/sleep 600`, '0.18.1')
+  const reason = 'restic cat failed: unable to open config file: the key is unknown'
+  await assert.rejects(resticOf(repository).exists(), { fault: { code: 'backup/failed', reason } })
+})
