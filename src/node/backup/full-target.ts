@@ -3,7 +3,7 @@ import { MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
 
 const signs = [
   // A disk, and the store of a `node:` target.
-  /no space left on device|disk quota exceeded|is nearly full/i,
+  /no space left on device|disk quota exceeded|too big for remaining disk space|is nearly full/i,
   // MinIO, Ceph and Backblaze.
   /XMinioStorageFull|minimum free (?:disk|drive) threshold|Insufficient Storage|quota ?exceeded|storage cap exceeded/i,
   // Version 3 of SFTP has no status for a full disk. OpenSSH answers such a write with this one.

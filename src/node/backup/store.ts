@@ -12,7 +12,7 @@ import { stateRepositoryName } from '#model/backup/repository.ts'
 import { nodeById } from '#model/node.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
-import { usableBytes } from '../copy/programs.ts'
+import { runCopyProgram, usableBytes } from '../copy/programs.ts'
 import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
@@ -120,6 +120,13 @@ async function requireReadableConfig(folder: string): Promise<void> {
     if ((await readdir(join(folder, 'snapshots')).catch(() => [])).length === 0) return
     throw new Error(`${folder} has backups, but lacks the file config`, { cause: error })
   }
+}
+
+/** rclone leaves an empty file if it cannot reserve its space. With an empty snapshot, restic refuses to prune. */
+function removeEmptyFiles(folder: string): Promise<void> {
+  const args = [join(folder, 'snapshots'), join(folder, 'index'), '-type', 'f', '-empty', '-delete']
+  const job = { access: 'change', write: [folder] } as const
+  return runCopyProgram('find', args, { signal: new AbortController().signal, job })
 }
 
 /**

@@ -73,7 +73,8 @@ export class TargetSession implements AsyncDisposable {
     this.#endServer = endServer
     this.#session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
     this.#session.on('error', () => {})
-    stream.once('end', () => this.#session.destroy())
+    // After a reset during a write, the session waits for ever for its socket to finish, and never closes.
+    stream.once('end', () => void [this.#session.destroy(), stream.destroy()])
     widenWindow(this.#session)
   }
 
