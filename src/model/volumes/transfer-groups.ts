@@ -155,7 +155,14 @@ export function failTransfer(
 /** Returns the body with which the destination's copy becomes the valid one. */
 export function completeTransfer(
   catalog: CatalogReader,
-  { Transfer: _ended, Setup: _setup, Drain: _drain, OldCopies: earlier, ...body }: Volume,
+  {
+    Transfer: ended,
+    HasHadData,
+    Setup: _setup,
+    Drain: _drain,
+    OldCopies: earlier,
+    ...body
+  }: Volume,
   { Id, To, Cause }: Transfer,
   EndedAt: string,
 ): Volume {
@@ -166,6 +173,8 @@ export function completeTransfer(
   )
   return {
     ...body,
+    // An operator may have chosen an empty copy. The new home reports whether it has data.
+    ...(HasHadData && ended?.Source.Kind === 'node' && { HasHadData }),
     Home: To,
     Epoch: body.Epoch + 1,
     LastTransfer: { Id, To, Cause, EndedAt },

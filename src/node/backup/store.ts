@@ -103,8 +103,9 @@ async function admit(
     const args = serveArguments(folder, adds !== undefined)
     const job = { access: 'owner', write: [folder] } as const
     void serveProgram(stream, rclone, args, { env: { HOME: root }, job, onErrors }).then(
-      (reason) => {
+      async (reason) => {
         stopChecks()
+        if (filled.has(repository)) await removeEmptyFiles(folder).catch(() => {})
         if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
       },
     )

@@ -177,6 +177,7 @@ describe('gaps in the backups', { concurrency: false }, () => {
     await ok(n1, 'backup', 'run', 'blog')
     writeFileSync(join(dataOf('plugins'), 'later'), '')
     await ok(n1, 'volume', 'restore', '-y', 'plugins')
+    await ok(n1, 'backup', 'run', 'blog')
     assert.deepEqual(readdirSync(dataOf('plugins')), [])
     await waitFor('the task runs', async () => (await fixture.containers(n3, 'blog')).length === 1)
   })
