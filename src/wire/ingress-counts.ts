@@ -4,160 +4,13 @@
 import * as z from 'zod'
 import { maxFigure } from '#model/stats/sum-counts.ts'
 import { latencyBuckets } from '#model/traffic/figures.ts'
-
-/** The id of the series that sums everything beyond a cardinality limit. */
-export const othersId = 'others'
-
-/** The id of the series for requests that an entry point answers without a route. */
-export const unroutedId = '(none)'
-
-/** The maximum number of series in each list. It bounds the cost of scraping one node. */
-export const maxSeries = {
-  ports: 512,
-  tasks: 512,
-  http: 256,
-  httpTasks: 256,
-  routes: 512,
-  peers: 256,
-  networks: 256,
-  versions: 256,
-  loads: 4096,
-} as const
-
-/** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
-export const latencyBoundsMs: readonly number[] = [
-  1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000,
-]
-
-/**
- * Why a request got a local reply or no complete response. The order is part of the wire format,
- * and the strings are values of the metric label `reason`.
- */
-export const failureKinds = [
-  'bad-request',
-  'client-timeout',
-  'client-gone',
-  'no-task',
-  'connect',
-  'exhausted',
-  'broken-answer',
-  'answer-timeout',
-] as const
-
-export type FailureKind = (typeof failureKinds)[number]
-
-/**
- * How a DNS query ended. The strings are values of the metric label `result`.
- *
- * - `resolved`, `nxdomain`: the response came from this node.
- * - `forwarded`, `failed`: an upstream server responded, or none could.
- * - `overloaded`: the client sent too many queries, or too many forwarded ones were in flight.
- * - `refused`: the source is no container of this node, or the query cannot be served.
- */
-export const dnsResults = [
-  'resolved',
-  'nxdomain',
-  'forwarded',
-  'failed',
-  'overloaded',
-  'refused',
-  'malformed',
-] as const
-
-export type DnsResult = (typeof dnsResults)[number]
-
-/** The number of queries by `DnsResult`. Another build may have other keys. */
-export type DnsCounts = Readonly<Record<string, number>>
-
-/**
- * Why an overlay packet was dropped. The order is part of the wire format, and the strings are
- * values of the metric label `reason`. `docs/networks.md` explains them.
- */
-export const dropReasons = [
-  'unsupported',
-  'malformed',
-  'no-route',
-  'endpoint-down',
-  'wrong-source',
-  'wrong-destination',
-  'unknown-network',
-  'no-connection',
-  'queue-full',
-  'no-device',
-] as const
-
-export type DropReason = (typeof dropReasons)[number]
-
-/**
- * Why a limit refused a connection, a flow or a request. The strings are values of the metric label
- * `reason`. `docs/limits.md` explains them.
- */
-export const refusalReasons = [
-  'source-share',
-  'upstream-share',
-  'path-share',
-  'header-memory',
-  'tcp-memory',
-  'idle-closed',
-  'peer',
-  'max-connections',
-  'max-connections-per-source',
-  'max-requests',
-  'max-requests-per-source',
-  'inflightreq',
-  'inflightconn',
-] as const
-
-export type RefusalReason = (typeof refusalReasons)[number]
-
-const capacityBounds = ['descriptors', 'memory', 'threads'] as const
-
-/** What determines the capacity of an ingress. */
-export type CapacityBound = (typeof capacityBounds)[number]
-
-/** The id of the series for packets of no known network. It is not a valid network name. */
-export const unknownNetworkId = '(unknown)'
-
-/**
- * Identifies a listener. It includes the service, so counters restart when a port changes hands.
- */
-export interface ListenerKey {
-  readonly serviceId: string
-  readonly protocol: 'tcp' | 'udp'
-  readonly port: number
-}
-
-/** Formats the id of a listener's series: `<service id>/<protocol>/<port>`. */
-export const listenerKey = ({ serviceId, protocol, port }: ListenerKey): string =>
-  `${serviceId}/${protocol}/${port}`
-
-/** Formats the id of the series of one task behind a listener: `<listener key>/<task id>`. */
-export const listenerTaskKey = (listener: ListenerKey, task: string): string =>
-  `${listenerKey(listener)}/${task}`
-
-/** Formats the id of the series of a service's target port behind the edge: `<service id>/edge/<port>`. */
-export const edgeUpstreamKey = ({ serviceId, port }: Omit<ListenerKey, 'protocol'>): string =>
-  `${serviceId}/edge/${port}`
-
-/** Formats the id of an edge route's series: its name, within the limit on ids. */
-export const routeKey = (name: string): string => name.slice(0, 256)
-
-/** Formats the id of a network's series: its name, within the limit on ids. */
-export const networkKey = (name: string): string => name.slice(0, 256)
-
-/** The parts of the id of a listener's, an edge upstream's or one of their tasks' series. */
-interface SeriesKey extends Omit<ListenerKey, 'protocol'> {
-  readonly protocol: string
-  readonly task: string | null
-}
-
-/** The inverse of `listenerKey`, `listenerTaskKey` and `edgeUpstreamKey`. Null for `othersId`. */
-export function parseListenerKey(id: string): SeriesKey | null {
-  const match = /^([^/]*)\/(tcp|udp|edge)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
-  if (match === null) return null
-  const [, serviceId = '', protocol = '', port, task = null] = match
-  return { serviceId, protocol, port: Number(port), task }
-}
+import {
+  capacityBounds,
+  dropReasons,
+  failureKinds,
+  latencyBoundsMs,
+  maxSeries,
+} from './ingress-series.ts'
 
 /** Validates a counter, a gauge or a rate that an ingress or another node reports. */
 export const figureSchema = z.number().min(0).max(maxFigure)
@@ -230,7 +83,6 @@ export type PeerCount = Readonly<z.infer<typeof peerCount>>
 export type KeyedHttpCount = HttpCount & { readonly id: string }
 
 const id = z.string().max(256)
-const maxFailingServers = 256
 /** More than `dnsResults`, which another release may extend. */
 const maxDnsResults = 64
 
@@ -318,19 +170,10 @@ export const ingressCountsSchema = z.object({
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */
   failingServers: z
     .array(z.tuple([id, id]).readonly())
-    .max(maxFailingServers)
+    .max(maxSeries.failingServers)
     .readonly()
     .exactOptional(),
 })
-
-/** Fits reasons, by the ids of their servers, into `IngressCounts`. */
-export function failingServersOf(
-  failures: ReadonlyMap<string, string>,
-): Pick<IngressCounts, 'failingServers'> {
-  const listed = [...failures].slice(0, maxFailingServers)
-  const failingServers = listed.map(([server, why]) => [routeKey(server), routeKey(why)] as const)
-  return listed.length === 0 ? {} : { failingServers }
-}
 
 /**
  * Totals since the ingress process started, for the listeners, tasks and peers of its current

@@ -89,10 +89,6 @@ export type EdgeCredentialsMessage = Extract<ToIngress, { kind: 'edge-credential
 /** A message from the ingress to the daemon. */
 export type FromIngress = Readonly<z.infer<typeof fromIngressSchema>>
 
-/** Formats a published port as `port-conflicts` and operators name it: `80` or `53/udp`. */
-export const formatPort = ({ protocol, port }: Pick<BindState, 'protocol' | 'port'>): string =>
-  protocol === 'tcp' ? String(port) : `${port}/${protocol}`
-
 /** The log fields of a warning. */
 export type WarningFields = Readonly<Record<string, string | number | boolean>>
 

@@ -8,7 +8,7 @@ import { isFault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import type { ContainerRecord, NodeRecord, TaskRecord } from '#model/observed.ts'
-import { failureKinds, latencyBoundsMs } from '#wire/ingress-counts.ts'
+import { failureKinds, latencyBoundsMs } from '#wire/ingress-series.ts'
 import {
   fromIngressSchema,
   toIngressSchema,

@@ -3,6 +3,16 @@ import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById } from '#model/task.ts'
+import type {
+  DrainCount,
+  DrainCounts,
+  HttpCount,
+  IngressCounts,
+  NetworkCount,
+  PeerCount,
+  FailoverCounts,
+  TrafficCount,
+} from '#wire/ingress-counts.ts'
 import {
   dnsResults,
   dropReasons,
@@ -11,15 +21,7 @@ import {
   othersId,
   parseListenerKey,
   refusalReasons,
-  type DrainCount,
-  type DrainCounts,
-  type HttpCount,
-  type IngressCounts,
-  type NetworkCount,
-  type PeerCount,
-  type FailoverCounts,
-  type TrafficCount,
-} from '#wire/ingress-counts.ts'
+} from '#wire/ingress-series.ts'
 import {
   histogram,
   scalar,

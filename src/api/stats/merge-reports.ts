@@ -15,7 +15,7 @@ import type {
 } from '#model/stats/stats-api.ts'
 import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import { latencyBoundsMs } from '#wire/ingress-counts.ts'
+import { latencyBoundsMs } from '#wire/ingress-series.ts'
 import { isNodeUp, isTaskRunning } from '../server/render.ts'
 import type { NodeReports } from '../server/fan-out.ts'
 import type { StatsReport } from './node-report.ts'

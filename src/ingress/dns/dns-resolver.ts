@@ -7,7 +7,7 @@ import { shuffled } from '#mesh/base/random.ts'
 import { LogThrottle, TokenBucket } from '#mesh/base/rate-limit.ts'
 import { DnsZone, type Resolution } from './dns-zone.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
-import { dnsResults, type DnsCounts, type DnsResult } from '#wire/ingress-counts.ts'
+import { dnsResults, type DnsCounts, type DnsResult } from '#wire/ingress-series.ts'
 import {
   forwardQuery,
   isServerFailure,

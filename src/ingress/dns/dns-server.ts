@@ -7,7 +7,7 @@ import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
-import type { DnsCounts } from '#wire/ingress-counts.ts'
+import type { DnsCounts } from '#wire/ingress-series.ts'
 import { frameMessage, readMessages } from './dns-message.ts'
 import { ClientLimiter, DnsResolver, type DnsResolverDeps } from './dns-resolver.ts'
 

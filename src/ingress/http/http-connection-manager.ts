@@ -1,5 +1,6 @@
 import { IndexedSet } from '#platform/io/indexed-set.ts'
-import { routeKey, type IngressCounts, type KeyedHttpCount } from '#wire/ingress-counts.ts'
+import type { IngressCounts, KeyedHttpCount } from '#wire/ingress-counts.ts'
+import { routeKey } from '#wire/ingress-series.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { EdgeRouter } from '../router/edge-router.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'

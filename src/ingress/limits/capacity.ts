@@ -1,6 +1,6 @@
 // How much a node can hold, and which sources are refused as it fills. All functions are pure.
 import { loopLimits } from '#platform/io/loop.ts'
-import type { CapacityBound } from '#wire/ingress-counts.ts'
+import type { CapacityBound } from '#wire/ingress-series.ts'
 
 /** What the clients of all ports may take. A unit is a socket, or a request in progress. */
 export interface IngressCapacity {

@@ -1,7 +1,8 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
-import type { LoadCounts, RefusalCount, RefusalReason } from '#wire/ingress-counts.ts'
+import type { LoadCounts, RefusalCount } from '#wire/ingress-counts.ts'
+import type { RefusalReason } from '#wire/ingress-series.ts'
 import { exceedsShare, marginOf, onsets, type IngressCapacity } from './capacity.ts'
 import { countTables, totalCells, type SharedCounts } from './shared-counts.ts'
 

@@ -1,5 +1,5 @@
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
-import type { RefusalReason } from '#wire/ingress-counts.ts'
+import type { RefusalReason } from '#wire/ingress-series.ts'
 import { headCostKib, headOnsets } from './capacity.ts'
 import type { Holder, LoadTarget, NodeLoad, UnitKind } from './node-load.ts'
 import { countTables } from './shared-counts.ts'

@@ -3,7 +3,8 @@ import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 import { exhaustionByErrno } from '#platform/io/resource-exhaustion.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
-import { formatPort, type BindState } from '#wire/ingress-message.ts'
+import type { BindState } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 import { bindKey, type BindAddress, type BindChange, type PortKey } from './bind-address.ts'
 
 /**

@@ -1,5 +1,5 @@
 import type { ListenSpec } from '#platform/io/loop.ts'
-import { formatPort } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import { bindKey, type BindAddress, type PortKey } from './bind-address.ts'
 

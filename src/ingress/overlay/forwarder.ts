@@ -3,7 +3,8 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import { maxTapFrameBytes } from '#platform/io/tap-reader.ts'
-import { dropReasons, type DropReason, type NetworkCount } from '#wire/ingress-counts.ts'
+import type { NetworkCount } from '#wire/ingress-counts.ts'
+import { dropReasons, type DropReason } from '#wire/ingress-series.ts'
 import type { AddressMap } from './address-map.ts'
 import {
   arpReply,

@@ -5,12 +5,8 @@ import { parseAddress, type Loop } from '#platform/io/loop.ts'
 import { tapDevice } from '#model/network.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import {
-  networkKey,
-  unknownNetworkId,
-  type DropReason,
-  type NetworkCount,
-} from '#wire/ingress-counts.ts'
+import type { NetworkCount } from '#wire/ingress-counts.ts'
+import { networkKey, unknownNetworkId, type DropReason } from '#wire/ingress-series.ts'
 import { AddressMap } from './address-map.ts'
 import { Forwarder, NetworkStats } from './forwarder.ts'
 import { laneTickMs, type Lane, type LaneChannel } from './lane.ts'

@@ -12,11 +12,11 @@ import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import {
   controlRevision,
   defaultShutdownTimeoutMs,
-  formatPort,
   type EdgeCredentialsMessage,
   type FromIngress,
   type ToIngress,
 } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 import type { HeldAddress } from '#wire/ingress-handover.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'

@@ -1,4 +1,4 @@
-import { othersId } from '#wire/ingress-counts.ts'
+import { othersId } from '#wire/ingress-series.ts'
 import { addCounts, zeroGauges, deltaOf, type Series } from '#model/stats/sum-counts.ts'
 
 /**

@@ -1,9 +1,5 @@
-import {
-  failureKinds,
-  latencyBoundsMs,
-  type FailureKind,
-  type HttpCount,
-} from '#wire/ingress-counts.ts'
+import type { HttpCount } from '#wire/ingress-counts.ts'
+import { failureKinds, latencyBoundsMs, type FailureKind } from '#wire/ingress-series.ts'
 
 /** The request statistics of an upstream or of one of its hosts. Recording does not allocate. */
 export class HttpCounters {

@@ -1,6 +1,7 @@
 import { versionSeriesId } from '#model/traffic/figures.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import type { IngressCounts, LoadCounts, RefusalCount } from '#wire/ingress-counts.ts'
 import {
   edgeUpstreamKey,
   failingServersOf,
@@ -11,10 +12,7 @@ import {
   routeKey,
   unknownNetworkId,
   unroutedId,
-  type IngressCounts,
-  type LoadCounts,
-  type RefusalCount,
-} from '#wire/ingress-counts.ts'
+} from '#wire/ingress-series.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
 

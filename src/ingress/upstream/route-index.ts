@@ -16,7 +16,7 @@ import {
   type UpstreamControl,
   type UpstreamOptions,
 } from '#wire/tables/route-table.ts'
-import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-counts.ts'
+import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-series.ts'
 import { ControlStats } from '../stats/control-stats.ts'
 import { SourcePolicy } from './source-address.ts'
 

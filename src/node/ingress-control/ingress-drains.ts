@@ -1,5 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import { othersId, type DrainCount, type DrainCounts } from '#wire/ingress-counts.ts'
+import type { DrainCount, DrainCounts } from '#wire/ingress-counts.ts'
+import { othersId } from '#wire/ingress-series.ts'
 
 interface Drain {
   readonly task: string

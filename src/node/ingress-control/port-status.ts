@@ -4,7 +4,8 @@ import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { explainBindError } from '#platform/io/bind-error.ts'
 import type { IngressPort } from '#model/observed.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
-import { formatPort, type BindState } from '#wire/ingress-message.ts'
+import type { BindState } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 
 interface IngressState {
   readonly table: RouteTable | null

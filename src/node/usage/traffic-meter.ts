@@ -15,7 +15,8 @@ import {
   type TrafficReport,
   type VersionCount,
 } from '#model/traffic/figures.ts'
-import { othersId, type IngressCounts } from '#wire/ingress-counts.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
+import { othersId } from '#wire/ingress-series.ts'
 
 /** An ingress reports every second. */
 const maxReportAgeMs = 5000

@@ -3,6 +3,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
 import { addLoad, loadField, rounded, type Load } from '#model/stats/load.ts'
 import { taskById } from '#model/task.ts'
+import type { HttpCount, IngressCounts, TrafficCount } from '#wire/ingress-counts.ts'
 import {
   failureKinds,
   latencyBoundsMs,
@@ -10,10 +11,7 @@ import {
   othersId,
   parseListenerKey,
   type FailureKind,
-  type HttpCount,
-  type IngressCounts,
-  type TrafficCount,
-} from '#wire/ingress-counts.ts'
+} from '#wire/ingress-series.ts'
 
 /** The steps of a service's history: 15 minutes. */
 export const historySteps = 90

@@ -54,6 +54,12 @@ test('each script loads only the libraries that it uses', () => {
   }
 })
 
+test('a worker thread of the ingress has no schema library, which would cost each one 3 MB', () => {
+  const inputs = Object.keys(metafiles.get(entrySources.ingressWorker)?.inputs ?? {})
+  assert.ok(inputs.includes('src/wire/ingress-series.ts'))
+  assert.ok(!inputs.some((input) => input.includes('node_modules/zod/')))
+})
+
 /** Returns the source files that meshctl evaluates when it has imported `module` on demand. */
 function meshctlFilesWith(module: string): string[] {
   const inputs = metafiles.get(entrySources.meshctl)?.inputs ?? {}

@@ -1,4 +1,4 @@
-import type { FailureKind } from '#wire/ingress-counts.ts'
+import type { FailureKind } from '#wire/ingress-series.ts'
 import type { HttpCounters } from '../../stats/counters.ts'
 import type { RequestHead } from '../message/message.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'

@@ -1,6 +1,6 @@
 // The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
-import type { FailureKind, RefusalReason } from '#wire/ingress-counts.ts'
+import type { FailureKind, RefusalReason } from '#wire/ingress-series.ts'
 import type { ConnectFailure } from '../../upstream/connector.ts'
 import { isForwardingLoop } from './forwarding.ts'
 import type { RequestHead, TextFields } from './message.ts'

@@ -3,14 +3,8 @@ import { test } from 'node:test'
 import { formatMetrics } from '#api/server/exposition.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import {
-  failureKinds,
-  ingressCountsSchema,
-  latencyBoundsMs,
-  maxSeries,
-  type HttpCount,
-  type IngressCounts,
-} from '#wire/ingress-counts.ts'
+import { ingressCountsSchema, type HttpCount, type IngressCounts } from '#wire/ingress-counts.ts'
+import { failureKinds, latencyBoundsMs, maxSeries } from '#wire/ingress-series.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
 const traffic = { opened: 5, open: 2, failed: 1, bytesIn: 10, bytesOut: 20, dropped: 0 }

@@ -5,7 +5,7 @@ import { capacityOf, marginOf } from '#ingress/limits/capacity.ts'
 import { Permit } from '#ingress/limits/permit.ts'
 import type { LoadTarget, NodeLoad, NodeLoadDeps } from '#ingress/limits/node-load.ts'
 import { SharedCounts } from '#ingress/limits/shared-counts.ts'
-import type { RefusalReason } from '#wire/ingress-counts.ts'
+import type { RefusalReason } from '#wire/ingress-series.ts'
 import { testCapacity, testLoad } from '../test-load.ts'
 
 const units = 20_000

@@ -5,7 +5,7 @@ import { bridgeMac, remoteMac } from '#model/network.ts'
 import { AddressMap } from '#ingress/overlay/address-map.ts'
 import { Forwarder } from '#ingress/overlay/forwarder.ts'
 import { flowHash } from '#ingress/overlay/packet.ts'
-import { dropReasons } from '#wire/ingress-counts.ts'
+import { dropReasons } from '#wire/ingress-series.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import {
   checksumOf,

@@ -12,12 +12,8 @@ import type { WorkerEvents } from '#ingress/process/worker-pool.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
-import {
-  controlRevision,
-  formatPort,
-  type BindState,
-  type FromIngress,
-} from '#wire/ingress-message.ts'
+import { controlRevision, type BindState, type FromIngress } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 import type { HeldAddress } from '#wire/ingress-handover.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'

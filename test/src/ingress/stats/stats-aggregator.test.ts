@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'
 import { TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
-import { listenerKey, type IngressCounts } from '#wire/ingress-counts.ts'
+import type { IngressCounts } from '#wire/ingress-counts.ts'
+import { listenerKey } from '#wire/ingress-series.ts'
 import { buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
