@@ -24,11 +24,11 @@ export class ElectionBackoff {
   }
 
   tick(count = 1): void {
-    const decays = (ticks: number): number => Math.floor(ticks / decayTicks)
     const before = this.#ticksSinceElection
     this.#ticksSinceElection += count
     if (this.#elections === 0) return
-    this.#elections = Math.max(0, this.#elections - decays(before + count) + decays(before))
+    const decays = Math.floor((before + count) / decayTicks) - Math.floor(before / decayTicks)
+    this.#elections = Math.max(0, this.#elections - decays)
   }
 
   /** Records a campaign, or a change of term or leader. Those within one timeout count once. */

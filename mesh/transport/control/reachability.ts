@@ -27,13 +27,17 @@ export function probePort(port: PortAddress, nonce: string): Promise<string | nu
 export const probeTcpConnect = (address: string, localAddress?: string): Promise<string | null> =>
   probeTcp(address, '', localAddress)
 
+/** After a pause of this process, timers run before sockets are read. So it reads them once more. */
+const startProbeTimeout = (resolve: (reason: string) => void): NodeJS.Timeout =>
+  setTimeout(() => setImmediate(resolve, 'no response'), probeTimeoutMs)
+
 function probeTcp(address: string, nonce: string, localAddress?: string): Promise<string | null> {
   const target = parseHostPort(address)
   if (target === null) return Promise.resolve('not an address')
   const { promise, resolve } = Promise.withResolvers<string | null>()
   const socket = connect({ ...target, localAddress })
   let received = ''
-  const timer = setTimeout(() => resolve('no response'), probeTimeoutMs)
+  const timer = startProbeTimeout(resolve)
   const check = (): void => {
     if (received.startsWith(nonce)) resolve(null)
     else if (received.length >= nonce.length) resolve('another program uses the port')
@@ -58,7 +62,7 @@ function probeUdp(address: string, nonce: string): Promise<string | null> {
   const socket = createSocket(isIP(target.host) === 6 ? 'udp6' : 'udp4')
   // A failed DNS lookup goes to this callback. Other errors are emitted on the socket.
   const send = (): void => socket.send(nonce, target.port, target.host, () => {})
-  const timer = setTimeout(() => resolve('no response'), probeTimeoutMs)
+  const timer = startProbeTimeout(resolve)
   const resend = setInterval(send, udpResendMs)
   socket.on('message', (packet) => {
     if (packet.toString('latin1') === nonce) resolve(null)

@@ -29,14 +29,15 @@ async function starve<T>(
 
 let services = 0
 
+async function create(manager: Daemon, delayMs: number): Promise<string[]> {
+  await sleep(delayMs)
+  const flags = ['--detach', '--name', `s${++services}`, '--replicas', '0']
+  const { code, stderr } = await manager.meshctl('service', 'create', ...flags, 'meshd/whoami')
+  return code === 0 ? [] : [`${manager.options.name} at ${delayMs} ms: ${stderr}`]
+}
+
 /** Creates a service through each manager after each delay, and returns the errors. */
 async function write(managers: readonly Daemon[], delaysMs: readonly number[]): Promise<string[]> {
-  const create = async (manager: Daemon, delayMs: number): Promise<string[]> => {
-    await sleep(delayMs)
-    const flags = ['--detach', '--name', `s${++services}`, '--replicas', '0']
-    const { code, stderr } = await manager.meshctl('service', 'create', ...flags, 'meshd/whoami')
-    return code === 0 ? [] : [`${manager.options.name} at ${delayMs} ms: ${stderr}`]
-  }
   const all = managers.flatMap((manager) => delaysMs.map((ms) => create(manager, ms)))
   return (await Promise.all(all)).flat()
 }

@@ -511,10 +511,12 @@ test('a worker skips the checks that need a manager', () => {
 })
 
 test('an overloaded node is named as such, and no firewall or clock is blamed', () => {
-  const isBlocked: Faults['isBlocked'] = (_from, to, kind) => to === 'n2' && kind === 'gossip-udp'
   const error = 'cannot be reached: no response within 30 s'
   for (const faults of [
-    { observations: { n2: { pausedMs: 4500 } }, isBlocked },
+    {
+      observations: { n2: { pausedMs: 4500 } },
+      isBlocked: (_from, to, kind) => to === 'n2' && kind === 'gossip-udp',
+    },
     { results: { n2: { kind: 'silent', error, isSlow: true } } },
   ] satisfies Faults[]) {
     const findings = reportOf(faults).Findings

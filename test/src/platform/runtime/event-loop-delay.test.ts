@@ -7,9 +7,10 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 test('samples the largest delay once and keeps it in the recent maximum for a minute', () => {
   const clock = new FakeClock()
-  let report = (_delayMs: number): void => {}
+  const listeners: ((delayMs: number) => void)[] = []
+  const report = (delayMs: number): void => listeners.forEach((listener) => listener(delayMs))
   using delay = watchEventLoopDelay(clock, (listener) => {
-    report = listener
+    listeners.push(listener)
     return () => {}
   })
   for (const delayMs of [1, 80, 2]) report(delayMs)
