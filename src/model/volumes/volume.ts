@@ -173,7 +173,7 @@ function findFolderFault(
   const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
   if (record.isUnconfirmed === true && record.marker?.epoch !== epoch) {
     const text = `a failed restore of volume ${name} is not undone yet`
-    const repair = "wait, or see that node's log"
+    const repair = "mount its disk if it has one, and wait; that node's log says what hinders it"
     return { kind: 'incomplete', text, repair, hint: `${repair}; ${otherwise}` }
   }
   if (record.isOtherFolder !== true) return null
