@@ -18,7 +18,8 @@ async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramF
   const path = await findProgram(name)
   if (path === null)
     return { problem: withRemedy(`${name} is not installed`, `apt-get install ${name}`) }
-  const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/nonexistent' } }
+  // rclone 1.53 creates its home folder, so this is a path that cannot be one.
+  const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/dev/null' } }
   const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)
   const version = /^\w+ +(?:version )?v?(\d+\.\d+\.\d+)/m.exec(String(exit.output))?.[1]
   if (exit.code === 0 && version !== undefined) return { path, version }

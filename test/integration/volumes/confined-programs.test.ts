@@ -133,6 +133,16 @@ test('a program that copies changes nothing outside, and opens no device or sock
   assert.equal(statSync(canary).mode & 0o777, 0o644)
 })
 
+test('a program sends no SIGHUP, whatever the kernel, and other signals still work', async () => {
+  const commands = Object.fromEntries(
+    ['HUP', 'USR1'].map((name) => [
+      name,
+      `perl -e '$SIG{${name}} = sub {}; kill ${name} => $$ or exit 1'`,
+    ]),
+  )
+  assert.deepEqual(await succeeding({ access: 'none' }, commands), ['USR1'])
+})
+
 test("a program's child reads a file that only a descriptor of the daemon names", async () => {
   shellIn(root, 'echo key >unnamed')
   await using file = await open(join(root, 'unnamed'))

@@ -16,6 +16,7 @@ const auditArchitectures: Readonly<Record<string, number>> = {
 }
 const X32_SYSCALL_BIT = 0x4000_0000
 const EPERM = 1
+const SIGHUP = 1
 const ENOTTY = 25
 const ENOSYS = 38
 const AF_UNIX = 1
@@ -136,6 +137,8 @@ export function filterProgramSyscalls(hasNetwork: boolean): boolean {
     ...when(calls('socketpair'), loadArgument(0), ...when([AF_UNIX], ...isStream), deny),
     ...when(calls('clone'), loadArgument(0), and(namespaceFlags), ...when([0], allow), deny),
     ...when(calls('ioctl'), loadArgument(1), ...when(harmlessIoctls, allow), fail(ENOTTY)),
+    // restic tests with this signal whether the owner of a lock still runs.
+    ...when(calls('kill', 'pidfd_send_signal'), loadArgument(1), ...when([SIGHUP], deny), allow),
     ...when(calls(...administrativeCalls), deny),
   ])
 }
