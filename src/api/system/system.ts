@@ -1,4 +1,5 @@
 // The system endpoints, which every node serves without a leader.
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -89,7 +90,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
       Leader: leader,
       Runtime: deps.engine.runtime,
     } satisfies MeshInfo,
-    Warnings: clusterWarnings(view),
+    Warnings: clusterWarnings(view, context.deps.node),
   }
   sendJson<ApiInfo>(
     request,
@@ -99,7 +100,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
 }
 
 /** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
-function clusterWarnings(view: ClusterView): readonly string[] | null {
+function clusterWarnings(view: ClusterView, { self, members }: MeshNode): readonly string[] | null {
   const { observed } = view
   const warnings = specWarnings(findCluster(view)?.body.Spec ?? {}).map(
     (text) => `WARNING: ${text}`,
@@ -109,8 +110,14 @@ function clusterWarnings(view: ClusterView): readonly string[] | null {
     if (isUdpBlocked === true) warnings.push(udpWarning(meta.name, meta.gossipAddress))
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }
+  if (members.some(({ node, isOutboundOnly }) => node === self && isOutboundOnly))
+    warnings.push(outboundOnlyWarning)
   return warnings.length === 0 ? null : warnings
 }
+
+const outboundOnlyWarning =
+  'WARNING: this node is outbound only, because the manager could not dial it when it joined. It works, ' +
+  'but cannot be promoted. If it is not behind NAT, check --advertise-addr and the firewall'
 
 const udpWarning = (name: string, address: string): string =>
   `WARNING: UDP is blocked between this node and ${name} (${address}): ` +

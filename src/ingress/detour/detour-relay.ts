@@ -1,7 +1,9 @@
 import { RateLimiter } from '#mesh/base/admission-limits.ts'
 import { assert } from '#mesh/base/assert.ts'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
+import type { ByteStream } from '#platform/io/byte-stream.ts'
 import { DownstreamSocket, type SocketCounters } from '#platform/io/socket-stream.ts'
 import { decodePreface } from '#wire/detour-preface.ts'
 import type { DetourContext } from './detour-requests.ts'
@@ -30,6 +32,8 @@ interface RelayClient {
  * the first hop, so a queue must soon show there.
  */
 const maxRelayedUnsentBytes = 64 * 1024
+/** The time in which a relay still delivers what one side has sent before it closed. */
+const closeTimeoutMs = 15_000
 /** These bound the main thread's queue. A node offers again only after it has bound its port again. */
 const maxRequestsPerTunnel = 256
 const maxOffersPerTunnel = 16
@@ -102,15 +106,16 @@ export class DetourRelay {
   }
 
   join({ id, ends, ...parties }: Extract<FromBroker, { kind: 'join' }>): void {
-    const copy = new BidirectionalCopy(
-      { left: this.#attach(ends[0]), right: this.#attach(ends[1]) },
-      {
-        onFinished: () => {
-          this.#joined.delete(copy)
-          this.#context.send({ kind: 'closed', id })
-        },
-      },
-    )
+    const streams = { left: this.#attach(ends[0]), right: this.#attach(ends[1]) }
+    const onFinished = (): void => {
+      this.#joined.delete(copy)
+      this.#context.send({ kind: 'closed', id })
+    }
+    // Only a stream between daemons goes on after a half-close.
+    const copy: BidirectionalCopy =
+      parties.port === 'control'
+        ? new BidirectionalCopy(streams, { onFinished })
+        : new ClosingCopy(streams, onFinished, this.#context.clock)
     this.#joined.set(copy, parties)
     copy.start()
   }
@@ -161,5 +166,31 @@ export class DetourRelay {
     else this.#offers.set(node, after)
     if (isOffered || after.length === 0)
       this.#context.send({ kind: 'callable', node, isCallable: isOffered })
+  }
+}
+
+/**
+ * A copy that ends soon after either side has. If the other side has got a new address, it never
+ * acknowledges the FIN, and TCP would keep its socket for a quarter of an hour.
+ */
+class ClosingCopy extends BidirectionalCopy {
+  readonly #clock: Clock
+  readonly #timeout: { cancel?: () => void }
+
+  constructor(streams: Record<'left' | 'right', ByteStream>, onFinished: () => void, clock: Clock) {
+    const timeout: { cancel?: () => void } = {}
+    super(streams, {
+      onFinished: () => {
+        timeout.cancel?.()
+        onFinished()
+      },
+    })
+    this.#clock = clock
+    this.#timeout = timeout
+  }
+
+  override onEnd(stream: ByteStream): void {
+    super.onEnd(stream)
+    this.#timeout.cancel ??= this.#clock.after(closeTimeoutMs, () => this.reset('timed-out'))
   }
 }

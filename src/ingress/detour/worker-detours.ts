@@ -75,8 +75,9 @@ export class WorkerDetours {
     this.#callee.keepOnly(isMember)
   }
 
-  /** Stops the timers. The loop closes the sockets. */
+  /** Stops the timers. The loop closes the remaining sockets. */
   stop(): void {
     this.#requests.cancelAll()
+    this.relay.keepOnly(() => false)
   }
 }

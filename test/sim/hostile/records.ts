@@ -63,7 +63,9 @@ export class HostileRecords {
     const own = nodeRecords.get(hostile)
     const { name } = this.#pick([...members.values()]).meta
     const description = { ...own?.description, Hostname: this.#pick([name, name.toUpperCase()]) }
-    return toJson({ ...own, description, unreachablePeers: this.#unreachablePeers })
+    const ids = [...members.keys()]
+    const detours = Object.fromEntries(ids.map((id) => [id, this.#pick(ids)]))
+    return toJson({ ...own, description, unreachablePeers: this.#unreachablePeers, detours })
   }
 
   /** Any state of another node's task. */

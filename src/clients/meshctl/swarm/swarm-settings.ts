@@ -78,7 +78,7 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
 /** Prints those warnings of `GET /info` that concern a node that has just entered a cluster. */
 function printEntryWarnings({ io }: Session, warnings: readonly string[] | null | undefined): void {
   for (const warning of warnings ?? [])
-    if (/swarm setting|engine is rootless/.test(warning)) io.err(`${warning}\n`)
+    if (/swarm setting|engine is rootless|is outbound only/.test(warning)) io.err(`${warning}\n`)
 }
 
 export async function joinSwarm(

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
 import { connect, type ConnectionOptions } from 'node:tls'
 import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
+import { signalBytes } from '#ingress/detour/signal.ts'
 import {
   encodeCount,
   encodeTunnelFrame,
@@ -97,6 +98,18 @@ const attacks: readonly Attack[] = [
     initialFrames: [open(1)],
     framesAfterReady: [encodeTunnelFrame(1, frameType.credit, encodeCount(2 ** 31))],
     reason: /CREDIT exceeds the maximum window/,
+  },
+  {
+    name: 'a request for a detour to a port that is not of the cluster',
+    initialFrames: [
+      encodeTunnelFrame(
+        0,
+        frameType.signal,
+        Buffer.alloc(signalBytes, 'a').fill(Uint8Array.of(2, 22), 0, 2),
+      ),
+    ],
+    framesAfterReady: [],
+    reason: /names no port of a node/,
   },
   {
     name: 'DRAIN as the dialling side',

@@ -17,3 +17,22 @@ test('reports a live peer after three failed checks in a row, and no dead one', 
   })
   assert.deepEqual(reports, [[], [], [], [], [], [live], []])
 })
+
+test('reports a detour that lasts, also across a late PONG, until the way is direct or none', () => {
+  const cluster = new FakeCluster()
+  const peer = cluster.addNode('peer')
+  const relay = cluster.addNode('relay')
+  let way = ''
+  const monitor = new DataPathMonitor(
+    () => cluster.view.observed,
+    () => (way === 'r' ? relay : undefined),
+  )
+  // r: through the relay; d: direct; -: no response.
+  const reported = [...'rdrrr-r---rrrd'].map((step) => {
+    way = step
+    cluster.dataPath.set(peer, step !== '-')
+    monitor.check()
+    return monitor.detours[peer] === relay ? 'r' : '.'
+  })
+  assert.equal(reported.join(''), '....rrrrr...r.')
+})
