@@ -27,8 +27,11 @@ export interface Detours {
   request(target: DaemonPort): Promise<DetourTicket | null>
   /** A direct dial of `address` has failed without a refusal. Detours are then used until it works. */
   reportFailure(target: DaemonPort, address: string): void
-  /** Calls `listener` when a node becomes reachable, and with `hasMoved` when its way has changed. */
-  onChange(listener: (node: NodeId, hasMoved: boolean) => void): void
+  /**
+   * Calls `listener` when a node becomes reachable, and when its way has changed. In that case
+   * `movedAtMs` is a wall-clock time, and connections from before it may not work any more.
+   */
+  onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void
 }
 
 /** Starts to connect through a relay. `tls.connect` can take the socket at once. */

@@ -56,7 +56,7 @@ export class ConnectionRenewal<Connection extends object> {
     })
   }
 
-  /** Call it when this node's certificate or its trusted roots have changed. */
+  /** Call it when this node's certificate or its trusted roots have changed, or a `certState` has. */
   checkSoon(): void {
     this.#checks?.wake()
   }

@@ -123,8 +123,8 @@ export class Libp2pTransport implements ClusterTransport {
       retire: (connection, node) => this.#retire(connection, node),
       close: (connection) => connection.abort(new Error('the certificate is no longer valid')),
     })
-    deps.detours?.onChange((node, hasMoved) => {
-      if (hasMoved) this.#markOutdated(node, Infinity)
+    deps.detours?.onChange((node, movedAtMs) => {
+      if (movedAtMs !== null) this.#markOutdated(node, movedAtMs)
       this.#redialer.retry(node)
     })
     host.addEventListener('connection:open', ({ detail }) => this.#onConnectionOpen(detail))
@@ -341,7 +341,9 @@ export class Libp2pTransport implements ClusterTransport {
 
   #markOutdated(node: NodeId, openedBeforeMs: number): void {
     for (const connection of this.#peers.of(node)) {
-      if (connection.timeline.open < openedBeforeMs) this.#outdated.add(connection)
+      if (connection.timeline.open >= openedBeforeMs) continue
+      this.#outdated.add(connection)
+      this.#renewal.checkSoon()
     }
   }
 

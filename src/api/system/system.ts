@@ -1,7 +1,7 @@
 // The system endpoints, which every node serves without a leader.
-import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, ApiVersion, ImageDistribution, MeshInfo } from '#model/responses/system.ts'
@@ -90,7 +90,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
       Leader: leader,
       Runtime: deps.engine.runtime,
     } satisfies MeshInfo,
-    Warnings: clusterWarnings(view, context.deps.node),
+    Warnings: clusterWarnings(view, context.deps.node.self),
   }
   sendJson<ApiInfo>(
     request,
@@ -100,7 +100,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
 }
 
 /** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
-function clusterWarnings(view: ClusterView, { self, members }: MeshNode): readonly string[] | null {
+function clusterWarnings(view: ClusterView, self: string): readonly string[] | null {
   const { observed } = view
   const warnings = specWarnings(findCluster(view)?.body.Spec ?? {}).map(
     (text) => `WARNING: ${text}`,
@@ -110,8 +110,7 @@ function clusterWarnings(view: ClusterView, { self, members }: MeshNode): readon
     if (isUdpBlocked === true) warnings.push(udpWarning(meta.name, meta.gossipAddress))
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }
-  if (members.some(({ node, isOutboundOnly }) => node === self && isOutboundOnly))
-    warnings.push(outboundOnlyWarning)
+  if (nodeById(view.catalog, self)?.mesh.OutboundOnly) warnings.push(outboundOnlyWarning)
   return warnings.length === 0 ? null : warnings
 }
 

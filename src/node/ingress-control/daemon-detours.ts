@@ -77,7 +77,8 @@ export class DaemonDetours implements Detours {
     const known = this.#ways.getOrInsert(node, {
       relay,
       isReachable: false,
-      announced: relay,
+      // Earlier connections are direct. That is still right if the peer can dial this node.
+      announced: relay === this.#ingress?.table()?.self ? relay : undefined,
       cancelAnnouncement: () => {},
       blocked: new Map(),
     })
@@ -86,11 +87,12 @@ export class DaemonDetours implements Detours {
     known.cancelAnnouncement()
     if (!isReachable) return
     known.relay = relay
-    if (!wasReachable) this.#emit(node, false)
+    if (!wasReachable) this.#emit(node, null)
     if (relay === known.announced) return
+    const movedAtMs = this.#clock.nowMs()
     known.cancelAnnouncement = this.#clock.after(settleMs, () => {
       known.announced = relay
-      this.#emit(node, true)
+      this.#emit(node, movedAtMs)
     })
   }
 
@@ -141,12 +143,12 @@ export class DaemonDetours implements Detours {
     this.#probeBlocked(target)
   }
 
-  onChange(listener: (node: NodeId, hasMoved: boolean) => void): void {
+  onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void {
     this.#listeners.push(listener)
   }
 
-  #emit(node: NodeId, hasMoved: boolean): void {
-    for (const listener of this.#listeners) listener(node, hasMoved)
+  #emit(node: NodeId, movedAtMs: number | null): void {
+    for (const listener of this.#listeners) listener(node, movedAtMs)
   }
 
   /** A blocked port is probed whenever it is used, so it needs no timer. */

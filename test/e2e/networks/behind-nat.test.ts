@@ -13,6 +13,8 @@ const net = '198.18.86'
 const home = '192.168.1.2'
 const skip = dockerUnavailable() ?? namespacesUnavailable('nft', 'conntrack') ?? false
 
+const optionsOf = ({ host, socket }: LanEngine) => ({ prefix: host.prefix, dockerSocket: socket })
+
 test('a worker behind a masquerading router joins and serves', { skip }, async () => {
   await using scope = new AsyncDisposableStack()
   const lan = scope.use(new Lan('nat', [[`${net}.1`], [`${net}.2`]]))
@@ -28,7 +30,6 @@ test('a worker behind a masquerading router joins and serves', { skip }, async (
     await Promise.all(engines.map((engine) => engine.stop()))
   })
   await Promise.all(engines.map((engine) => engine.start()))
-  const optionsOf = ({ host, socket }: LanEngine) => ({ prefix: host.prefix, dockerSocket: socket })
   const manager = await cluster.startNode('manager', optionsOf(engines[0] as LanEngine))
   const flags = ['--ingress-engine', 'node']
   const worker = cluster.add({ ...optionsOf(engines[1] as LanEngine), address: home, flags })

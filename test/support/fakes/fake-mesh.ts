@@ -31,6 +31,7 @@ import { isProofValid } from '#wire/marker-proof.ts'
  * without Raft. Each proposal creates a service's tasks at once, already assigned and running.
  */
 export class FakeMesh {
+  readonly dataPath = new Map<NodeId, boolean>()
   readonly self: NodeId
   readonly clusterId: string
   role: NodeRole = 'manager'
@@ -82,7 +83,7 @@ export class FakeMesh {
       containers: this.containers,
       volumes: this.volumes,
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
-      dataPath: new Map(),
+      dataPath: this.dataPath,
       contacts: this.contacts,
       isProofValid,
     },

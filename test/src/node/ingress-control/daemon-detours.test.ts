@@ -63,13 +63,16 @@ test('a direct peer needs no ticket, and a silent ingress grants none', async ()
 
 test('connections move only for a way that lasts', async () => {
   const moves: NodeId[] = []
-  detours.onChange((node, hasMoved) => hasMoved && moves.push(node))
+  detours.onChange((node, movedAtMs) => movedAtMs !== null && moves.push(node))
   for (const way of [undefined, relay, undefined]) detours.setWay(peer, true, way)
   await clock.run(5000)
   assert.deepEqual(moves, [])
   detours.setWay(peer, true, relay)
   await clock.run(5000)
   assert.deepEqual(moves, [peer])
+  detours.setWay(relay, true, peer)
+  await clock.run(5000)
+  assert.deepEqual(moves, [peer, relay], 'a link can fail before the first report')
 })
 
 test('one blocked port takes a detour until a probe finds it open', async () => {

@@ -28,7 +28,7 @@ test('reports a detour that lasts, also across a late PONG, until the way is dir
     () => (way === 'r' ? relay : undefined),
   )
   // r: through the relay; d: direct; -: no response.
-  const reported = [...'rdrrr-r---rrrd'].map((step) => {
+  const reported = 'rdrrr-r---rrrd'.split('').map((step) => {
     way = step
     cluster.dataPath.set(peer, step !== '-')
     monitor.check()
