@@ -274,6 +274,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/swarm/api.test.ts': 'it compares with the exact answers of Engine 28',
   'test/long/volumes/postgres-moves.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-outages.test.ts': 'it needs loop devices, and takes minutes',
+  'test/long/volumes/postgres-restores.test.ts': 'it needs loop devices, and takes minutes',
 }
 
 const longJobsOf = (files: readonly string[], env: Env): Job[] =>

@@ -2,8 +2,10 @@
 import * as z from 'zod'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { listOf } from '#model/diagnosis/report.ts'
+import { humanDuration } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
+import { dataFolder } from '#model/volumes/folders.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { usesByName } from '#model/volumes/users.ts'
 import {
@@ -27,7 +29,7 @@ const requestSchema = z
 /** Makes the copy of `Node` the valid one, or with `Empty` none. No data is removed. */
 export async function adoptVolume(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
-  const { node: mesh, random } = context.deps
+  const { node: mesh, random, clock } = context.deps
   const { Node, Empty } = decode(requestSchema, await readJson(request.req), 'request')
   const Warnings = await retryOnContention(context, async (view) => {
     const selection = selectVolumes(view, request.reference)
@@ -54,8 +56,10 @@ export async function adoptVolume(context: ApiContext, request: RequestContext):
         : updateVolume(volume, adoptedVolume(volume, home, Setup)),
     ])
     const former = volume?.home ?? null
-    if (former === null || former === home || Empty) return []
-    return [`the data on ${nameOfNode(view, former)} is no longer used, and was not copied`]
+    const writtenAtMs = home && view.observed.volumes.get(home)?.get(name)?.writtenAtMs?.[dataFolder]
+    const age = writtenAtMs && `this copy is ${humanDuration(clock.nowMs() - writtenAtMs)} old`
+    const left = former && former !== home && `the data on ${nameOfNode(view, former)} is no longer used, and was not copied`
+    return Empty ? [] : [age, left].flatMap((warning) => warning || [])
   })
   sendJson<WriteResult>(request, 200, { Warnings })
 }

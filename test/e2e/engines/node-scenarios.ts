@@ -6,7 +6,7 @@ import { TcpEchoClients } from '#test/support/load/long-lived-clients.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 import { engineFailureScenarios } from './engine-failure-scenarios.ts'
 import { LogFollower, startLinesOf } from './log-scenarios.ts'
-import { assertOldHomeStaysIdle, failoverScenario, restoreScenario } from './restore-scenarios.ts'
+import { assertOldHomeStaysIdle, databaseRestoreScenario, failoverScenario, restoreScenario } from './restore-scenarios.ts'
 import {
   waitForRole,
   idsOf,
@@ -217,6 +217,7 @@ export const nodeScenarios: readonly Scenario[] = [
     },
   },
   failoverScenario,
+  databaseRestoreScenario,
   {
     name: 'every surviving manager lists the past events, also after a restart',
     longReason: 'rule-tested-in-ci',

@@ -7,7 +7,7 @@ import type { EngineFixture, Machine } from '../docker/engine-fixture.ts'
 import { importImage } from '../docker/program-image.ts'
 import { eventually } from '../eventually.ts'
 import { ok } from '../meshctl.ts'
-import { Ledger } from './ledger.ts'
+import { Ledger, queryServer } from './ledger.ts'
 import { postgresDataDir, postgresImage } from './postgres-image.ts'
 
 /**
@@ -42,6 +42,7 @@ export class Database implements Disposable {
   readonly #fixture: EngineFixture
   readonly #fifo: number
   #events = ''
+  #batches = 0
 
   private constructor(fixture: EngineFixture, name: string, port: number) {
     this.#fixture = fixture
@@ -84,6 +85,21 @@ export class Database implements Disposable {
     return new Ledger(fixture.machines.map((machine) => () => fixture.connect(machine, this.port)))
   }
 
+  /** Inserts rows that no earlier call has, through the published port of a machine. Returns `content`. */
+  async addRows(through: Machine): Promise<string> {
+    const first = -10_000 * ++this.#batches
+    const rows = `generate_series(${first}, ${first + 4999})`
+    await this.#query(through, `insert into ledger select ${rows} on conflict do nothing`)
+    return this.content(through)
+  }
+
+  /** Returns the number of all rows, and a digest of them. */
+  async content(through: Machine): Promise<string> {
+    const digest = "md5(string_agg(id::text, ',' order by id))"
+    const [row = ''] = await this.#query(through, `select concat(count(*), ' ', ${digest}) from ledger`)
+    return row
+  }
+
   /** The number of servers that have started so far. */
   get starts(): number {
     return this.#count('start') + this.#count('overlap')
@@ -105,13 +121,22 @@ export class Database implements Disposable {
   /** Asserts that no two servers have run, that only the first began empty, and that nothing is lost. */
   async assertSafe(ledger: Ledger): Promise<void> {
     await ledger.waitForWrites()
+    this.assertOneServer()
+    await ledger.assertComplete()
+  }
+
+  /** Asserts that no two servers have run, and that only the first began empty. */
+  assertOneServer(): void {
     assert.equal(this.#count('overlap'), 0, 'two servers ran at the same time')
     assert.equal(this.#count('empty'), 1, 'a later server started on an empty volume')
-    await ledger.assertComplete()
   }
 
   [Symbol.dispose](): void {
     closeSync(this.#fifo)
+  }
+
+  #query(through: Machine, sql: string): Promise<string[]> {
+    return queryServer(() => this.#fixture.connect(through, this.port), sql)
   }
 
   #count(event: 'start' | 'overlap' | 'empty'): number {

@@ -51,14 +51,7 @@ export class Ledger implements AsyncDisposable {
   /** Asserts that the server has every write that was confirmed so far. */
   async assertComplete(): Promise<void> {
     const expected = this.#confirmed.map(({ id }) => id)
-    const rows = await eventually(
-      async () => {
-        using connection = await PostgresConnection.open(await (this.#paths[0] as DialServer)())
-        return await connection.query('select id from ledger')
-      },
-      outageTimeoutMs,
-      500,
-    )
+    const rows = await queryServer(this.#paths[0] as DialServer, 'select id from ledger')
     const stored = new Set(rows.map(Number))
     const lost = expected.filter((id) => !stored.has(id))
     assert.equal(lost.length, 0, `${lost.length} of ${expected.length} confirmed writes are lost`)
@@ -92,6 +85,15 @@ export class Ledger implements AsyncDisposable {
       }
     }
   }
+}
+
+/** Runs statements, and repeats them until the server responds. Returns the first column of each row. */
+export function queryServer(dial: DialServer, sql: string): Promise<string[]> {
+  const attempt = async (): Promise<string[]> => {
+    using connection = await PostgresConnection.open(await dial())
+    return await connection.query(sql)
+  }
+  return eventually(attempt, outageTimeoutMs, 500)
 }
 
 const int32 = (value: number): Buffer => {

@@ -115,6 +115,15 @@ test('a volume without a backup keeps waiting, and the command fails', async () 
   assert.deepEqual([code, cluster.volumes()[0]?.Epoch], [1, 1])
 })
 
+test('a recovery of a chosen state takes no data that is newer than that state', async () => {
+  await using cluster = await loseCluster()
+  cluster.targets.set(`${Address}/volume-data-data0000`, [snapshotOf('b', 0.5)])
+  const { code, err } = await cluster.meshctl('cluster', 'recover', Address, '--at=aaaaaaaa', '-y')
+  assert.match(err, /volume data has no backup/)
+  assert.deepEqual([code, cluster.volumes()[0]?.Transfer], [1, undefined])
+  assert.match((await cluster.meshctl('volume', 'restore', 'data')).out, /bbbbbbbb/)
+})
+
 test("neither a drill nor another cluster's snapshot starts backups, until a recovery does", async () => {
   await using cluster = await loseCluster()
   const obstacle = () => {
