@@ -23,7 +23,8 @@ export const promises: Readonly<Record<string, string>> = {
   'a verified backup': "the cluster's state is backed up to a node, and verified",
   'a restore': 'a restore replaces the data of a volume by that of its backup',
   'a failover': "a lost node's volume returns from its backup",
-  'a database after the loss of its node': "a lost node's PostgreSQL returns with the rows of its backup",
+  'a database after the loss of its node':
+    "a lost node's PostgreSQL returns with the rows of its backup",
   'a notification': 'a failed job is reported to a receiver',
   'hosts with only IPv6': 'machines with only IPv6 form a cluster',
   'encryption between nodes': 'a request from node to node is encrypted on the wire',

@@ -56,9 +56,13 @@ export async function adoptVolume(context: ApiContext, request: RequestContext):
         : updateVolume(volume, adoptedVolume(volume, home, Setup)),
     ])
     const former = volume?.home ?? null
-    const writtenAtMs = home && view.observed.volumes.get(home)?.get(name)?.writtenAtMs?.[dataFolder]
+    const writtenAtMs =
+      home && view.observed.volumes.get(home)?.get(name)?.writtenAtMs?.[dataFolder]
     const age = writtenAtMs && `this copy is ${humanDuration(clock.nowMs() - writtenAtMs)} old`
-    const left = former && former !== home && `the data on ${nameOfNode(view, former)} is no longer used, and was not copied`
+    const left =
+      former &&
+      former !== home &&
+      `the data on ${nameOfNode(view, former)} is no longer used, and was not copied`
     return Empty ? [] : [age, left].flatMap((warning) => warning || [])
   })
   sendJson<WriteResult>(request, 200, { Warnings })

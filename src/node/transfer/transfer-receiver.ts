@@ -188,7 +188,8 @@ export class TransferReceiver implements AsyncDisposable {
       this.#listingDueMs = clock.monotonicMs() + sweepPeriodMs
       const entries = await readdir(`${dataRoot}/volumes`, { withFileTypes: true }).catch(() => [])
       for (const entry of entries)
-        if (!entry.isFile() && !anonymousName.test(entry.name)) this.#unswept.add(entry.name)
+        if ((entry.isDirectory() || entry.isSymbolicLink()) && !anonymousName.test(entry.name))
+          this.#unswept.add(entry.name)
     }
     for (const name of this.#unswept) {
       this.#unswept.delete(name)

@@ -6,7 +6,12 @@ import { TcpEchoClients } from '#test/support/load/long-lived-clients.ts'
 import { lines, ok } from '#test/support/meshctl.ts'
 import { engineFailureScenarios } from './engine-failure-scenarios.ts'
 import { LogFollower, startLinesOf } from './log-scenarios.ts'
-import { assertOldHomeStaysIdle, databaseRestoreScenario, failoverScenario, restoreScenario } from './restore-scenarios.ts'
+import {
+  assertOldHomeStaysIdle,
+  databaseRestoreScenario,
+  failoverScenario,
+  restoreScenario,
+} from './restore-scenarios.ts'
 import {
   waitForRole,
   idsOf,

@@ -88,7 +88,9 @@ describe('PostgreSQL in restores', { skip: enginesUnavailable() }, () => {
         if (step === 'stopping') await waitUntilDown(observer, victim)
         await fixture.powerOn(victim)
         const { code, stderr } = await restoring
-        t.diagnostic(`${victim === home ? 'the home' : 'another node'} was cut; exit ${code} ${stderr}`)
+        t.diagnostic(
+          `${victim === home ? 'the home' : 'another node'} was cut; exit ${code} ${stderr}`,
+        )
         await settle()
         assert.equal(await database.content(observer), code === 0 ? backup.content : former)
         if (code !== 0) assert.match(stderr, /its data is unchanged/)
@@ -124,7 +126,12 @@ describe('PostgreSQL in restores', { skip: enginesUnavailable() }, () => {
     const replaced = await eventually(async () => {
       const { Copies } = await inspect(other)
       const folders = Copies.filter(({ Kind, Node }) => Kind === 'set-aside' && Node === home.name)
-      return folders.map(({ ID }) => ID).toSorted().at(-1) ?? assert.fail()
+      return (
+        folders
+          .map(({ ID }) => ID)
+          .toSorted()
+          .at(-1) ?? assert.fail()
+      )
     })
     await restore(other, '--from', replaced, '--node', successor.name)
     assert.deepEqual([await database.content(other), await settle()], [ofOldHome, successor])

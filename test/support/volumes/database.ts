@@ -96,7 +96,10 @@ export class Database implements Disposable {
   /** Returns the number of all rows, and a digest of them. */
   async content(through: Machine): Promise<string> {
     const digest = "md5(string_agg(id::text, ',' order by id))"
-    const [row = ''] = await this.#query(through, `select concat(count(*), ' ', ${digest}) from ledger`)
+    const [row = ''] = await this.#query(
+      through,
+      `select concat(count(*), ' ', ${digest}) from ledger`,
+    )
     return row
   }
 

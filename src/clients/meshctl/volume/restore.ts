@@ -99,13 +99,13 @@ export function startConfirmed(
 }
 
 /** One line with the age and the origin of a backup. */
-export const describeBackup = (backup: ChosenBackup, now: string): string =>
+const describeBackup = (backup: ChosenBackup, now: string): string =>
   `The backup of ${backup.Volume} is ${describeAge(backup.TakenAt, now)}: ` +
   `${backup.Snapshot} on ${backup.Target}, ${backup.IsVerified ? 'verified' : 'not verified'}.`
 
 function describeDiskCopy({ Volume, ID, Kind, At, HasData }: ChosenCopy, now: string): string {
-  if (!HasData) return `The copy of ${Volume} is empty: ${ID}.`
   if (Kind === 'live') return `The copy of ${Volume} is the live one: ${ID}.`
+  if (!HasData) return `The copy of ${Volume} is empty: ${ID}.`
   if (At === '') return `The age of the copy of ${Volume} is not known yet: ${ID}.`
   return `The copy of ${Volume} is ${describeAge(At, now)}, by its last write: ${ID}.`
 }
