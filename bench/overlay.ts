@@ -7,7 +7,6 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Engine } from '#platform/io/engine.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { bridgeDevice, tapDevice } from '#model/network.ts'
@@ -23,6 +22,7 @@ import { temporaryPaths } from './ingress/nginx.ts'
 import { pathOf } from './ingress/programs.ts'
 import { bytesOf } from './ingress/rows.ts'
 import { Sandbox } from './ingress/sandbox.ts'
+import { runWrk } from './ingress/wrk.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import * as z from 'zod'
 
@@ -53,13 +53,15 @@ interface Workload {
 const clientAddress = '10.60.0.2'
 const serverAddress = '10.60.0.3'
 
+const smallFile = [`http://${serverAddress}:80/small`]
+
 const workloads: readonly Workload[] = [
   {
     name: 'HTTP keep-alive, 64 connections',
     unit: 'µs of CPU per request',
     maxRatio: 2,
     measure: async (testbed, seconds, cpuSeconds) => {
-      const { requests } = await runWrk(testbed.client, 64, seconds)
+      const { requests } = await runWrk(testbed.client, 64, seconds, smallFile)
       return (cpuSeconds() * 1e6) / requests
     },
   },
@@ -75,7 +77,8 @@ const workloads: readonly Workload[] = [
   {
     name: 'a lone request',
     unit: 'µs of latency',
-    measure: async (testbed, seconds) => (await runWrk(testbed.client, 1, seconds)).medianUs,
+    measure: async (testbed, seconds) =>
+      (await runWrk(testbed.client, 1, seconds, smallFile)).medianUs,
   },
 ]
 
@@ -276,20 +279,6 @@ function selectPath(
   }
   for (const host of [client, server])
     shellIn(host, `ip link set eth0 mtu ${mtu}; ip neigh flush all`)
-}
-
-const wrkSummary = z.object({ failed: z.literal(0), medianUs: z.int(), requests: z.int().min(1) })
-
-async function runWrk(
-  client: LanHost,
-  connections: number,
-  seconds: number,
-  target = [`http://${serverAddress}:80/small`],
-) {
-  const script = join(import.meta.dirname, 'ingress', 'summary.lua')
-  const limits = ['-t1', `-c${connections}`, `-d${seconds}s`, '--timeout', '10s']
-  const output = await runIn(client, ['wrk', ...limits, '-s', script, ...target])
-  return wrkSummary.parse(JSON.parse(output.slice(output.indexOf('{'))))
 }
 
 const iperfReport = z.object({ end: z.object({ sum_received: z.object({ bytes: z.number() }) }) })

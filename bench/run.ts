@@ -15,6 +15,7 @@ import { measureIdle } from './idle.ts'
 import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
 import { missingPrograms } from './ingress/programs.ts'
+import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureOpenLoop } from './open-loop.ts'
@@ -52,6 +53,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'idle-connections': (options) => measureIdleConnections({ rounds: 7, ...options }),
   overlay: (options) => measureOverlay({ rounds: 5, seconds: 2, warmSeconds: 2, ...options }),
   link: (options) => measureLink({ seconds: 40, ...options }),
+  detour: (options) => measureDetour({ rounds: 5, seconds: 2, warmSeconds: 4, ...options }),
   scale: (options) => measureLoad({ services: 2000, ...options }),
   // In this order, or the passes would pay for collecting the 100,000 tasks of `scale-change`.
   'scale-scheduling': () => measureScheduling(),

@@ -37,6 +37,7 @@ const peersByBench: Readonly<Record<string, readonly Program[]>> = {
   edge: ['haproxy'],
   overlay: [],
   link: [],
+  detour: [],
   volume: [],
 }
 
@@ -49,6 +50,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
   'idle-connections': ['nginx'],
   overlay: ['nginx', 'wrk', 'iperf3'],
   link: ['vde_switch', 'wirefilter'],
+  detour: ['nginx', 'wrk', 'vde_switch', 'wirefilter'],
   volume: ['pgbench', 'rsync'],
 }
 

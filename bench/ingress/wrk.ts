@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import * as z from 'zod'
+import type { LanHost } from '#test/support/namespaces.ts'
 import type { Row } from './rows.ts'
 
 const summary = z.object({ failed: z.int(), medianUs: z.int() })
@@ -48,4 +49,19 @@ export function costOf(row: Row, work: Work, seconds: number): number {
   if (row.unit === 'µs of latency') return work.medianUs
   if (row.unit === 'ms per GB') return (seconds * 1000) / (work.bytes / 1e9)
   return (seconds * million) / work.requests
+}
+
+const wrkSummary = z.object({ failed: z.literal(0), medianUs: z.int(), requests: z.int().min(1) })
+
+/** Runs wrk in a namespace. It rejects if a request fails. */
+export async function runWrk(
+  client: LanHost,
+  connections: number,
+  seconds: number,
+  target: readonly string[],
+): Promise<z.infer<typeof wrkSummary>> {
+  const limits = ['-t1', `-c${connections}`, `-d${seconds}s`, '--timeout', '10s']
+  const [file = '', ...args] = [...client.prefix, 'wrk', ...limits, '-s', script, ...target]
+  const { stdout: output } = await promisify(execFile)(file, args)
+  return wrkSummary.parse(JSON.parse(output.slice(output.indexOf('{'))))
 }

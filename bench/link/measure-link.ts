@@ -1,10 +1,7 @@
 // The delay of small requests beside a download on a slow link between two nodes: through the tunnel
 // and over the overlay, against plain VXLAN. All TCP connections use CUBIC.
 
-import { once } from 'node:events'
-import type { Socket } from 'node:net'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Engine } from '#platform/io/engine.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { LossyLan } from '#test/support/lossy-lan.ts'
@@ -20,7 +17,8 @@ import {
   type OverlayNode,
 } from '#test/support/overlay/overlay-lan.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
-import { formatNumber, quantile, type Result } from '../result.ts'
+import { formatNumber, type Result } from '../result.ts'
+import { measurePath, roundTripMs, type Connect, type LinkSample } from './round-trips.ts'
 
 interface LinkBenchOptions {
   /** For each link. */
@@ -28,22 +26,8 @@ interface LinkBenchOptions {
   readonly engines: readonly Engine[]
 }
 
-type Connect = () => Promise<Socket>
-
-interface Sample {
-  /** The median round trip of the slowest connection. */
-  readonly worstMedianMs: number
-  readonly p99Ms: number
-  readonly downloadMbps: number
-}
-
 const port = 81
 const workers = 2
-const connections = 8
-const requestBytes = 200
-const pauseMs = 200
-/** Requests start when the download has filled the queues. */
-const rampUpMs = 2000
 const addresses = {
   overlay: ['10.60.0.2', '10.60.0.3'],
   vxlan: ['10.61.0.2', '10.61.0.3'],
@@ -64,7 +48,7 @@ export async function measureLink({ seconds, engines }: LinkBenchOptions): Promi
 }
 
 /** Loss limits each connection by itself, so the paths run at the same time. */
-async function measureLossy(engine: Engine, seconds: number): Promise<Sample[]> {
+async function measureLossy(engine: Engine, seconds: number): Promise<LinkSample[]> {
   const fault = { delayMs: 20, lossPercent: 1, jitterMs: 0 }
   await using lossy = await LossyLan.make('lossy', [0, 1].map(nodeAddress), fault)
   await using overlay = await OverlayLan.on(lossy.lan)
@@ -73,12 +57,12 @@ async function measureLossy(engine: Engine, seconds: number): Promise<Sample[]> 
   return await Promise.all(paths.map((connect) => measurePath(connect, seconds)))
 }
 
-async function measureShaped(engine: Engine, seconds: number): Promise<Sample[]> {
+async function measureShaped(engine: Engine, seconds: number): Promise<LinkSample[]> {
   await using overlay = await OverlayLan.create('shaped', 2)
   await using resources = new AsyncDisposableStack()
   resources.use(overlay.shape('100mbit'))
   const paths = await setUp(overlay, engine, resources)
-  const samples: Sample[] = []
+  const samples: LinkSample[] = []
   for (const connect of paths) samples.push(await measurePath(connect, seconds / paths.length))
   return samples
 }
@@ -135,50 +119,11 @@ async function setUp(
   return paths
 }
 
-/** The connections are open before the download starts, as those of a pool are. */
-async function measurePath(connect: Connect, seconds: number): Promise<Sample> {
-  const sockets = await Promise.all(Array.from({ length: connections }, connect))
-  const download = await connect()
-  let bytes = 0
-  download.on('data', (chunk: Buffer) => (bytes += chunk.length))
-  download.resume().write('download')
-  const endMs = performance.now() + seconds * 1000
-  const times = await Promise.all(
-    sockets.map(async (socket, at) => {
-      const samples: number[] = []
-      await sleep(rampUpMs + (pauseMs * at) / connections)
-      do {
-        samples.push(await roundTripMs(socket))
-        await sleep(pauseMs)
-      } while (performance.now() < endMs)
-      return samples
-    }),
-  )
-  const elapsedMs = performance.now() - endMs + seconds * 1000
-  download.resetAndDestroy()
-  return {
-    worstMedianMs: Math.max(...times.map((samples) => quantile(samples, 0.5))),
-    p99Ms: quantile(times.flat(), 0.99),
-    downloadMbps: (bytes * 8) / 1000 / elapsedMs,
-  }
-}
-
-async function roundTripMs(socket: Socket): Promise<number> {
-  const startMs = performance.now()
-  const signal = AbortSignal.timeout(20_000)
-  socket.setNoDelay().resume().write(Buffer.alloc(requestBytes))
-  for (let left = requestBytes; left > 0;) {
-    const [chunk] = (await once(socket, 'data', { signal })) as [Buffer]
-    left -= chunk.length
-  }
-  return performance.now() - startMs
-}
-
-function compare(link: string, [vxlan, ...ours]: readonly Sample[]): Result[] {
+function compare(link: string, [vxlan, ...ours]: readonly LinkSample[]): Result[] {
   if (vxlan === undefined) return []
   return ours.flatMap((sample, at) => {
     const name = `${link}, ${at === 0 ? 'tunnel' : 'overlay'}`
-    const both = (key: keyof Sample): string =>
+    const both = (key: keyof LinkSample): string =>
       `${formatNumber(sample[key])} against ${formatNumber(vxlan[key])}`
     return [
       {

@@ -1,6 +1,6 @@
 import { sleep, type Clock } from '../base/clock.ts'
 import { formatHostPort, parseHostPort } from '../base/host-port.ts'
-import { generateId } from '../base/ids.ts'
+import { generateId, type NodeId } from '../base/ids.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import { restoringKey } from '../discovery/limits.ts'
 import { toMemberMeta } from '../membership/types.ts'
@@ -79,7 +79,12 @@ async function start(
   resources.defer(() => datagrams.close())
   const meta = toMemberMeta(options.registration)
   const signer = createRecordSigner(identity, registry)
-  const membership = new MembershipDriver({ datagrams, transport, signer, ...deps }, { self, meta })
+  const isOutboundOnly = (id: NodeId): boolean =>
+    registry.members.find(({ node }) => node === id)?.isOutboundOnly === true
+  const membership = new MembershipDriver(
+    { datagrams, transport, signer, isOutboundOnly, ...deps },
+    { self, meta },
+  )
   resources.defer(() => membership.stop())
   const duplicates = new DuplicateIdentityDetector({
     ...deps,

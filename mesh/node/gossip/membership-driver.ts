@@ -34,6 +34,8 @@ export const maxClockAheadMs: number = 90 * 24 * 3600 * 1000
 
 export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly datagrams: Datagrams
+  /** UDP is not expected to reach such a member, so its absence is not logged. */
+  readonly isOutboundOnly?: (node: NodeId) => boolean
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
@@ -262,7 +264,7 @@ export class MembershipDriver {
   #logChange({ id: node, state, meta, isUdpBlocked }: Member): void {
     this.#log.debug({ node, name: meta.name, state }, 'member changed')
     const wasBlocked = this.#udpBlocked.has(node)
-    if (isUdpBlocked === true && !wasBlocked) {
+    if (isUdpBlocked === true && !wasBlocked && this.#deps.isOutboundOnly?.(node) !== true) {
       this.#udpBlocked.add(node)
       const fields = { node, name: meta.name, address: meta.gossipAddress }
       this.#log.warn(fields, 'UDP is blocked to or from a member; probing it over TCP')

@@ -24,6 +24,7 @@ import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
+import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
@@ -57,6 +58,7 @@ export function renderNode(
       NetworkError: record?.networkError,
       SecretsError: record?.secretsError || undefined,
       PublishAddr: record?.publishAddr,
+      Paths: describePathsTo(view, nodeId(stored.id)) || undefined,
       UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,
       IngressEngine: record?.ingressEngine ?? '',
     },
@@ -64,7 +66,7 @@ export function renderNode(
   }
 }
 
-/** Adds what is not in the catalog: a disk's state, a failure of the data path, and a refused name. */
+/** Adds what is not in the catalog: a disk's state, a failure or detour of the data path, and a refused name. */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const fault = diskFaultOf(view.observed, nodeId(stored.id))
@@ -72,7 +74,10 @@ export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Statu
   const disk = fault ? describeDiskFault(fault) : pressure && describeDiskPressure(pressure)
   const other = Status.Message ?? dataPathWarning(view, nodeId(stored.id))
   const name = refusedNameOf(view, nodeId(stored.id))
-  const Message = [disk, other, name && describeRefusedName(name)].filter(Boolean).join('; ')
+  const detour = detourWarning(view, nodeId(stored.id))
+  const Message = [disk, other, detour, name && describeRefusedName(name)]
+    .filter(Boolean)
+    .join('; ')
   return { ...Status, State: nodeState(stored, view), ...(Message !== '' && { Message }) }
 }
 

@@ -1,4 +1,5 @@
 // The system endpoints, which every node serves without a leader.
+import { isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
@@ -107,7 +108,8 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
   )
   for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
-    if (isUdpBlocked === true) warnings.push(udpWarning(meta.name, meta.gossipAddress))
+    if (isUdpBlocked === true && !isOutboundOnly(view, id))
+      warnings.push(udpWarning(meta.name, meta.gossipAddress))
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }
   if (nodeById(view.catalog, self)?.mesh.OutboundOnly) warnings.push(outboundOnlyWarning)

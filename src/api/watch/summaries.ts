@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { capacityOf } from '#manager/allocator/address-space.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { describePathsTo } from '#model/diagnosis/paths.ts'
 import type {
   NetworkSummary,
   NodeSummary,
@@ -55,6 +56,7 @@ export function summarizeNode(
     Message: Message || undefined,
     ManagerStatus: node.role === 'manager' ? managerStatus : undefined,
     Addr: node.address,
+    Paths: describePathsTo(view, node.id) || undefined,
     PublishAddr: ['::', '0.0.0.0'].includes(publishAddr) ? node.address : publishAddr,
     NanoCPUs: node.resources.nanoCpus,
     MemoryBytes: node.resources.memoryBytes,

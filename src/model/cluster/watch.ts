@@ -44,6 +44,8 @@ export interface NodeSummary {
   /** Only for a manager. */
   readonly ManagerStatus: 'leader' | 'reachable' | 'unreachable' | undefined
   readonly Addr: string
+  /** How the other nodes reach it. Absent if all dial it directly. */
+  readonly Paths?: string | undefined
   /** The host for links to its published ports. */
   readonly PublishAddr: string
   readonly NanoCPUs: number

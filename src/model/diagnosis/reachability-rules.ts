@@ -1,6 +1,16 @@
 // Nodes that do not respond, and cluster ports that are blocked.
 import { parseHostPort } from '#mesh/base/host-port.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import {
+  describePathsTo,
+  formatPath,
+  isDetour,
+  isOutboundOnly,
+  pathOf,
+  pathsTo,
+} from './paths.ts'
 import { nodeById } from '../node.ts'
+import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 import type { DoctorCheck, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
@@ -28,6 +38,8 @@ interface FailedProbe {
   readonly kind: ClusterPortKind
   readonly port: string
   readonly error: string
+  /** The way that the traffic takes instead, such as `through n1`. Null if there is none. */
+  readonly detour: string | null
 }
 
 const uses: Readonly<Record<ClusterPortKind, string>> = {
@@ -36,6 +48,9 @@ const uses: Readonly<Record<ClusterPortKind, string>> = {
   'gossip-udp': 'failure detection',
   'data-path': 'published ports and overlay networks',
 }
+
+/** Further nodes with detours are left to `node ls`. */
+const maxDescribedNodes = 4
 
 const readLog = 'read `journalctl -u meshd` there'
 const reduceLoad =
@@ -52,14 +67,24 @@ export const clusterPortsCheck: DoctorCheck = {
       (sum, { observation: { peers, ownPorts = [] } }) => sum + peers.length + ownPorts.length,
       0,
     )
-    if (probes === 0) return { skipped: 'a single node behind a router' }
-    return `${probes} probes from ${countObserved(examination)}`
+    if (probes === 0) return { skipped: 'no node has an address to probe' }
+    const paths = examination.nodes.flatMap(({ id, name }) => {
+      const text = describePathsTo(examination.view, nodeId(id))
+      return text === '' ? [] : `${name} is ${text.startsWith('from') ? 'reached ' : ''}${text}`
+    })
+    const more = paths.length > maxDescribedNodes ? ['`meshctl node ls` shows the others'] : []
+    return [
+      `${probes} probes from ${countObserved(examination)}`,
+      ...paths.slice(0, maxDescribedNodes),
+      ...more,
+    ].join('; ')
   },
 }
 
 /** Judges the probes between nodes. */
 export function judgeReachability(examination: Examination): Reachability {
   const observed = observedNodes(examination)
+  const { view } = examination
   const observedIds = new Set(observed.map(({ id }) => id))
   // A healthy cluster of 100 nodes has 40,000 probes, so they are filtered before they are copied.
   const byTarget = Map.groupBy(
@@ -75,11 +100,10 @@ export function judgeReachability(examination: Examination): Reachability {
   const down = new Set<string>()
   for (const node of examination.nodes) {
     const received = byTarget.get(node.id) ?? []
-    const outage = node.result.kind === 'observed' ? null : explainOutage(node, received)
+    const outage = node.result.kind === 'observed' ? null : explainOutage(node, received, view)
     if (outage !== null) down.add(node.id)
     const isExplained = isLossy(examination.self, node.id)
-    const problem =
-      outage ?? (isExplained ? null : explainUnchecked(node, received, examination.self))
+    const problem = outage ?? (isExplained ? null : explainUnchecked(node, received, examination))
     if (problem !== null) problems.push({ node: node.name, ...problem })
   }
   const withoutIngress = new Set(
@@ -102,27 +126,49 @@ export function judgeReachability(examination: Examination): Reachability {
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
   for (const { id, name: from, observation } of observed) {
     const own = observation.peers.filter(({ error }) => error !== null)
+    const detourTo = (node: string): string | null => {
+      const path = pathOf(view, nodeId(id), nodeId(node))
+      return isDetour(path) ? formatPath(path) : null
+    }
+    // What fails although a detour works is not explained by a blocked port.
+    const blocking = own.filter(({ node }) => detourTo(node) === null)
     failedBySender.set(
       id,
-      Map.groupBy(own, ({ node }) => node),
+      Map.groupBy(blocking, ({ node }) => node),
     )
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
       if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
       if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
-      failed.push({ from, to: names.get(node) ?? node, kind, port, error: error ?? '' })
+      failed.push({
+        from,
+        to: names.get(node) ?? node,
+        kind,
+        port,
+        error: error ?? '',
+        detour: detourTo(node),
+      })
     }
   }
   const hasFailed = (kind: ClusterPortKind, from: string, to: string): boolean =>
     failedBySender
       .get(from)
       ?.get(to)
-      ?.some((probe) => probe.kind === kind) === true
+      ?.some((probe) => probe.kind === kind) === true ||
+    (isOutboundOnly(view, to) && pathOf(view, nodeId(from), nodeId(to))?.kind === 'none')
   return {
     nodeProblems: problems,
     pathFindings: [
       ...observed.flatMap((node) => describeUnbound(node, unbound.get(node.id) ?? [], examination)),
-      ...blockedPorts(failed, examination),
+      ...blockedPorts(
+        failed.filter(({ detour }) => detour === null),
+        examination,
+      ),
+      ...examination.nodes.flatMap((node) => describeCutOff(node, view)),
+      ...blockedPorts(
+        failed.filter(({ detour }) => detour !== null),
+        examination,
+      ),
       ...describeLossyPaths(lossy),
     ],
     down,
@@ -140,9 +186,11 @@ function unboundPortsOf(
     all.some((other) =>
       other.observation.peers.some((it) => it.node === id && it.kind === kind && it.error === null),
     )
-  return (observation.ownPorts ?? []).filter(
-    ({ kind, error }) =>
-      error !== null && (kind !== 'data-path' || observation.ports !== null) && !isReached(kind),
+  const { ownPorts = [], ports, pausedMs = 0 } = observation
+  const isExplained = (kind: ClusterPortKind): boolean =>
+    (kind === 'data-path' && ports === null) || (kind === 'gossip-udp' && pausedMs >= minPauseMs)
+  return ownPorts.filter(
+    ({ kind, error }) => error !== null && !isExplained(kind) && !isReached(kind),
   )
 }
 
@@ -185,17 +233,33 @@ const outageOf = (Problem: string, Remedy: string): Explanation => {
   return { Severity: 'error', Problem, Remedy }
 }
 
+const stoppedDaemon = outageOf(
+  'the machine responds, but meshd does not: it is stopped, locked or in no cluster',
+  'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
+)
+
 /** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
-function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): Explanation | null {
+function explainOutage(
+  node: ExaminedNode,
+  received: readonly ReceivedProbe[],
+  view: ClusterView,
+): Explanation | null {
+  // Only a running daemon gossips, whatever its ports say.
+  if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
+  if (isOutboundOnly(view, node.id)) {
+    return view.observed.dataPath.get(nodeId(node.id)) === true
+      ? stoppedDaemon
+      : outageOf(
+          'it is outbound only, and has no connection to the cluster: the machine is off, meshd is stopped, or it cannot reach the managers',
+          'run `meshctl doctor` there; if it is gone for good, remove it with `meshctl node rm`',
+        )
+  }
   const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
   if (daemonProbes.length === 0) return null
   if (daemonProbes.every((probe) => probe.error !== null)) {
     const isMachineUp = received.some((it) => it.error === null || it.error === 'ECONNREFUSED')
     return isMachineUp
-      ? outageOf(
-          'the machine responds, but meshd does not: it is stopped, locked or in no cluster',
-          'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
-        )
+      ? stoppedDaemon
       : outageOf(
           'no response on any cluster port: the machine is off, or cut off from the network',
           'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
@@ -213,14 +277,15 @@ function explainOutage(node: ExaminedNode, received: readonly ReceivedProbe[]): 
 }
 
 function explainUnchecked(
-  { result }: ExaminedNode,
+  { id, result }: ExaminedNode,
   received: readonly ReceivedProbe[],
-  self: string,
+  { self, view }: Examination,
 ): Explanation | null {
   const isControlBlocked = received.some(
     ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )
-  if (result.kind !== 'silent' || isControlBlocked) return null
+  const hasDetour = isDetour(pathOf(view, nodeId(self), nodeId(id)))
+  if (result.kind !== 'silent' || (isControlBlocked && !hasDetour)) return null
   if (result.isSlow) {
     const Problem =
       'not checked, because the machine is overloaded: meshd runs, but did not answer in time'
@@ -233,6 +298,22 @@ function explainUnchecked(
   }
 }
 
+/** Reports the nodes that have no path to an outbound-only one. Its ports are not probed. */
+function describeCutOff({ id, name }: ExaminedNode, view: ClusterView): Finding[] {
+  const paths = isOutboundOnly(view, id) ? pathsTo(view, nodeId(id)) : []
+  const from = paths.flatMap((each) => (each.path.kind === 'none' ? each.from : []))
+  if (from.length === 0) return []
+  return [
+    {
+      Severity: 'error',
+      Nodes: [name, ...from],
+      Problem: `${name} is outbound only, and there is no detour to it from ${listOf(from)}; needed for ${uses['data-path']}`,
+      Remedy: `let ${listOf([name, ...from])} connect to the data path port of the managers, and check that all run the same version`,
+    },
+  ]
+}
+
+/** @param failed - Either all have a detour, which makes them a warning, or none has. */
 function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): Finding[] {
   const groups = [...Map.groupBy(failed, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
     const byFirewall = groupBySuspect(ofKind, ({ from, to }) => [`>${to}`, `<${from}`])
@@ -245,7 +326,15 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
       const probes = same.flatMap(([, each]) => each)
       const ports = distinct(probes, 'port')
       const errors = distinct(probes, 'error')
-      return { kind, from: distinct(probes, 'from'), to: distinct(probes, 'to'), ports, errors }
+      const detours = probes.flatMap(({ detour }) => detour ?? [])
+      return {
+        kind,
+        from: distinct(probes, 'from'),
+        to: distinct(probes, 'to'),
+        ports,
+        errors,
+        detours,
+      }
     })
   })
   // One firewall often blocks several ports between the same nodes.
@@ -256,10 +345,15 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
     const errors = listOf(same.flatMap((group) => group.errors))
     const purposes = same.map(({ kind }) => uses[kind]).join('; ')
     const verb = ports.length === 1 ? 'is' : 'are'
+    const detours = listOf(same.flatMap((group) => group.detours))
+    const isOnlyUdp = same.every(({ kind }) => kind === 'gossip-udp')
+    const instead = isOnlyUdp
+      ? 'failure detection uses TCP instead'
+      : detours && `traffic takes a detour, ${detours}`
     return {
-      Severity: 'error',
+      Severity: instead === '' ? 'error' : 'warning',
       Nodes: [...new Set([...to, ...from])],
-      Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); needed for ${purposes}`,
+      Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); ${instead || `needed for ${purposes}`}`,
       Remedy: [
         `allow ${listOf(ports)} into ${listOf(to)} and out of ${listOf(from)}, in the firewalls of the machines and of your provider`,
         ...clusterPortRemedies(

@@ -25,6 +25,8 @@ export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
     readonly SecretsError: string | undefined
     /** The address of its published ports; absent if they listen on all addresses. */
     readonly PublishAddr: string | undefined
+    /** How the other nodes reach it, for operators. Absent if all dial it directly. */
+    readonly Paths: string | undefined
     /** Whether the responding node can reach it over TCP only. */
     readonly UdpBlocked: boolean
     /** The I/O engine that its ingress uses, and the reason. */

@@ -13,6 +13,7 @@ import {
   type PeerProbe,
   type PortObservation,
 } from '#model/diagnosis/observations.ts'
+import { isDetour, pathOf } from '#model/diagnosis/paths.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type IngressPort } from '#model/observed.ts'
 import { entryPointListeners } from '../routing/derive-edge.ts'
@@ -27,11 +28,16 @@ const maxProbedPorts = 256
 const peerIntervalMs = 20
 const portIntervalMs = 5
 
-/** Lists the other nodes, starting after this one, so that the nodes do not all probe the same. */
+/**
+ * Lists the other nodes, starting after this one, so that the nodes do not all probe the same. It omits
+ * the outbound-only ones, whose private address may belong to a stranger on this node's network.
+ */
 export function successorsOf({ view, node }: ObservedParts): NodeView[] {
   const nodes = nodesOf(view().catalog)
   const at = nodes.findIndex(({ id }) => id === node.self)
-  return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))]
+  return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))].filter(
+    ({ mesh }) => mesh.OutboundOnly !== true,
+  )
 }
 
 /** Probes the four cluster ports of the other nodes. */
@@ -132,10 +138,13 @@ async function connectToTask(
   return findTask()?.targets[endpoint.targetPort] === undefined ? null : error
 }
 
-/** Connects to the published TCP ports of the next live node, which shows what its firewall admits. */
+/** Connects to the published TCP ports of the next live node with a direct path, which shows what its firewall admits. */
 export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservation['peerPorts']> {
   const { catalog, observed } = parts.view()
-  const peer = successorsOf(parts).find(({ id }) => presenceOf(observed, id) === 'alive')
+  const peer = successorsOf(parts).find(
+    ({ id }) =>
+      presenceOf(observed, id) === 'alive' && !isDetour(pathOf(parts.view(), parts.node.self, id)),
+  )
   if (peer === undefined) return []
   const host = observed.nodes.get(peer.id)?.publishAddr ?? peer.address
   if (isLoopbackIp(host) && !isLoopbackIp(peer.address)) return []

@@ -42,7 +42,9 @@ export function edgeAddressesOf(input: RouteInput): string[] | undefined {
   if (settings === null || servesEdge(catalog, input.self)) return undefined
   const nodes = selectedNodes(catalog, settings)
   const up = nodes.filter(({ id }) => !isDown(healthIn(input, id)))
-  const reachable = up.filter(({ id }) => !isUnreachable(input, id))
+  // Containers dial these addresses themselves, so a detour does not help them.
+  const detours = observed.nodes.get(input.self)?.detours
+  const reachable = up.filter(({ id }) => !isUnreachable(input, id) && detours?.[id] === undefined)
   const healthy = reachable.filter(({ id }) => healthIn(input, id) === 'healthy')
   return ([healthy, reachable, up].find(({ length }) => length > 0) ?? nodes)
     .map(({ id, address }) => [observed.nodes.get(id)?.publishAddr ?? '', address])

@@ -52,16 +52,19 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     }
   })
 
-  for (const [protocol, port] of [
-    ['tcp', 2377],
-    ['tcp', 7946],
-    ['udp', 7946],
-    ['tcp', 4789],
+  for (const [protocol, port, severity] of [
+    ['tcp', 2377, 'error'],
+    ['tcp', 7946, 'error'],
+    ['udp', 7946, 'warning'],
+    // A call-back replaces it.
+    ['tcp', 4789, 'warning'],
   ]) {
     test(`${port}/${protocol} is blocked into one node`, async () => {
       await using _ = await addFirewall(n3, 'input', `${protocol} dport ${port} drop`)
       await expect(
-        new RegExp(`^cluster-ports error: ${port}/${protocol} is blocked from n1 and n2 to n3 `),
+        new RegExp(
+          `^cluster-ports ${severity}: ${port}/${protocol} is blocked from n1 and n2 to n3 `,
+        ),
       )
     })
   }
@@ -77,7 +80,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
       'input',
       `ip saddr ${n3.daemon.address} udp dport 7946 drop`,
     )
-    await expect(/^cluster-ports error: 7946\/udp is blocked from n3 to n2 /)
+    await expect(/^cluster-ports warning: 7946\/udp is blocked from n3 to n2 /)
   })
 
   test('forwarded packets are dropped on one node', async () => {

@@ -102,12 +102,15 @@ export class EngineFixture implements AsyncDisposable {
       diskMib,
       hasImagesOnDisk = false,
       engineFlags = [],
+      place,
       ...daemons
     }: Pick<DaemonOptions, 'program' | 'flags'> & {
       diskMib?: number
       /** The disk holds the engine's whole data root, and not the daemon's data. */
       hasImagesOnDisk?: boolean
       engineFlags?: readonly string[]
+      /** Changes the network of the machine with this number, from 1. Default: a manager on the LAN. */
+      place?: (lan: Lan, number: number) => { role: 'manager' | 'worker'; address: string }
     } = {},
     programDirs: readonly string[] = [],
   ): Promise<EngineFixture> {
@@ -121,6 +124,7 @@ export class EngineFixture implements AsyncDisposable {
     const lan = scope.use(new Lan('engines', hostsAt))
     const outside = lan.hosts[3] as LanHost
     const registries = scope.use(new Registries({ on: outside, address: outsideAddress, dir }))
+    const places = kinds.map((_, at) => place?.(lan, at + 1))
     const disks = new Map<string, LoopDisk>()
     const engines = kinds.map((kind, at) => {
       const host = lan.hosts[at] as LanHost
@@ -155,7 +159,9 @@ export class EngineFixture implements AsyncDisposable {
       const disk = disks.get(engine.name)
       if (disk !== undefined && !hasImagesOnDisk)
         linkTo(disk, join(cluster.dir, engine.name, 'data'))
-      const daemon = await cluster.startNode('manager', {
+      const { role = 'manager', address } = places[engines.indexOf(engine)] ?? {}
+      const daemon = await cluster.startNode(role, {
+        ...(address && { address }),
         prefix: [...engine.host.prefix, ...env],
         dockerSocket,
       })

@@ -32,7 +32,7 @@ const columns = {
   EngineVersion: 'ENGINE VERSION',
 }
 
-/** `node ls`. The MESSAGE column appears only if a node has a status message. */
+/** `node ls`. The columns REACHED and MESSAGE appear only if a node has something in them. */
 export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
   const { client, io } = session
   const [nodes, info] = await Promise.all([
@@ -41,8 +41,12 @@ export async function listNodes(session: Session, flags: ListingOptions): Promis
   ])
   const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
-  const hasMessage = nodes.some(({ Status }) => Status.Message)
-  printListing(io, hasMessage ? { ...columns, Message: 'MESSAGE' } : columns, rows, flags)
+  const shown = {
+    ...columns,
+    ...(nodes.some(({ Mesh }) => Mesh?.Paths) && { Paths: 'REACHED' }),
+    ...(nodes.some(({ Status }) => Status.Message) && { Message: 'MESSAGE' }),
+  }
+  printListing(io, shown, rows, flags)
 }
 
 function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
@@ -57,6 +61,7 @@ function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
     Runtime: node.Description.Runtime ?? '',
     EngineVersion: node.Description.Engine?.EngineVersion ?? '',
     Address: node.Status.Addr,
+    Paths: node.Mesh?.Paths ?? '',
     Message: node.Status.Message ?? '',
   }
   // Make it obvious that such a node runs tasks directly on the host.
@@ -89,6 +94,7 @@ function prettyNode(node: ApiNode): string {
     ...(node.Status.Message ? [` Message:\t\t${node.Status.Message}`] : []),
     ` Availability:\t\t${capitalize(spec.Availability)}`,
     ` Address:\t\t${node.Status.Addr}`,
+    ...(node.Mesh?.Paths ? [` Reached:\t\t${node.Mesh.Paths}`] : []),
     ...(manager === undefined
       ? []
       : [

@@ -270,7 +270,7 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'one port between all of 100 nodes': [
     { size: 100, isBlocked: (_from, _to, kind) => kind === 'gossip-udp' },
-    /^cluster-ports error: 7946\/udp is blocked from .* 95 more to .* 95 more /,
+    /^cluster-ports warning: 7946\/udp is blocked from .* 95 more to .* 95 more /,
   ],
   'two ports out of one node': [
     { isBlocked: (from, _, kind) => from === 'n2' && kind.startsWith('gossip') },
@@ -278,7 +278,7 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'one port into several nodes': [
     { size: 20, isBlocked: (_, to, kind) => /^n[4-8]$/.test(to) && kind === 'gossip-udp' },
-    /^cluster-ports error: 7946\/udp is blocked from .* to n4, n5, n6, n7 and n8 /,
+    /^cluster-ports warning: 7946\/udp is blocked from .* to n4, n5, n6, n7 and n8 /,
   ],
   'the control port of a node that therefore is not checked': [
     { results: { n3: silent }, isBlocked: (_, to, kind) => to === 'n3' && kind === 'control' },

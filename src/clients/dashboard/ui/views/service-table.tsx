@@ -129,7 +129,9 @@ function Replicas({ service }: { service: ServiceSummary }): JSX.Element {
 /** The routes and published ports of a service, at most `max`. */
 export function Endpoints(props: { service: ServiceSummary; routing: PolledRouting; max: number }) {
   const { service, routing, max } = props
-  const anyNode = nodes.value.find(({ State }) => State === 'ready')
+  const ready = nodes.value.filter(({ State }) => State === 'ready')
+  // A browser is unlikely to reach a node that other nodes cannot dial.
+  const anyNode = ready.find(({ Paths }) => Paths === undefined) ?? ready[0]
   const taskNode = (): string | undefined => {
     const task = tasksByServiceId.value.get(service.ID)?.find(({ State }) => State === 'running')
     return nodesById.value.get(task?.NodeID ?? '')?.PublishAddr

@@ -1,0 +1,69 @@
+// The path that traffic takes between two nodes, from what the dialling node reports about itself.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { listOf } from './report.ts'
+import { nodeById, nodesOf } from '../node.ts'
+import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
+
+/** `call-back`: the peer dials instead. `relayed`: both dial the node `relay`, which is a name. */
+export type PeerPath =
+  | { readonly kind: 'direct' | 'call-back' | 'none' }
+  | { readonly kind: 'relayed'; readonly relay: string }
+
+/** Whether a node has joined without an open port. */
+export const isOutboundOnly = ({ catalog }: ClusterView, id: string): boolean =>
+  nodeById(catalog, id)?.mesh.OutboundOnly === true
+
+/** Returns null if it is not known: one of the two does not gossip, or `from` has no ingress. */
+export function pathOf(
+  { catalog, observed }: ClusterView,
+  from: NodeId,
+  to: NodeId,
+): PeerPath | null {
+  const record = observed.nodes.get(from)
+  const isCurrent = isPresent(presenceOf(observed, from)) && isPresent(presenceOf(observed, to))
+  if (from === to || !isCurrent || record?.ingressReady !== true) return null
+  if (record.unreachablePeers?.includes(to)) return { kind: 'none' }
+  const relay = record.detours?.[to]
+  if (relay === undefined) return { kind: 'direct' }
+  if (relay === from) return { kind: 'call-back' }
+  return { kind: 'relayed', relay: nodeById(catalog, relay)?.name ?? 'a removed node' }
+}
+
+/** Whether a path works, but is not direct. */
+export const isDetour = (path: PeerPath | null): path is PeerPath =>
+  path?.kind === 'call-back' || path?.kind === 'relayed'
+
+/** Words a path, such as `through n1`. */
+export const formatPath = (path: PeerPath): string =>
+  path.kind === 'relayed'
+    ? `through ${path.relay}`
+    : { direct: 'directly', 'call-back': 'by call-back', none: 'not at all' }[path.kind]
+
+/** Lists the known paths from the other nodes to this one. `from` is a name. */
+export const pathsTo = (view: ClusterView, to: NodeId): { from: string; path: PeerPath }[] =>
+  nodesOf(view.catalog).flatMap(({ id, name }) => {
+    const path = pathOf(view, id, to)
+    return path === null ? [] : { from: name, path }
+  })
+
+/**
+ * Describes how the other nodes reach one, such as `outbound only: from n1 by call-back, from n3
+ * through n1`. It is empty if the node accepts connections and none reports a detour or a failure.
+ */
+export function describePathsTo(view: ClusterView, id: NodeId): string {
+  const mark = isOutboundOnly(view, id) ? 'outbound only' : ''
+  const paths = pathsTo(view, id)
+  if (mark === '' && paths.every(({ path }) => path.kind === 'direct')) return ''
+  const groups = [...Map.groupBy(paths, ({ path }) => formatPath(path))].map(
+    ([way, same]) => `from ${listOf(same.map(({ from }) => from).sort())} ${way}`,
+  )
+  return [mark, groups.sort().join(', ')].filter(Boolean).join(': ')
+}
+
+/** Names the nodes that need a detour to one that should accept their connections. */
+export function detourWarning(view: ClusterView, id: NodeId): string | null {
+  if (isOutboundOnly(view, id)) return null
+  const names = pathsTo(view, id).flatMap(({ from, path }) => (isDetour(path) ? from : []))
+  if (names.length === 0) return null
+  return `reached from ${listOf(names.sort())} only by a detour: check firewall and --advertise-addr`
+}
