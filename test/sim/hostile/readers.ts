@@ -123,7 +123,12 @@ function watchRotation(
     isConnected: true,
     identity: { caCertificatesPem: [] },
     trustRoots: () => new Promise(() => {}),
-    source: { catalog: () => cluster.catalog, leader: () => ({ isSelf: true }) },
+    onIdentity: () => {},
+    source: {
+      catalog: () => cluster.catalog,
+      leader: () => ({ isSelf: true }),
+      watchCatalog: () => () => {},
+    },
   }
   const deps = {
     roles,
