@@ -242,6 +242,8 @@ const slowestFirst = (jobs: readonly Job[]): Job[] =>
 /** Long files that run only in the whole long tier, such as every night, with the reason. */
 export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/backup/recovery.test.ts': 'it takes several minutes',
+  'test/long/backup/gaps.test.ts': 'it needs a cluster of its own, and takes minutes',
+  'test/long/backup/runs.test.ts': 'it takes more than three minutes',
   'test/long/backup/versions.test.ts': 'it needs three Debian suites, and takes minutes',
   'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
@@ -260,6 +262,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/ingress/growth.test.ts': 'it needs a spare core',
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/disk-space.test.ts': 'it needs loop devices, and takes minutes',
+  'test/long/lifecycle/slow-manager.test.ts': 'it stalls disks, and takes four minutes',
   'test/long/lifecycle/upgrade-from-previous.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
   'test/long/notify/processes.test.ts': 'it waits for alerts for five minutes',

@@ -107,6 +107,7 @@ export class TunnelFlow implements DatagramStream, MuxStream {
       case frameType.dropped:
       case frameType.needBulk:
       case frameType.attach:
+      case frameType.signal:
         return 'connection frame on a flow'
       default:
         return 'unknown frame'

@@ -221,6 +221,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       case frameType.dropped:
       case frameType.needBulk:
       case frameType.attach:
+      case frameType.signal:
         return 'connection-level frame on a stream'
       case frameType.flush:
       case frameType.flushed:

@@ -1,14 +1,7 @@
 // Nodes that do not respond, and cluster ports that are blocked.
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { nodeId } from '#mesh/base/ids.ts'
-import {
-  describePathsTo,
-  formatPath,
-  isDetour,
-  isOutboundOnly,
-  pathOf,
-  pathsTo,
-} from './paths.ts'
+import { describePathsTo, formatPath, isDetour, isOutboundOnly, pathOf, pathsTo } from './paths.ts'
 import { nodeById } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 import type { DoctorCheck, Reachability } from './check.ts'

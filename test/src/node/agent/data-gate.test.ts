@@ -64,7 +64,7 @@ test('a survey is answered from a new look at the disk', async () => {
   const fixture = await startAgent()
   fixture.engine.disk.volumes.set('data', { data: 'rows' })
   await fixture.setVolume('v1', { ...volume, Home: null })
-  const expected = { exists: true, hasData: true, surveys: ['v1'] }
+  const expected = { exists: true, hasData: true, surveys: ['v1'], writtenAtMs: {} }
   assert.deepEqual(fixture.records.get('volume/data'), expected)
 })
 

@@ -48,7 +48,7 @@ for (const isBrief of [false, true]) {
   test(`${kind} that cannot start has no exit code`, async () => {
     const missing = await runProgram('no-such-program', [], { isBrief })
     assert.deepEqual([missing.code, missing.cause], [null, isBrief ? 'not-started' : 'missing'])
-    const { cause, errors } = await runProgram('sh', [], { isBrief, cwd: '/nonexistent' })
+    const { cause, errors } = await runProgram('sh', [], { isBrief, cwd: '/proc/nonexistent' })
     assert.equal(cause, 'not-started')
     assert.match(errors, /^cannot start sh: /)
   })
