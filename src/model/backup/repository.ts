@@ -66,6 +66,8 @@ export interface Backup {
   readonly MissingSinceMs?: number
   /** The size of the last large backup, if this one has lost most of that and no operator has accepted it. */
   readonly ShrunkFromBytes?: number
+  /** It was the last large backup before a shrunken one. Retention spares it until an operator accepts the change. */
+  readonly IsSpared?: true
 }
 
 /** Whether a backup has lost most of its size. It is neither good nor verified; see `size-check.ts`. */
@@ -113,8 +115,6 @@ export interface BackupRun {
     /** A restore reads the repository, so the step only confirms. */
     readonly IsReadOnly?: true
   }
-  /** No backup has had data, so that an empty folder is stored like any other. */
-  readonly MayBeEmpty?: true
   /** A backup stores the output of this command, which runs in a task of that service. */
   readonly Dump?: {
     readonly ServiceID: string

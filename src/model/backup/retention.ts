@@ -214,5 +214,5 @@ export function expiredBackups(
       for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)
     }
   }
-  return counted.filter((backup) => !kept.has(backup))
+  return counted.filter((backup) => !kept.has(backup) && !backup.IsSpared)
 }

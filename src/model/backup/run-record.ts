@@ -60,11 +60,12 @@ export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
 /** The end of a step, or the request of the method `stop` that the volume be held. */
 export type RunRecord = RunResult | StoredSnapshot | { readonly Result: 'needs-stop' }
 
-/** Cuts a list to its bound. The newest verified and the newest good backup stay, because retention must spare them. */
+/** Cuts a list to its bound. The newest verified, good and spared backups stay, because retention must spare them. */
 export function cutBackups(backups: readonly Backup[]): Backup[] {
   const spared = [
     backups.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined),
     backups.find((it) => !isShrunken(it) && it.IsDump === backups[0]?.IsDump),
+    backups.find(({ IsSpared }) => IsSpared),
   ]
   const kept = new Set(
     [...new Set([...spared.flatMap((it) => it ?? []), ...backups])].slice(0, maxListedBackups),

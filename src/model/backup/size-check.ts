@@ -12,7 +12,8 @@ const minShare = 1 / 10
 const minRecoveredShare = 1 / 2
 
 /**
- * Marks a new backup that has lost most of its size. Dumps and files are compared apart.
+ * Marks a new backup that has lost most of its size, or all of it. Dumps and files are compared apart,
+ * except that an empty backup with no predecessor of its kind is compared with the other kind.
  *
  * @param earlier - The backups of the same data, in the order in which they count as its predecessor.
  */
@@ -21,20 +22,38 @@ export function withSizeCheck(
   earlier: readonly Backup[],
   labels: BackupRepository['Labels'] = {},
 ): Backup {
-  const last = earlier.find((it) => it.IsDump === added.IsDump && it.Bytes !== undefined)
+  const isEmpty = added.Bytes === 0
+  const measured = earlier.filter(({ Bytes }) => Bytes !== undefined)
+  const last =
+    measured.find(({ IsDump }) => IsDump === added.IsDump) ?? (isEmpty ? measured[0] : undefined)
   const largeBytes = last?.ShrunkFromBytes ?? last?.Bytes ?? 0
-  if (largeBytes <= minComparedBytes || !backupSettingsOf(labels).checksSize) return added
+  const isCompared = largeBytes > (isEmpty ? 0 : minComparedBytes)
+  if (!isCompared || !backupSettingsOf(labels).checksSize) return added
   const minBytes = largeBytes * (isShrunken(last) ? minRecoveredShare : minShare)
   return (added.Bytes ?? 0) < minBytes ? { ...added, ShrunkFromBytes: largeBytes } : added
 }
 
-/** Makes the newest dump and the newest backup of files good ones. Earlier shrunken ones keep their mark. */
+/**
+ * Puts a checked backup at the head of a list. If it is shrunken, the last large one is spared from then on,
+ * because a database that was initialized again can grow until its backups count as good.
+ */
+export function withAddedBackup(added: Backup, earlier: readonly Backup[]): Backup[] {
+  const isLoss = (added.ShrunkFromBytes ?? 0) > minComparedBytes
+  const large = isLoss && earlier.find((it) => it.IsDump === added.IsDump && !isShrunken(it))
+  return [added, ...earlier.map((it): Backup => (it === large ? { ...it, IsSpared: true } : it))]
+}
+
+/**
+ * Makes the newest dump and the newest backup of files good ones, and lets the spared ones expire. Earlier shrunken
+ * ones keep their mark.
+ */
 export function withAcceptedSize(body: BackupRepository): BackupRepository {
   const Backups = body.Backups.map((backup) => {
-    const { ShrunkFromBytes: _, ...accepted } = backup
+    const { IsSpared: _spared, ...released } = backup
+    const { ShrunkFromBytes: _, ...accepted } = released
     return backup === body.Backups.find(({ IsDump }) => IsDump === backup.IsDump)
       ? accepted
-      : backup
+      : released
   })
   return { ...body, Backups }
 }
@@ -52,6 +71,6 @@ export function explainShrinkage({
   if (newest === undefined || !isShrunken(newest)) return undefined
   return withRemedy(
     `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one is kept`,
-    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept-size\``,
+    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept-size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=off' : ''}`,
   )
 }

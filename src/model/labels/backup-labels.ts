@@ -100,7 +100,8 @@ const rows = {
   },
   'mesh.backup.size-check': {
     section,
-    description: 'With off, a backup that is under a tenth of its predecessor is a good one too.',
+    description:
+      'With off, a backup that is empty, or under a tenth of its predecessor, is good too.',
     ...oneOf('on', 'off'),
   },
 } satisfies LabelRows

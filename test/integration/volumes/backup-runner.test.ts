@@ -195,23 +195,13 @@ test('an emptied or replaced volume does not displace its backup', async () => {
   await using home = await startHome({ 'mesh.backup.keep': 'last=1', 'mesh.backup.method': 'live' })
   await home.run()
   rmSync(join(home.paths.data, 'file'))
-  mkdirSync(join(home.paths.data, 'lost+found'))
-  assert.equal((await home.run()).Result, 'empty')
+  home.restic.backup = async ({ tags = [] }) => ({ id: home.restic.add('', tags), bytes: 0 })
+  await home.run()
+  assert.equal(home.cluster.report('data').Status, 'shrunken')
   home.write('of another volume')
   rmSync(home.paths.marker)
   assert.match((await home.run()).Error ?? '', /deleted or replaced/)
-  assert.deepEqual(home.contents(), ['first'])
-})
-
-test('an empty volume is stored only while neither the catalog nor a backup knows of data', async () => {
-  await using home = await startHome()
-  home.restic.backup = async ({ tags = [] }) => ({ id: home.restic.add('', tags), bytes: 0 })
-  rmSync(join(home.paths.data, 'file'))
-  assert.equal((await home.run()).Result, 'succeeded')
-  home.cluster.changeVolume('data', { HasHadData: true })
-  assert.match((await home.run()).Error ?? '', /had data and is now empty/)
-  mkdirSync(join(home.paths.data, 'plugins'))
-  assert.equal((await home.run()).Result, 'succeeded')
+  assert.deepEqual(home.contents(), ['first', ''])
 })
 
 test('a task is paused once for two targets, and a target that fails does not affect the other', async () => {

@@ -41,7 +41,7 @@ import type {
 import { hasExpiredBackups } from '../retention.ts'
 import { cutBackups, runRecordKey } from '../run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '../run-record.ts'
-import { withSizeCheck } from '../size-check.ts'
+import { withAddedBackup, withSizeCheck } from '../size-check.ts'
 import { explainRemovedStore, planStoreNodes } from '../store-node.ts'
 import { backupTargetByName } from '../target.ts'
 import { explainOldNode } from '../upgrade.ts'
@@ -194,10 +194,27 @@ function afterReport(
     ...(Bytes !== undefined && { Bytes }),
     ...(Dump && { IsDump: true }),
   }
-  // The first backup on a new target is compared with those on the others.
-  const others = repositoriesOf(catalog).flatMap((it) => (it.Name === body.Name ? it.Backups : []))
-  const checked = withSizeCheck(added, [...body.Backups, ...others], body.Labels)
-  return { ...body, Backups: cutBackups([checked, ...body.Backups]), Run }
+  const checked = withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
+  return { ...body, Backups: cutBackups(withAddedBackup(checked, body.Backups)), Run }
+}
+
+/**
+ * The backups with which a new one is compared: those of its repository, then those on the other targets, and for an
+ * included mount those of an earlier node of the same name. After an operator has started a volume empty, an empty
+ * backup is not compared with those of earlier epochs.
+ */
+function predecessorsOf(
+  { volume, body, folder }: BackupSubject,
+  added: Backup,
+  catalog: CatalogReader,
+): Backup[] {
+  const isSame = ({ Name, Volume }: BackupRepository): boolean =>
+    Name === body.Name || (body.Mount !== undefined && Volume?.Name === body.Volume?.Name)
+  const others = repositoriesOf(catalog).flatMap((it) => (isSame(it) ? it.Backups : []))
+  const isStartedEmpty = added.Bytes === 0 && !body.Mount && volume?.body.HasHadData !== true
+  return [...body.Backups, ...others].filter(
+    (it) => !isStartedEmpty || folderOf(body, it) === folder,
+  )
 }
 
 /** Applies the report of the manager that prunes. The leader takes the place of one that is lost. */
@@ -410,12 +427,10 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
       const Requested = all.filter((other) => other !== action)
       const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
       const Dump = dumps.get(member)
-      const MayBeEmpty = action === 'backup' && mayBeEmpty(member, catalog)
       const Run = {
         ...run,
         Folder,
         ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
-        ...(MayBeEmpty && { MayBeEmpty }),
       }
       return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
     }
@@ -455,21 +470,6 @@ function groupOnAllTargets(
     for (const member of others.flatMap((it) => groupOf(it, subjects))) group.add(member)
   }
   return [...group]
-}
-
-/**
- * Whether no backup on any target has data. For an included mount, those of an earlier node of the same
- * name count too. For a volume that an operator has started empty, those of earlier epochs do not.
- */
-function mayBeEmpty({ volume, body, folder }: BackupSubject, catalog: CatalogReader): boolean {
-  if (volume === null) return false
-  const isSame = ({ Volume }: BackupRepository): boolean =>
-    Volume?.ID === volume.id || (body.Mount !== undefined && Volume?.Name === body.Volume?.Name)
-  const counts = (backup: Backup): boolean =>
-    body.Mount !== undefined || volume.body.HasHadData === true || folderOf(body, backup) === folder
-  return !repositoriesOf(catalog)
-    .filter(isSame)
-    .some(({ Backups }) => Backups.some((it) => it.Bytes !== 0 && counts(it)))
 }
 
 function checksOf({ users }: BackupSubject): Pick<BackupRun, 'Checks'> {

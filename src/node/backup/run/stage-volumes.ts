@@ -8,12 +8,11 @@ import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
-import { hasData, readFolder } from '../../volumes/volume-folder.ts'
+import { readFolder } from '../../volumes/volume-folder.ts'
 import { writeDump } from './dump.ts'
 import { folderOfMount } from './node-mounts.ts'
 import {
   createScratch,
-  emptyFault,
   poll,
   stepDeadline,
   requireEngine,
@@ -122,7 +121,6 @@ async function stageAlone(
     (await isRealFolder(top)) &&
     (top === data || (await hasFiles(top, context)))
   await requireTaskView(source, isLive ? top : data, context)
-  await requireFiles(source, data, context)
   if (methodOf(source) === 'live' && item.Mount?.Source.startsWith('/')) {
     return { parent: dirname(data), name: basename(data), isLive: true }
   }
@@ -149,23 +147,6 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
     onOutput: () => (isFound = true),
   })
   return isFound
-}
-
-/**
- * Only a folder that has lost its files is an error. The catalog also takes empty folders for data, so
- * with those the backups alone decide.
- */
-async function requireFiles(
-  { item, volume }: VolumeSource,
-  folder: string,
-  context: BackupContext,
-): Promise<void> {
-  if (await hasFiles(folder, context)) return
-  if (item.Run.MayBeEmpty && (!volume.body.HasHadData || (await hasData(folder)))) return
-  throw emptyFault(
-    'the volume had data and is now empty, so no backup was stored',
-    'restore it; if it needs no backup, list it in mesh.volume.cache, or exclude all volumes of its service with mesh.backup=off',
-  )
 }
 
 async function copyTogether(
@@ -200,9 +181,6 @@ async function copyTogether(
     for (const copy of copies) await copy.finish(signal)
   }
   await (isStopping ? whileStopped : whilePaused)(sources, finish, context)
-  for (const source of sources) {
-    await requireFiles(source, join(staged.get(source.item)?.parent ?? '', '_data'), context)
-  }
   return staged
 }
 

@@ -119,18 +119,6 @@ describe('an included mount', () => {
   })
 })
 
-test('a volume may be empty until a backup has had data', () => {
-  const cluster = started(['data'])
-  const flags = [0, 5, 5].map((Bytes, at) => {
-    const { MayBeEmpty } = cluster.repository('data').Run ?? assert.fail()
-    cluster.reportRun('data', { Result: 'stored', ID: `id${at}`, AtMs: cluster.nowMs, Bytes })
-    cluster.reportRun('data')
-    cluster.request('backup', 'data')
-    return MayBeEmpty
-  })
-  assert.deepEqual(flags, [true, true, undefined])
-})
-
 test('one run serves the targets that are due within a minute, and no other', () => {
   const cluster = new BackupCluster()
   cluster.addVolume('data', 1)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { lastBackupOf, type Backup } from '#model/backup/repository.ts'
+import { lastBackupOf, type Backup, type BackupRepository } from '#model/backup/repository.ts'
 import { expiredBackups } from '#model/backup/retention.ts'
 import { cutBackups, maxListedBackups, runRecordKey } from '#model/backup/run-record.ts'
 import { withAcceptedSize, withSizeCheck } from '#model/backup/size-check.ts'
@@ -30,6 +30,13 @@ test('a backup under a tenth of a large one is shrunken, and so is each until ha
   assert.equal(marksOf(listOf([MB, 1])), '..')
   assert.equal(marksOf(listOf([20 * MB, 2 * MB - 1, 20, 9 * MB, 10 * MB])), '.xxx.')
   assert.equal(marksOf(listOf([20 * MB, 20], { 'mesh.backup.size-check': 'off' })), '..')
+})
+
+test('an empty backup is shrunken after any data, unless the label says otherwise', () => {
+  assert.equal(marksOf(listOf([0, 0, 5, 0, 0, 1])), '...xx.')
+  assert.equal(marksOf(listOf([5, 0], { 'mesh.backup.size-check': 'off' })), '..')
+  const dump = { ID: 'a', AtMs: 1, Bytes: 20, IsDump: true }
+  assert.equal(marksOf([withSizeCheck({ ID: 'b', AtMs: 2, Bytes: 0 }, [dump])]), 'x')
 })
 
 test('a dump is not compared with files, and an unknown size is no evidence', () => {
@@ -80,6 +87,31 @@ test('a shrunken backup is an error and is not verified, until a person accepts 
   assert.equal(verify(), true)
   backUp('later', 20)
   assert.equal(cluster.report('data').Status, 'ok')
+})
+
+test('the last large backup is spared until a person accepts, also after the size has recovered', () => {
+  const { cluster, backUp } = afterLargeBackup()
+  backUp('small', 20)
+  backUp('grown', 5 * MB)
+  const expired = ({ Backups: [added = assert.fail(), ...earlier] }: BackupRepository) =>
+    expiredBackups(added, earlier, { last: 1 }).map(({ ID }) => ID)
+  const body = cluster.repository('data')
+  assert.deepEqual([cluster.report('data').Status, expired(body)], ['ok', ['small']])
+  assert.deepEqual(expired(withAcceptedSize(body)), ['small', 'large'])
+})
+
+test('an emptied volume is accepted once, and one that an operator has started empty needs no acceptance', () => {
+  const { cluster, backUp } = afterLargeBackup()
+  const statusAfter = (ID: string, Bytes: number) => {
+    backUp(ID, Bytes)
+    return cluster.report('data').Status
+  }
+  assert.equal(statusAfter('drained', 0), 'shrunken')
+  const body = cluster.repository('data')
+  cluster.put('backup-repository', `offsite/${body.Name}`, withAcceptedSize(body))
+  assert.deepEqual([statusAfter('still', 0), statusAfter('filled', 5)], ['ok', 'ok'])
+  cluster.changeVolume('data', { Epoch: 2 })
+  assert.equal(statusAfter('started', 0), 'ok')
 })
 
 test('the first backup on a new target is compared with those on the others', () => {
