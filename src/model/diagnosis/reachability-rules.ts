@@ -103,7 +103,12 @@ export function judgeReachability(examination: Examination): Reachability {
     observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
-  const unbound = new Map(observed.map((node) => [node.id, unboundPortsOf(node, observed)]))
+  const unbound = new Map(
+    observed.map((node) => [
+      node.id,
+      unboundPortsOf(node, observed, examination.nodes.length === 1),
+    ]),
+  )
   const slow = new Set(
     examination.nodes.flatMap(({ id, result }) =>
       result.kind === 'silent' && result.isSlow ? [id] : [],
@@ -170,10 +175,14 @@ export function judgeReachability(examination: Examination): Reachability {
   }
 }
 
-/** Lists the ports that answer neither the node itself at its advertised address, nor another node. */
+/**
+ * Lists the ports that answer neither the node itself at its advertised address, nor another node. Only a
+ * refusal shows that nothing listens. Silence is a firewall, which the other nodes report, if there are any.
+ */
 function unboundPortsOf(
   { id, observation }: ObservedNode,
   all: readonly ObservedNode[],
+  isAlone: boolean,
 ): PeerProbe[] {
   const isReached = (kind: ClusterPortKind): boolean =>
     all.some((other) =>
@@ -182,9 +191,11 @@ function unboundPortsOf(
   const { ownPorts = [], ports, pausedMs = 0 } = observation
   const isExplained = (kind: ClusterPortKind): boolean =>
     (kind === 'data-path' && ports === null) || (kind === 'gossip-udp' && pausedMs >= minPauseMs)
-  return ownPorts.filter(
-    ({ kind, error }) => error !== null && !isExplained(kind) && !isReached(kind),
-  )
+  const isRefused = (kind: ClusterPortKind): boolean =>
+    ownPorts.some((it) => it.kind === kind && it.error === 'ECONNREFUSED')
+  return ownPorts
+    .filter(({ kind }) => isAlone || isRefused(kind === 'gossip-udp' ? 'gossip-tcp' : kind))
+    .filter(({ kind, error }) => error !== null && !isExplained(kind) && !isReached(kind))
 }
 
 function describeUnbound(

@@ -203,6 +203,17 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     },
     /^cluster-ports error: n\d advertises/,
   ],
+  'a firewall that also drops what a node sends to itself': [
+    {
+      isBlocked: (_from, to, kind) => to === 'n2' && kind === 'control',
+      observations: {
+        n2: {
+          ownPorts: [{ node: 'n2', kind: 'control', port: ports.control, error: 'no response' }],
+        },
+      },
+    },
+    /^cluster-ports error: 2377\/tcp is blocked from n1 and n3 to n2 /,
+  ],
   'a port that is forwarded only for other machines': [
     { observations: { n2: refusesItself('n2') } },
   ],
