@@ -336,6 +336,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     trafficController: leader.traffic,
     taskLogs: agent.taskLogs,
     taskAccess: agent.taskAccess,
+    refreshVolume: agent.refreshVolume,
     cleanup: agent.cleanup,
     openRepository: backups.openRepository,
     probeTargets: backups.probeTargets,

@@ -38,6 +38,7 @@ export interface StartApiOptions {
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
   readonly taskAccess: ApiDeps['taskAccess']
+  readonly refreshVolume: ApiDeps['refreshVolume']
   readonly openRepository: ApiDeps['openRepository']
   readonly probeTargets: ApiDeps['probeTargets']
   readonly membership: ApiDeps['membership']
@@ -84,6 +85,7 @@ export async function startApi(
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
+    refreshVolume: options.refreshVolume,
     openRepository: options.openRepository,
     probeTargets: options.probeTargets,
     blobs: options.images.blobs,

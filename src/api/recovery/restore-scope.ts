@@ -3,6 +3,7 @@ import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
 import { explainOldNode } from '#model/backup/upgrade.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
@@ -98,7 +99,7 @@ export function findMisfit(view: ClusterView, group: VolumeGroup, node: NodeView
 
 /**
  * Chooses the node that becomes the home. By default, data in a volume's folder stays where it is, and
- * any other goes to the present home.
+ * any other goes to the present home. While the task has another volume on a node that is up, it goes there.
  *
  * @returns Null for an empty volume that the scheduler places.
  * @throws ApiError 409 if the named node cannot take it, or if there is none.
@@ -110,21 +111,26 @@ export function destinationOf(
   [source]: readonly RestoreSource[],
   reference: string | undefined,
 ): NodeView | null {
-  if (reference !== undefined)
-    return requireUsable(view, group, findPlace(view, reference, context.deps.node.self))
   const upNode = (id: string | null | undefined): NodeView | undefined => {
     const node = nodeById(view.catalog, id ?? '')
     return node && !isNodeLost(view, node.id) ? node : undefined
   }
+  const isRenamed = source?.owner.id !== group.volumes[0]?.id
+  const partners = isRenamed ? [] : partnersOf(view, group).filter(({ home }) => upNode(home))
+  if (reference !== undefined) {
+    const id = findPlace(view, reference, context.deps.node.self)
+    requireBeside(view, partners, id)
+    return requireUsable(view, group, id)
+  }
+  const beside = partners.find(({ home }) => home === source?.owner.home) ?? partners[0]
+  if (beside?.home) return requireUsable(view, group, beside.home)
   const copy = source?.kind === 'copy' ? source.copy : undefined
   const holder = upNode(copy?.NodeID)
   const fitting = holder && findMisfit(view, group, holder) === null ? holder : undefined
-  const isRenamed = source?.owner.id !== group.volumes[0]?.id
   const home = upNode(source?.owner.home)
   const preferred =
     (copy?.Folder === dataFolder ? fitting : undefined) ??
     (source?.kind === 'empty' && home?.availability === 'drain' ? undefined : home) ??
-    (isRenamed ? undefined : partnerHomesOf(view, group).map(upNode).find(Boolean)) ??
     fitting
   if (preferred !== undefined) return preferred
   if (source?.kind === 'empty') return null
@@ -148,19 +154,26 @@ export function destinationOf(
 }
 
 /** A task whose other volume has another home can run only there. */
-const partnerHomesOf = (
-  { catalog }: ClusterView,
-  { users, volumes }: VolumeGroup,
-): (NodeId | null)[] =>
+const partnersOf = ({ catalog }: ClusterView, { users, volumes }: VolumeGroup): VolumeView[] =>
   users.flatMap(({ service, slot }) =>
     classifyMounts(service.body.Spec, slot, service.id)
       .flatMap(({ source }) => volumesNamed(catalog, source))
       .filter(
         ({ id, body }) =>
           body.Services.includes(service.name) && volumes.every((it) => it.id !== id),
-      )
-      .map(({ home }) => home),
+      ),
   )
+
+function requireBeside(view: ClusterView, partners: readonly VolumeView[], id: NodeId): void {
+  const [first] = partners
+  if (!first?.home || partners.some(({ home }) => home === id)) return
+  const names = listOf([...new Set(partners.map(({ name }) => name))])
+  throw conflict(
+    `cannot restore on ${nameOfNode(view, id)}`,
+    `the task also uses volume ${names} on ${nameOfNode(view, first.home)}, so it could run on no node`,
+    'leave out --node; `meshctl volume move` then takes all of them to another node',
+  )
+}
 
 function requireUsable(view: ClusterView, { volumes }: VolumeGroup, id: NodeId): NodeView {
   const node = nodeById(view.catalog, id) as NodeView

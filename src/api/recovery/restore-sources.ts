@@ -1,10 +1,24 @@
 // Which copy each volume of a restore receives. The volumes of one task get copies of the same instant.
-import { hasFolder } from '#model/backup/repository.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { hasFolder, isShrunken } from '#model/backup/repository.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
-import { adviseRestore, describeCopy, fallbacksOf, isNewerThan } from '#model/volumes/advice.ts'
+import {
+  adviseEmptyStart,
+  adviseRestore,
+  describeCopy,
+  fallbacksOf,
+  isNewerThan,
+} from '#model/volumes/advice.ts'
+import {
+  findCommonRun,
+  findPartner,
+  isOfRun,
+  readableBackups,
+  sameRunMs,
+} from '#model/volumes/common-run.ts'
 import { listCopies, repositoriesFor, timeOf, type VolumeCopy } from '#model/volumes/copies.ts'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
@@ -19,8 +33,6 @@ interface ChosenSources {
   readonly warnings: string[]
 }
 
-/** The backups of one run have the same time, unless the leader had to correct it or a target lists only seconds. */
-const sameRunMs = 999
 /** A node sets the volumes of a task aside one after the other, and may have to copy each. */
 const sameSetAsideMs = 3_600_000
 
@@ -51,7 +63,7 @@ export async function chooseSources(
         ? { sources: owners.map((it) => confirmedSource(view, it, Confirmed)), warnings: [] }
         : await chooseBackups(context, view, owners, { At, Target })
   if (!isRenamed) {
-    for (const source of sources) rejectDump(source)
+    for (const source of sources) rejectDump(view, source)
     warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
   }
   if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven')
@@ -108,8 +120,20 @@ function diskSource(
   // Otherwise it belongs to another restore or move.
   if (copy !== undefined && nearest(named, copy)?.ID === chosen.ID)
     return { kind: 'copy', owner, copy }
-  if (hasNeverHadData(view, owner)) return { kind: 'empty', owner }
+  if (hasNeverHadData(view, owner) || wasLeftEmpty(view, owner, chosen))
+    return { kind: 'empty', owner }
   throw withoutPartner(named, owner, `has no copy of that time on ${chosen.Node}`)
+}
+
+/** Whether a former home has the volume's own folder beside `chosen`, without data. That is no listed copy. */
+function wasLeftEmpty(
+  { observed }: ClusterView,
+  { id, name }: VolumeView,
+  chosen: VolumeCopy,
+): boolean {
+  const record = observed.volumes.get(chosen.NodeID as NodeId)?.get(name)
+  if (chosen.Folder !== dataFolder || record?.marker?.id !== id) return false
+  return !record.hasData && !record.isOtherFolder && !record.isUnconfirmed
 }
 
 const withoutPartner = (named: VolumeView, other: VolumeView, lack: string): ApiError =>
@@ -134,21 +158,35 @@ async function chooseBackups(
   filter: BackupFilter,
 ): Promise<ChosenSources> {
   const [named, ...others] = owners
-  const choose = async (volumes: readonly VolumeView[], At: string | undefined) => {
+  const isById = snapshotId.safeParse(filter.At).success
+  const backupsOf = (owner: VolumeView) => readableBackups(view, owner, filter.Target)
+  /** @param runMs - A shrunken backup of that run is chosen by its id, because a time passes over it. */
+  const choose = async (volumes: readonly VolumeView[], At: string | undefined, runMs?: number) => {
+    const run = runMs === undefined ? undefined : backupsOf(named).find((it) => isOfRun(it, runMs))
     const chosen: ChosenSources[] = []
-    for (const owner of volumes)
-      chosen.push(await chooseOne(context, view, owners, owner, { ...filter, At }))
+    for (const owner of volumes) {
+      const backups = backupsOf(owner)
+      const paired =
+        run && (isById ? backups.find((it) => isOfRun(it, run.AtMs)) : findPartner(run, backups))
+      const wanted = { ...filter, At: isShrunken(paired) ? paired?.ID : At }
+      chosen.push(await chooseOne(context, view, owners, owner, wanted))
+    }
     return merge(chosen)
   }
-  const isById = snapshotId.safeParse(filter.At).success
   const first = await choose([named], filter.At)
   const [namedAtMs = 0] = timesOf(first)
-  const newest = merge([first, await choose(others, isById ? endOfRun(namedAtMs) : filter.At)])
+  const othersAt = isById ? endOfRun(namedAtMs) : filter.At
+  const newest = merge([first, await choose(others, othersAt, namedAtMs)])
   const times = timesOf(newest)
   const oldestMs = Math.min(...times)
   if (times.every((atMs) => atMs - oldestMs <= sameRunMs)) return newest
   const names = listOf(owners.map(({ name }) => name))
-  const commonMs = isById ? undefined : findCommonRun(view, newest, oldestMs, filter.Target)
+  const [leading = [], ...partners] = newest.sources.flatMap(({ kind, owner }) =>
+    kind === 'backup' ? [backupsOf(owner)] : [],
+  )
+  const [latestMs = 0] = times
+  const candidates = leading.filter(({ AtMs }) => AtMs <= latestMs + sameRunMs)
+  const commonMs = isById ? undefined : findCommonRun(candidates, partners)?.AtMs
   if (commonMs === undefined) {
     const late = newest.sources.find(
       (it) =>
@@ -156,7 +194,7 @@ async function chooseBackups(
     )
     throw withoutPartner(named, late?.owner ?? named, 'has no backup of the same time')
   }
-  const common = await choose(owners, endOfRun(commonMs))
+  const common = await choose(owners, endOfRun(commonMs), commonMs)
   common.warnings.push(
     `these are the last backups that were taken of ${names} together; --only takes a later one of a single volume`,
   )
@@ -194,29 +232,6 @@ async function chooseOne(
       ? error
       : withoutPartner(owners[0], owner, 'has no backup of that time')
   }
-}
-
-/** The time of the newest run, up to `maxMs`, that has stored every volume which has backups. */
-function findCommonRun(
-  view: ClusterView,
-  { sources }: ChosenSources,
-  maxMs: number,
-  target: string | undefined,
-): number | undefined {
-  const [first = [], ...rest] = sources
-    .filter(({ kind }) => kind === 'backup')
-    .map(({ owner }) =>
-      fallbacksOf(listCopies(view, owner))
-        .filter(
-          (it) => it.Kind === 'backup' && !it.Unavailable && (target ?? it.Place) === it.Place,
-        )
-        .map(timeOf),
-    )
-  return first.find(
-    (atMs) =>
-      atMs <= maxMs + sameRunMs &&
-      rest.every((times) => times.some((other) => Math.abs(other - atMs) <= sameRunMs)),
-  )
 }
 
 /** The destination is given the repository's password, so the client cannot name just any. */
@@ -263,12 +278,12 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource): string[] {
   ]
 }
 
-function rejectDump(source: RestoreSource): void {
+function rejectDump(view: ClusterView, source: RestoreSource): void {
   if (source.kind !== 'backup' || !source.backup.IsDump) return
   const { name } = source.owner
   throw conflict(
     `the backup of volume ${name} is a dump`,
     'only the program that wrote it can load it',
-    `first save it with \`meshctl backup dump ${name} > FILE\`; then start the service with \`meshctl volume restore ${name} --empty\`, and load the file`,
+    `first save it with \`meshctl backup dump ${name} > FILE\`; then start the service without data by ${adviseEmptyStart(view, source.owner)}, and load the file`,
   )
 }

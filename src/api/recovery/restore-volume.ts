@@ -7,12 +7,13 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
-import { isNodeLost } from '#model/volumes/copies.ts'
+import { tasksOfService } from '#model/task.ts'
+import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
 import { dataFolder } from '#model/volumes/folders.ts'
-import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
+import { maxVolumeNameLength, volumeNamePattern, writesData } from '#model/volumes/mounts.ts'
 import { startTransfer } from '#model/volumes/transfer-groups.ts'
 import type { TransferSource } from '#model/volumes/transfer.ts'
-import { deviceOf } from '#model/volumes/users.ts'
+import { deviceOf, usesByName } from '#model/volumes/users.ts'
 import {
   adoptedVolume,
   createVolume,
@@ -98,7 +99,10 @@ export async function restoreVolume(
     const chosen = await chooseSources(context, view, scope, wanted, route === 'failover')
     const { sources, warnings } = chosen
     const node = destinationOf(context, view, group, sources, wanted.Node)
-    const IsCopied = !isInPlace(scope, sources, node)
+    if (wanted.Empty) requireEmptiable(view, scope.owners[0], node)
+    const IsCopied = wanted.Empty
+      ? isEmptiedByTransfer(view, scope.owners[0], node)
+      : !isInPlace(scope, sources, node)
     if (IsCopied && node !== null) requireCopyable(view, scope, sources, node)
     const misfit = node && findMisfit(view, group, node)
     if (misfit) warnings.push(`${node.name} cannot run ${misfit}, so that service will wait`)
@@ -161,6 +165,39 @@ function isInPlace(
   return !isRenamed && sources.every((source) => source.kind === 'empty' || isThere(source))
 }
 
+/** meshd empties only a folder of its own, of a volume that has a home or gets one. */
+function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView | null): void {
+  const { name, home, body } = volume
+  const refuse = (why: string): never => {
+    const hint = 'stop its services, move the files away, and start them again'
+    throw conflict(`cannot empty volume ${name}`, why, hint)
+  }
+  const record = node && view.observed.volumes.get(node.id)?.get(name)
+  const classes = (usesByName(view.catalog).get(name) ?? []).map(({ mount }) => mount.class)
+  if (body.IsShared || record?.isShared || classes.includes('shared'))
+    refuse('it is on shared storage')
+  if (home === null && classes.length > 0 && !classes.includes('kept') && volume.version === 0)
+    refuse('it has no home, because each node has a copy of its own')
+  if (record?.device !== undefined && record.hasData)
+    refuse(`meshd removes no files from ${record.device}`)
+}
+
+/** A transfer has a time limit, and undoes itself. It needs a live copy in a folder that meshd can replace. */
+function isEmptiedByTransfer(
+  view: ClusterView,
+  volume: VolumeView,
+  node: NodeView | null,
+): boolean {
+  if (node === null || node.id !== volume.home || volume.body.Setup !== undefined) return false
+  const record = view.observed.volumes.get(node.id)?.get(volume.name)
+  if (record === undefined || record.isOpaque || record.device !== undefined) return false
+  return (
+    listCopies(view, volume).some(({ Kind, Unavailable }) => Kind === 'live' && !Unavailable) &&
+    explainOldNode(node) === null &&
+    nodesOlderThan(view.catalog, '0.7', 'manager').length === 0
+  )
+}
+
 function adopt(volume: VolumeView, source: RestoreSource, node: NodeView | null): Volume {
   const body = adoptedVolume(volume, node?.id ?? null, source.kind === 'copy' ? 'as-is' : 'empty')
   // The copy may be of an epoch that the catalog has lost, whose backups have a folder already.
@@ -201,8 +238,26 @@ function requireCopyable(
       refuse(`${Node} runs an earlier version, which cannot send a copy`, 'upgrade that node')
     if (Kind === 'live' && !isRenamed)
       refuse(`${Node} has the live copy`, `meshctl volume move ${source.owner.name} ${node.name}`)
+    const writer = source.copy.Folder === dataFolder && findWriter(view, source.owner.name, NodeID)
+    if (writer)
+      refuse(
+        `${writer} writes to the copy on ${Node}`,
+        `\`meshctl service stop ${writer}\`; or \`meshctl backup run ${writer}\`, and leave out --from`,
+      )
   }
 }
+
+/** The name of a service whose task writes to a node's volume. */
+const findWriter = ({ catalog }: ClusterView, name: string, node: string): string | undefined =>
+  usesByName(catalog)
+    .get(name)
+    ?.find(
+      ({ service, mount }) =>
+        writesData(mount) &&
+        tasksOfService(catalog, service.id).some(
+          (it) => it.node === node && it.isRunnable && !it.hasEnded,
+        ),
+    )?.service.name
 
 /** Names the folders that the destination fills: those of a spec, or of its own engine's volumes. */
 function folderWarnings(

@@ -71,6 +71,8 @@ export interface ApiDeps extends UsageSources {
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
   /** Returns the way into a task that runs on this node. It rejects with an `EngineFault`. */
   readonly taskAccess: (task: string) => Promise<TaskAccess>
+  /** Publishes the record of a volume of this node again, after a change that the engine does not report. */
+  readonly refreshVolume: (name: string) => void
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
   /** Tries the backup targets from this node, and returns the problems. */

@@ -1,5 +1,5 @@
 // Removes and prunes the volumes of this node's engine.
-import { mkdir, readdir, unlink } from 'node:fs/promises'
+import { mkdir, readdir, realpath, rename, unlink } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
@@ -8,10 +8,12 @@ import { taskById } from '#model/task.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { dataRootOf } from '#node/containers/docker/docker-client.ts'
 import { emptyFolder, removeTree } from '#node/copy/programs.ts'
-import { classifyFolder } from '#node/volumes/set-aside.ts'
-import { volumePaths } from '#node/volumes/volume-files.ts'
+import { isMountPoint, readMountTable } from '#node/volumes/mount-table.ts'
+import { classifyFolder, partialCopyPath } from '#node/volumes/set-aside.ts'
+import { isRealFolder, volumePaths } from '#node/volumes/volume-files.ts'
+import { hasData } from '#node/volumes/volume-folder.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, conflict } from '../server/api-error.ts'
+import { ApiError, conflict, unavailable } from '../server/api-error.ts'
 import { formatFilters, matchesLabelFilter, parseFilters } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
@@ -58,7 +60,7 @@ export async function removeEngineVolume(context: ApiContext, name: string): Pro
     if (status === 500 && !isDetached) {
       isDetached = true
       const outcome = await detachFolder(engine, name)
-      if (outcome === 'emptied') return
+      if (outcome === 'emptied') return deps.refreshVolume(name)
       if (outcome === 'unlinked') continue
     }
     const what = `volume ${name} was not removed`
@@ -74,9 +76,27 @@ export async function removeEngineVolume(context: ApiContext, name: string): Pro
   }
 }
 
+/** Removes one folder that was set aside, if it exists. It is renamed first, so that no half of it is listed. */
+export async function removeSetAside(
+  { engine, deps }: ApiContext,
+  name: string,
+  folder: string,
+): Promise<void> {
+  const info = await engine?.optionalJson('/info')
+  if (!info) throw unavailable(`${folder} was not removed`, 'the engine does not respond')
+  const paths = volumePaths(dataRootOf(info), name)
+  const path = join(paths.directory, folder)
+  const discarded = partialCopyPath(paths)
+  await removeTree(discarded)
+  if (await isRealFolder(path)) await rename(path, discarded)
+  deps.refreshVolume(name)
+  await removeTree(discarded)
+}
+
 /**
  * The engine cannot remove an unused volume whose `_data` is a link or a mount point. A link goes, and
  * the folder outside the engine's root stays. A mount point stays as an empty volume without a marker.
+ * If the volume's directory is a mount point, the engine deletes the files and fails only at the directory.
  *
  * @returns Null if it is neither, so that the engine's error has another cause.
  */
@@ -86,14 +106,15 @@ async function detachFolder(
 ): Promise<'unlinked' | 'emptied' | null> {
   const info = await engine.optionalJson('/info')
   const volume = await engine.optionalJson(`/volumes/${name}`)
-  // The engine itself mounts a volume with options on `_data`.
-  if (
-    info === null ||
-    volume?.['Driver'] !== 'local' ||
-    Object.keys(volume['Options'] ?? {}).length > 0
-  )
-    return null
+  if (info === null) return null
   const paths = volumePaths(dataRootOf(info), name)
+  const directory = await realpath(paths.directory).catch(() => '')
+  if (isMountPoint(await readMountTable(), directory) && !(await hasData(directory))) {
+    if (volume !== null) await mkdir(paths.data)
+    return 'emptied'
+  }
+  // The engine itself mounts a volume with options on `_data`.
+  if (volume?.['Driver'] !== 'local' || Object.keys(volume['Options'] ?? {}).length > 0) return null
   const kind = await classifyFolder(paths)
   if (kind === 'plain') return null
   if (kind !== 'mount-point') {

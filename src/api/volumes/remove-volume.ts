@@ -3,42 +3,65 @@ import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById } from '#model/node.ts'
-import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '#model/observed.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
+import { listCopies, type VolumeCopy } from '#model/volumes/copies.ts'
+import { setAsideAtMs } from '#model/volumes/folders.ts'
+import { copiesThatStay, findRemovalRisk } from '#model/volumes/removal.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { usesByName, usesOfHome, wantsTasks, type VolumeUse } from '#model/volumes/users.ts'
 import {
   adoptedVolume,
   createVolume,
   deviceAtHome,
+  unstoredVolume,
   updateVolume,
   volumeById,
   volumesNamed,
+  volumesOf,
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { removalTimeoutMs, removeEngineVolume } from './engine-volumes.ts'
+import { removalTimeoutMs, removeEngineVolume, removeSetAside } from './engine-volumes.ts'
 import { nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
 
-/** `DELETE /mesh/volumes/{reference}`. With `force`, the home may be down. */
+/**
+ * `DELETE /mesh/volumes/{reference}`: a volume, the copies of one node, or with `NAME@NODE/FOLDER` one that
+ * was set aside. With `force`, the home may be down, and the newest copy may go.
+ */
 export async function removeVolume(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  const selection = selectVolumes(view, request.reference)
+  const [reference, folder] = splitFolder(request.reference)
+  const selection = selectVolumes(view, reference)
   const { name, node } = selection
   const volume = onlyHome(view, selection)
   const isForced = queryFlag(request.query, 'force')
   const copies = copiesOf(view, name).filter((copy) => node === null || copy.node.id === node)
   let Warnings: string[] = []
-  if (volume !== undefined && volume.home !== null) {
+  if (folder !== undefined) {
+    if (node === null || !copies[0]?.record.folders?.includes(folder))
+      throw notFound('volume', request.reference)
+    requireNoTransfer(view, name)
+    if (!isForced) requireNoRisk(view, name, (it) => it.NodeID === node && it.Folder === folder)
+    await removeCopy(context, name, node, folder)
+  } else if (volume !== undefined && volume.home !== null) {
+    if (node !== null && volumesNamed(view.catalog, name).length === 1) {
+      throw conflict(
+        `${reference} is the live copy`,
+        undefined,
+        `\`meshctl volume rm ${name}\` removes the volume, and \`meshctl volume rm ${reference}/FOLDER\` a copy that \`meshctl volume inspect ${name}\` lists`,
+      )
+    }
     Warnings = await removeHome(context, view, volume, isForced)
   } else if (volume === undefined && copies.length === 0) {
     throw notFound('volume', request.reference)
   } else {
     if (node === null) requireUnused(name, usesOf(view, name, volume))
-    const filled = copies.filter(({ record }) => record.hasData && !record.isShared)
+    else if (!isForced) requireNoRisk(view, name, ({ NodeID }) => NodeID === node)
+    const filled = copies.filter(({ record }) => hasCopy(record) && !record.isShared)
     if (filled.length > 1 && !isForced) {
       throw conflict(
         `volume ${name} has different data on ${listOf(filled.map((copy) => copy.node.name))}`,
@@ -52,10 +75,37 @@ export async function removeVolume(context: ApiContext, request: RequestContext)
   sendJson<WriteResult>(request, 200, { Warnings })
 }
 
-/** `DELETE /mesh/volumes/self/{name}`: a manager removes this node's copy. */
+/** `DELETE /mesh/volumes/self/{name}`: a manager removes this node's copies, or with `NAME/FOLDER` one. */
 export async function removeOwnCopy(context: ApiContext, request: RequestContext): Promise<void> {
-  await removeEngineVolume(context, selectVolumes(context.localView(), request.reference).name)
+  const [reference, folder] = splitFolder(request.reference)
+  const { name } = selectVolumes(context.localView(), reference)
+  await removeCopy(context, name, context.deps.node.self, folder)
   request.res.writeHead(204).end()
+}
+
+/** Splits off the name of a folder that was set aside. Any other suffix stays, and so selects nothing. */
+function splitFolder(reference: string): [string, string?] {
+  const [, start = '', folder = ''] = /^([^/]+)\/(.+)$/.exec(reference) ?? []
+  return setAsideAtMs(folder) === null ? [reference] : [start, folder]
+}
+
+const hasCopy = ({ hasData, folders = [] }: VolumeRecord): boolean => hasData || folders.length > 0
+
+function riskOf(view: ClusterView, name: string, isRemoved: (copy: VolumeCopy) => boolean) {
+  const named = volumesNamed(view.catalog, name)
+  const volumes = named.length > 0 ? named : [unstoredVolume('', name)]
+  return volumes.map((it) => findRemovalRisk(view, it, isRemoved)).find((risk) => risk !== null)
+}
+
+function requireNoRisk(
+  view: ClusterView,
+  name: string,
+  isRemoved: (copy: VolumeCopy) => boolean,
+): void {
+  const risk = riskOf(view, name, isRemoved)
+  if (risk === undefined) return
+  const hint = `${risk.hint}; \`meshctl volume rm --force\` removes it all the same`
+  throw conflict(`nothing of volume ${name} was removed`, risk.why, hint)
 }
 
 /**
@@ -74,8 +124,10 @@ export async function removeDockerVolume(
   const view = fresh ?? context.localView()
   const named = volumesNamed(view.catalog, name)
   const exists = view.observed.volumes.get(self)?.get(name)?.exists === true
+  const isLocal = ({ NodeID }: VolumeCopy): boolean => NodeID === self
   if (named.every(({ home }) => home === null)) {
     if (fresh === null || !exists || named.length === 0) return engine.forward(req, res)
+    requireNoRisk(view, name, isLocal)
     await removeCopies(context, view, name, [self])
     return void res.writeHead(204).end()
   }
@@ -86,12 +138,18 @@ export async function removeDockerVolume(
   const own = homes.find(({ home }) => home === self)
   if (own === undefined) {
     const places = homes.flatMap(({ home }) => (home === null ? [] : nameOfNode(current, home)))
+    const why = `its home is ${listOf(places)}`
+    const risk = riskOf(current, name, isLocal)
+    if (risk !== undefined) throw conflict(what, `${why}, and ${risk.why}`, risk.hint)
     const local = `\`meshctl volume rm ${name}@${nameOfNode(current, self)}\` removes only what this node has; `
-    throw conflict(what, `its home is ${listOf(places)}`, `${exists ? local : ''}${whole}`)
+    throw conflict(what, why, `${exists ? local : ''}${whole}`)
   }
   if (!context.isManager)
     throw unavailable(what, 'it has a home in the cluster, which only a manager can end', whole)
-  await removeHome(context, current, own, false)
+  const warnings = await removeHome(context, current, own, false)
+  // The response of Docker's API has no place for them.
+  for (const reason of warnings)
+    context.deps.log.warn({ volume: name, reason }, 'data of a removed volume remains')
   res.writeHead(204).end()
 }
 
@@ -110,8 +168,13 @@ function requireUnused(name: string, uses: readonly VolumeUse[]): void {
   )
 }
 
-function requireNoTransfer(volumes: readonly VolumeView[]): void {
-  const moving = volumes.find(({ body }) => body.Transfer !== undefined)
+/** A restore with `--as` reads the copy of a volume of another name. */
+function requireNoTransfer({ catalog }: ClusterView, name: string): void {
+  const moving = volumesOf(catalog).find(
+    ({ body: { Name, Transfer } }) =>
+      Transfer &&
+      (Name === name || (Transfer.Source.Kind === 'copy' && Transfer.Source.Name === name)),
+  )
   if (moving === undefined) return
   const hint = 'wait until `meshctl volume ls` no longer shows that'
   throw conflict(`volume ${moving.name} is being moved or restored`, undefined, hint)
@@ -128,23 +191,32 @@ async function removeHome(
   volume: VolumeView,
   isForced: boolean,
 ): Promise<string[]> {
-  const { id, name, home } = volume
+  const { name, home } = volume
   const device = deviceAtHome(view.observed, volume)
   requireUnused(name, usesOf(view, name, volume))
-  requireNoTransfer([volume])
-  const remaining: NodeId[] = []
-  if (home !== null && nodeById(view.catalog, home) !== undefined) {
-    if (isForced && !isReachable(view, home)) remaining.push(home)
-    else await removeCopy(context, name, home)
+  requireNoTransfer(view, name)
+  const isListed = home !== null && nodeById(view.catalog, home) !== undefined
+  const isHomeRemoved = isListed && isReachable(view, home)
+  if (isListed && !isHomeRemoved && !isForced) {
+    const hint = `start the node; \`meshctl volume rm --force ${name}\` ends a home without removing any data`
+    throw unavailable(
+      `volume ${name} was not removed from ${nameOfNode(view, home)}`,
+      'the node is down',
+      hint,
+    )
   }
+  const staying = new Set(copiesThatStay(view, volume, isHomeRemoved).map(({ NodeID }) => NodeID))
+  if (isHomeRemoved) await removeCopy(context, name, home)
+  const remaining: NodeId[] = isListed && !isHomeRemoved ? [home] : []
   const homes = volumesNamed(view.catalog, name).map((other) => other.home)
   for (const { node, record } of copiesOf(view, name)) {
     if (homes.includes(node.id)) continue
-    // Data that never was a copy of this volume may be anything, so only its own name removes it.
-    const isOwn = record.marker?.id === id || !record.hasData
-    const isRemoved = isOwn && (await removeCopy(context, name, node.id).catch(() => false))
-    if (!isRemoved && record.hasData) remaining.push(node.id)
+    // Such a node may have its copy on a disk that is not mounted.
+    const isKept = staying.has(node.id) || record.isOtherFolder === true
+    const isRemoved = !isKept && (await removeCopy(context, name, node.id).catch(() => false))
+    if (isKept || (!isRemoved && hasCopy(record))) remaining.push(node.id)
   }
+  const copies = listCopies(view, volume)
   await retryOnContention(context, async (current) => {
     const changes = endHome(context, current, volume, remaining.length > 0)
     if (changes.length > 0) await context.write(changes)
@@ -153,7 +225,10 @@ async function removeHome(
     ...(device === undefined ? [] : [`the data in ${device} was not removed`]),
     ...remaining.map((node) => {
       const place = nameOfNode(view, node)
-      return `${place} still has data in a volume ${name}, which no service will start on; remove it with \`meshctl volume rm ${name}@${place}\``
+      const ids = copies.flatMap(({ ID, NodeID, HasData }) =>
+        NodeID === node && HasData ? ID : [],
+      )
+      return `${place} still has data in a volume ${name} (${ids.join(', ') || place}), which no service will start on; \`meshctl volume restore ${name} --from\` takes it, and if it is not needed, remove it with \`meshctl volume rm ${name}@${place}\``
     }),
   ]
 }
@@ -189,9 +264,13 @@ async function removeCopies(
   name: string,
   nodes: readonly NodeId[],
 ): Promise<void> {
-  requireNoTransfer(volumesNamed(view.catalog, name))
-  for (const node of nodes) await removeCopy(context, name, node)
-  if (copiesOf(view, name).some(({ node, record }) => record.hasData && !nodes.includes(node.id)))
+  requireNoTransfer(view, name)
+  // A node that is down ends the removal before any other has lost its copy.
+  const downFirst = nodes.toSorted(
+    (a, b) => Number(isReachable(view, a)) - Number(isReachable(view, b)),
+  )
+  for (const node of downFirst) await removeCopy(context, name, node)
+  if (copiesOf(view, name).some(({ node, record }) => hasCopy(record) && !nodes.includes(node.id)))
     return
   await retryOnContention(context, async (current) => {
     const unused = volumesNamed(current.catalog, name).filter(
@@ -205,21 +284,30 @@ const isReachable = ({ observed }: ClusterView, node: NodeId): boolean =>
   isPresent(presenceOf(observed, node))
 
 /**
- * Removes one node's copy of a volume.
+ * Removes one node's copies of a volume, or only the one in `folder`.
  *
  * @throws ApiError 409 if a container uses the copy, or 503 if its node does not remove it.
  */
-async function removeCopy(context: ApiContext, name: string, node: NodeId): Promise<true> {
-  if (node === context.deps.node.self) return removeEngineVolume(context, name).then(() => true)
+async function removeCopy(
+  context: ApiContext,
+  name: string,
+  node: NodeId,
+  folder?: string,
+): Promise<true> {
+  if (node === context.deps.node.self) {
+    await (folder === undefined
+      ? removeEngineVolume(context, name)
+      : removeSetAside(context, name, folder))
+    return true
+  }
   const view = context.localView()
   const what = `volume ${name} was not removed from ${nameOfNode(view, node)}`
-  if (!isReachable(view, node)) {
-    const hint = `start the node; \`meshctl volume rm --force ${name}\` ends a home without removing its data`
-    throw unavailable(what, 'the node is down', hint)
-  }
+  if (!isReachable(view, node)) throw unavailable(what, 'the node is down', 'start the node')
+  // Version 0.6 refuses a folder in the path. It would ignore a query, and remove the whole volume.
+  const reference = encodeURIComponent(folder === undefined ? name : `${name}/${folder}`)
   const { status, message } = await context.fanOut.call(node, {
     method: 'DELETE',
-    path: `/mesh/volumes/self/${name}`,
+    path: `/mesh/volumes/self/${reference}`,
     timeoutMs: removalTimeoutMs,
     isSlow: true,
   })

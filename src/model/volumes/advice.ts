@@ -1,6 +1,8 @@
 // What an operator is told to do with the copies of a volume. No step loses the newest one.
 import type { ClusterView } from '../observed.ts'
+import { findCommonRun, isOfRun, readableBackups } from './common-run.ts'
 import { listCopies, timeOf, type VolumeCopy } from './copies.ts'
+import { groupOf } from './transfer-groups.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
 /** The start of the command that restores this volume, and no other of its name. */
@@ -37,24 +39,65 @@ export function adviseRestore(view: ClusterView, volume: VolumeView): string {
     ? [`${stray.Node} has other data of that name, which ${command} --from ${stray.ID} takes`]
     : []
   if (newest === undefined) return [...other, `${command} --empty starts without data`].join('; ')
-  const first = stepTo(newest, volume, command, newest.Kind === 'backup')
+  const first = stepTo(view, volume, newest, newest.Kind === 'backup')
   const isCertain = newest.Kind === 'backup' || (newest.Proof ?? 'unproven') !== 'unproven'
   // A node can report any copy, so the way to a backup is named too.
   const backup =
     isCertain && newest.Unavailable === ''
       ? undefined
       : older.find(({ Kind, Unavailable }) => Kind === 'backup' && Unavailable === '')
-  const second = backup ? [`otherwise ${stepTo(backup, volume, command, false)}`] : []
+  const second = backup ? [`otherwise ${stepTo(view, volume, backup, false)}`] : []
   return [first, ...second, ...other].join('; ')
 }
 
-function stepTo(copy: VolumeCopy, volume: VolumeView, command: string, isDefault: boolean): string {
+/** The commands that empty all volumes for which a dump of this one stands. */
+export function adviseEmptyStart(view: ClusterView, volume: VolumeView): string {
+  const { volumes, users } = groupOf(view.catalog, volume)
+  const dumped = volumes.filter(
+    (it) => it.id === volume.id || listCopies(view, it).some(({ IsDump }) => IsDump),
+  )
+  const steps = dumped.map((it) => `${restoreCommand(view, it)} --empty`)
+  if (steps.length === 1) return steps.join('')
+  // In between, a task would start with one volume emptied and the other not.
+  const services = [...new Set(users.map(({ service }) => service.name))].join(' ')
+  return [`meshctl service stop ${services}`, ...steps, `meshctl service start ${services}`].join(
+    ', then ',
+  )
+}
+
+/** Says what a restore does if the other volumes of the task lack a backup of the same run. */
+function stepToBackup(
+  view: ClusterView,
+  volume: VolumeView,
+  copy: VolumeCopy,
+  from: string,
+): string {
+  const { volumes } = groupOf(view.catalog, volume)
+  const [own = [], ...partners] = volumes.map((it) => readableBackups(view, it))
+  const common = findCommonRun(own, partners)
+  if (own.length === 0 || (common !== undefined && isOfRun(common, timeOf(copy))))
+    return `${from} takes ${describeCopy(copy)}`
+  const alone = `${from} --only takes ${describeCopy(copy)}`
+  const together = listCopies(view, volume).find(({ ID }) => ID === common?.ID)
+  if (together === undefined) return alone
+  const names = volumes.map(({ name }) => name).join(' and ')
+  return `${restoreCommand(view, volume)} --from ${together.ID} takes ${describeCopy(together)}, the last of ${names} together, or ${alone}`
+}
+
+function stepTo(
+  view: ClusterView,
+  volume: VolumeView,
+  copy: VolumeCopy,
+  isDefault: boolean,
+): string {
+  const command = restoreCommand(view, volume)
   const { ID, Node, Unavailable, Proof, Epoch = 0 } = copy
   const from = isDefault ? command : `${command} --from ${ID}`
   if (Unavailable !== '')
     return `the newest is ${describeCopy(copy)}, but ${Unavailable}: bring that back first`
   if (copy.IsDump)
-    return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${command} --empty`
+    return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${adviseEmptyStart(view, volume)}`
+  if (copy.Kind === 'backup') return stepToBackup(view, volume, copy, from)
   if (Proof === 'valid') return `${Node} has its data, which ${from} takes`
   if (Proof === 'excluded')
     return `${Node} has its data, but the constraints exclude it: give it its labels again, or run ${from}`
@@ -65,7 +108,8 @@ function stepTo(copy: VolumeCopy, volume: VolumeView, command: string, isDefault
 
 /**
  * Says what to do with a copy in the volume's folder of another node, while the live one is in order.
- * Its removal is named only once a backup is newer, and only after it was saved.
+ * Its removal is named only once a backup is newer, and only after it was saved. It takes all copies
+ * of that node, so there must be no other.
  */
 export function adviseOnStray(
   view: ClusterView,
@@ -78,6 +122,7 @@ export function adviseOnStray(
   const backup = fallbacksOf(copies).find(({ Kind }) => Kind === 'backup')
   const mayBeNewest = stray.Kind !== 'stray' && isNewerThan(stray, backup ? timeOf(backup) : 0)
   const hasLiveData = copies.some(({ Kind, HasData }) => Kind === 'live' && HasData)
-  if (mayBeNewest || !hasLiveData) return steps
+  const hasMore = copies.some((it) => it !== stray && it.NodeID === stray.NodeID)
+  if (mayBeNewest || !hasLiveData || hasMore) return steps
   return `${steps}, and then meshctl volume rm ${volume.name}@${stray.ID} loses nothing`
 }

@@ -12,7 +12,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
 import { claimsTo, type VolumeClaim } from './claims.ts'
-import { dataFolder, setAsideAtMs } from './folders.ts'
+import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
 import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
 
@@ -90,8 +90,9 @@ export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] 
     if (Kind === 'current') return isForced && Epoch > volume.epoch ? 0 : 2
     return Kind === 'live' ? 1 : IsOfEarlierVolume ? 4 : 3
   }
-  return [...diskCopies(view, volume), ...backups]
-    .map((copy) => ({ copy, rank: rankOf(copy), atMs: timeOf(copy) }))
+  const onDisks = diskCopies(view, volume)
+  return [...onDisks, ...backups]
+    .map((copy) => ({ copy, rank: rankOf(copy), atMs: orderOf(copy, onDisks) }))
     .sort(
       (left, right) =>
         left.rank - right.rank ||
@@ -105,6 +106,19 @@ export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] 
 /** The time by which copies compare. One that is not known may be the latest. */
 export const timeOf = ({ At }: VolumeCopy): number =>
   At === '' ? Number.MAX_SAFE_INTEGER : Date.parse(At)
+
+/**
+ * A restore brings back old modification times. So a state of the volume ranks above those that its node
+ * has set aside before it, whatever their last writes were.
+ */
+function orderOf(copy: VolumeCopy, onDisks: readonly VolumeCopy[]): number {
+  if (copy.Kind !== 'former' && !isExpiring(copy.Folder)) return timeOf(copy)
+  const leftAtMs = ({ Folder }: VolumeCopy): number => setAsideAtMs(Folder) ?? Infinity
+  const earlier = onDisks.filter(
+    (it) => it.NodeID === copy.NodeID && isExpiring(it.Folder) && leftAtMs(it) < leftAtMs(copy),
+  )
+  return Math.max(timeOf(copy), ...earlier.map((it) => timeOf(it) + earlier.length))
+}
 
 function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
   const { catalog, observed } = view

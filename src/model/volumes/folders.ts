@@ -3,6 +3,9 @@
 /** The folder that containers mount. */
 export const dataFolder = '_data'
 
+/** Whether a folder is removed after seven days. The others that were set aside stay. */
+export const isExpiring = (name: string): boolean => name.startsWith('old-')
+
 /** A record lists at most this many folders that were set aside. */
 export const maxListedFolders = 32
 

@@ -1,7 +1,7 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
-import { adviseOnStray } from './advice.ts'
+import { adviseOnStray, restoreCommand } from './advice.ts'
 import type { VolumeCopy } from './copies.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
@@ -44,7 +44,22 @@ export function findProblems(
   const start = checkStart(view, examined, findObstacle)
   // The pending task of a duplicate has no other problem.
   const isExplained = isWaiting && findObstacle(view, examined.volume) === null
-  return [...(isExplained ? [] : start), ...writers, ...checkStrayCopies(view, examined)]
+  return [
+    ...(isExplained ? [] : start),
+    ...writers,
+    ...checkSetup(view, examined),
+    ...checkStrayCopies(view, examined),
+  ]
+}
+
+/** An empty start without a transfer waits for as long as the home cannot set its data aside. */
+function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume): VolumeFinding[] {
+  const live = copies.find(({ Kind }) => Kind === 'live')
+  const record = volume.home && view.observed.volumes.get(volume.home)?.get(volume.name)
+  if (volume.body.Setup !== 'empty' || live?.Unavailable !== '' || !record?.hasData) return []
+  const Problem = `volume ${volume.name} is to start empty, but ${home} has not set its data aside yet, and no task starts before that`
+  const Remedy = `stop the containers that use it there, or see the log of that node; ${restoreCommand(view, volume)} --from ${live.ID} keeps the data`
+  return [{ Severity: 'warning', Nodes: [home], Problem, Remedy }]
 }
 
 /** Reports a duplicate that waits, or else one that already runs, as after an upgrade. */

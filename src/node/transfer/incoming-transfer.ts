@@ -22,7 +22,7 @@ import {
   writeMarker,
   type VolumePaths,
 } from '../volumes/volume-files.ts'
-import { identifyData } from '../volumes/volume-folder.ts'
+import { identifyData, readFolder } from '../volumes/volume-folder.ts'
 import { requireEmptyFolder } from './bound-folder.ts'
 import { prepareUndo, replaceData, requireInstallable, undoInstall } from './install.ts'
 import { findSourceCopy } from './source-copy.ts'
@@ -411,7 +411,11 @@ export class IncomingTransfer {
       await this.#requireUnused(volume)
       const device = await this.#deviceOf(part)
       if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
-      const undo = await prepareUndo({ paths, device }, await this.#asidePathOf(part), signal)
+      // The way back needs a copy of each volume of the task, also of one that was empty.
+      const { marker, isOtherFolder } = (await readFolder(paths, device)).record
+      const isEmptyKept = parts.length > 1 && marker?.id === volume.id && !isOtherFolder
+      const aside = await this.#asidePathOf(part)
+      const undo = await prepareUndo({ paths, device }, aside, signal, isEmptyKept)
       plans.push({ ...part, undo })
     }
     signal.throwIfAborted()
@@ -437,9 +441,11 @@ export class IncomingTransfer {
     }
   }
 
-  /** Data that never was a copy of this volume does not expire. */
-  async #asidePathOf({ volume, paths }: Part): Promise<string> {
+  /** Data that never was a copy of this volume does not expire, and neither does what an empty start replaces. */
+  async #asidePathOf({ volume, paths, source }: Part): Promise<string> {
     const { clock, self } = this.#deps
+    if (source.Kind === 'empty' && this.#volumes.length === 1)
+      return copyPath(paths, 'kept', clock.nowMs())
     const marker = await readMarker(paths)
     const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
     return copyPath(paths, isOld || volume.home === self ? 'old' : 'kept', clock.nowMs())

@@ -53,11 +53,13 @@ export async function requireInstallable(
  * Returns what an undo needs. It must be on the disk before anything changes.
  *
  * @param copy - Where the present data is kept, if there is any.
+ * @param isEmptyKept - An empty folder is kept too.
  */
 export async function prepareUndo(
   target: InstallTarget,
   copy: string,
   signal: AbortSignal,
+  isEmptyKept = false,
 ): Promise<UndoRecord> {
   const { paths } = target
   const path = await fixedFolderOf(target)
@@ -70,7 +72,7 @@ export async function prepareUndo(
   await removeTree(outgoingPath(paths), signal)
   return {
     marker: await readMarkerFile(paths),
-    aside: basename(isFilled ? copy : outgoingPath(paths)),
+    aside: basename(isFilled || (isEmptyKept && !isBroken) ? copy : outgoingPath(paths)),
     ...(path !== undefined && { fixed: { path, identity: await identifyFolder(path) } }),
   }
 }

@@ -4,7 +4,7 @@ import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { isPlainVolume } from '../containers/engine-volumes.ts'
 import { copyFault } from '../copy/programs.ts'
-import { volumePaths } from '../volumes/volume-files.ts'
+import { isRealFolder, volumePaths } from '../volumes/volume-files.ts'
 import type { TransferContext } from './transfer-context.ts'
 import { hasEntries } from './transfer-files.ts'
 
@@ -12,7 +12,7 @@ import { hasEntries } from './transfer-files.ts'
  * Returns the path of a copy. A restore calls it again after it has read the copy, which must not
  * have been set aside or put to use meanwhile.
  *
- * @throws MeshError `volume/copy-failed` if it is missing or empty, or if a container writes to it.
+ * @throws MeshError `volume/copy-failed` if it is missing, or if a container writes to it.
  */
 export async function findSourceCopy(
   { engine }: Pick<TransferContext, 'engine'>,
@@ -29,7 +29,7 @@ export async function findSourceCopy(
     throw copyFault(`${Folder} is not the name of a copy`)
   }
   const path = join(volumePaths(await engine.dataRoot(), Name).directory, Folder)
-  if (await hasEntries(path)) return path
+  if (await (Folder === dataFolder ? hasEntries(path) : isRealFolder(path))) return path
   const hint = `meshctl volume inspect ${Name} lists the others`
   throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, hint)
 }

@@ -1,10 +1,12 @@
 // Removes what transfers leave in a volume's directory, once the catalog shows that it is safe.
-import { readdir, rename, rm } from 'node:fs/promises'
+import { readdir, rename, rm, stat } from 'node:fs/promises'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
-import { isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
+import { copyAside, isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
 import { readMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import { readFolder } from '../volumes/volume-folder.ts'
 import { undoInstall } from './install.ts'
 import type { TransferContext } from './transfer-context.ts'
 import {
@@ -93,13 +95,29 @@ async function retireMovedCopy(
   if (marker === null || !isMoved()) return false
   if ((await engine.usersOf([name])).some(({ isWriter }) => isWriter) || !isMoved()) return false
   const path = copyPath(paths, 'old', clock.nowMs())
+  // The way back needs a copy of each volume of the task, also of one that was empty.
+  const { record } = await readFolder(paths)
+  if (
+    !record.hasData &&
+    !record.isOtherFolder &&
+    hasMovedWithOthers(view().catalog, marker.id) &&
+    (await stat(paths.data).catch(() => null))
+  )
+    await copyAside(paths, { folder: paths.data, path }, signal)
   const hadData = await setAside(paths, path, signal)
   await rm(paths.marker, { force: true })
   if (hadData) log.info({ volume: name, path }, 'the old copy is kept for seven days')
   return true
 }
 
-/** While the home is down or has lost its data, an old copy may be the only one. */
+function hasMovedWithOthers(catalog: CatalogReader, id: string): boolean {
+  const last = volumeById(catalog, id)?.body.LastTransfer
+  return volumesOf(catalog).some(
+    (it) => last && it.id !== id && it.body.LastTransfer?.Id === last.Id,
+  )
+}
+
+/** While there is no home, or it is down or has lost its data, an old copy may be the only one. */
 async function expireOldCopies(
   { view, clock, log }: TransferContext,
   name: string,
@@ -114,7 +132,7 @@ async function expireOldCopies(
   const { catalog, observed } = view()
   const isSafe = volumesNamed(catalog, name).every((volume) => {
     const { id, home } = volume
-    if (home === null) return true
+    if (home === null) return volume.body.IsShared === true
     const record = observed.volumes.get(home)?.get(name)
     const isIntact = record?.marker?.id === id && findDataFault(volume, record) === null
     return isPresent(presenceOf(observed, home)) && isIntact

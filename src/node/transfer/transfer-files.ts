@@ -3,7 +3,7 @@ import { opendir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { setAsideAtMs } from '#model/volumes/folders.ts'
+import { isExpiring, setAsideAtMs } from '#model/volumes/folders.ts'
 import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
 
 const undoSchema = z.object({
@@ -68,7 +68,7 @@ export async function listOldCopies({
 }: VolumePaths): Promise<{ path: string; atMs: number }[]> {
   const names = await readdir(directory).catch(unlessMissing([]))
   return names.flatMap((name) => {
-    const atMs = name.startsWith('old-') ? setAsideAtMs(name) : null
+    const atMs = isExpiring(name) ? setAsideAtMs(name) : null
     return atMs === null ? [] : [{ path: join(directory, name), atMs }]
   })
 }

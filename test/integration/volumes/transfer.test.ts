@@ -421,6 +421,43 @@ test('a restore copies a folder that was set aside exactly, on its node or to an
   }
 })
 
+test('an empty start undoes itself beside a reader, and otherwise keeps the data for good', async () => {
+  await using pair = await Pair.start()
+  const start = async (): Promise<void> => {
+    pair.begin('a', { Cause: 'restore', Source: { Kind: 'empty' } })
+    await pair.reach('copied')
+    pair.enter('installing')
+  }
+  pair.users['a'] = [{ name: 'reader', isWriter: false } as VolumeUser]
+  await start()
+  assert.match(await pair.reach('failed'), /container reader/)
+  pair.abort()
+  await pair.expectEntries('a', ['_data', 'meshd.json'])
+  pair.users['a'] = []
+  await start()
+  await pair.reach('installed')
+  pair.complete()
+  assert.deepEqual([readdirSync(pair.paths('a').data), pair.read('a', 'kept')], [[], 'first'])
+})
+
+test('an empty volume that has moved with another leaves a copy, which outlasts the lack of a home', async () => {
+  await using pair = await Pair.start()
+  rmSync(join(pair.paths('a').data, 'file'))
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  const moved = completeTransfer(pair.cluster.catalog, pair.volume.body, pair.transfer, '')
+  const body = toJson({ ...moved, Name: 'partner' })
+  pair.cluster.apply([{ kind: 'create', object: { kind: 'volume', id: 'w', claims: [], body } }])
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'old'])
+  pair.write({ ...pair.volume.body, Home: null, Setup: 'empty' })
+  const clock = { ...systemClock, nowMs: () => Date.now() + 8 * 86_400_000 }
+  await sweepVolume({ ...pair.context('a'), clock }, 'data', pair.paths('a'), signal)
+  assert.deepEqual(pair.entries('a'), ['_data', 'old'])
+})
+
 /** Fails the volume over to b. */
 async function failOver(pair: Pair, more: Partial<Transfer> = {}): Promise<void> {
   pair.begin('b', { Cause: 'failover', Source: backup, ...more })

@@ -103,6 +103,8 @@ function describeVolume(
   return `Volume ${Name} still has its data on ${FoundOn}. Repeat any change to its services or secrets that the state lacks.`
 }
 
+const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') || 0
+
 /** Starts all transfers before it waits for one, because a service may need another to be healthy. */
 async function restoreVolumes(
   session: Session,
@@ -118,7 +120,8 @@ async function restoreVolumes(
     failures.push({ name, error })
   }
   const transfers = new Map<string, string>()
-  for (const { ID, Name, NodeID, FoundOn } of volumes) {
+  // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
+  for (const { ID, Name, NodeID, FoundOn } of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
     try {
       if (FoundOn !== undefined) throw undecided(Name, FoundOn)
       // It may have started with another volume of its task, or in an earlier attempt.

@@ -62,9 +62,11 @@ export function parseTemplate(text: string): Template {
   }
 }
 
-/** A shell passes `\t` as two characters. Docker reads them as a tab. */
+/** A shell passes `\t` as two characters. Docker reads them as a tab. A string in an action has its own escapes. */
 const unescape = (text: string): string =>
-  text.replaceAll('\\t', '\t').replaceAll('\\n', '\n').replaceAll('\\"', '"')
+  text
+    .replaceAll('\\"', '"')
+    .replace(/\{\{.*?\}\}|\\[tn]/gs, (it) => (it === '\\t' ? '\t' : it === '\\n' ? '\n' : it))
 
 function orUsageError<T>(run: () => T): T {
   try {

@@ -33,9 +33,12 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .description('Remove unused volumes with their data, so that the next deploy starts empty')
     .option(
       '-f, --force',
-      'Also if the home is down, if several nodes have data, or if the volume does not exist',
+      'Also if the home is down, if that takes the newest copy or different data, or if the volume does not exist',
     )
-    .addHelpText('after', '\nNAME@NODE removes only the copy of one node. Backups are not removed.')
+    .addHelpText(
+      'after',
+      '\nNAME@NODE removes only the copies of one node, and NAME@NODE/FOLDER one that was set aside.\nBackups are not removed.',
+    )
     .action(withSession(removeVolumes))
   volume
     .command('move <volume> <node>')

@@ -136,7 +136,7 @@ function describeEffect(
   }
   if (Node === Home && !isHomeDown && Node !== '') {
     if (!IsCopied && Copies.length > 0) return `${Node} stays the home, with the data that it has.`
-    const kept = IsCopied ? 'for seven days' : 'until the volume is removed'
+    const kept = Backups.length + Copies.length > 0 ? 'for seven days' : 'until you remove it'
     const restart = services && ` This stops and starts ${services}.`
     return `It replaces the data on ${Node}, which is set aside ${kept}. Later writes are lost.${restart}`
   }

@@ -3,6 +3,7 @@ import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { foldersOf } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
+import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /**
@@ -37,7 +38,10 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId)
   const Found = errors.size === 0 ? plan.found : undefined
   const removed: string[] = []
-  const byFolder = Map.groupBy(plan.forget, (it) => it.folder)
+  // The volumes of a task are restored together, so their last common run outlasts its retention.
+  const needed = backupsOfCommonRuns(context.catalog(), item.Volume?.ID ?? '', item.Target)
+  const unneeded = plan.forget.filter(({ id }) => !needed.includes(id.slice(0, 8)))
+  const byFolder = Map.groupBy(unneeded, (it) => it.folder)
   // The upload has left data that no snapshot uses.
   if (Upload === 'full' && existing.has(current)) {
     byFolder.getOrInsert(current, [])

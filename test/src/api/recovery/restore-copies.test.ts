@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { VolumeRecord } from '#model/observed.ts'
 import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import { adviseRestore } from '#model/volumes/advice.ts'
+import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { updateVolume, volumesNamed } from '#model/volumes/volume.ts'
-import { snapshotOf, startCluster } from './backed-up-cluster.ts'
+import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
 const hoursAgo = (hours: number, ms = 0): string =>
   `old-${new Date(Date.now() - hours * 3_600_000 + ms).toISOString().replaceAll(':', '')}`
@@ -33,6 +35,10 @@ async function startDatabase() {
       })
       assert.equal(status, 200, text)
     },
+    advice(): string {
+      const view = cluster.api.mesh.view()
+      return adviseRestore(view, volumesNamed(view.catalog, 'data')[0] ?? assert.fail())
+    },
     sources: () => cluster.volumes().map(({ Transfer }) => Transfer?.Source),
   }
 }
@@ -51,6 +57,9 @@ test('the volumes of a task return to the backups of one run, in one transfer', 
     (await cluster.restore('--from', 'bbbbbbbb')).err,
     /wal, which has no backup of the same time[^]*--only/,
   )
+  assert.match(cluster.advice(), /--from aaaaaaaa .* data and wal together, or .* --only takes/)
+  const { catalog } = cluster.api.mesh.view()
+  assert.deepEqual(backupsOfCommonRuns(catalog, 'data'.padEnd(25, '0'), 'offsite'), ['aaaaaaaa'])
   const alone = await cluster.restore('--only')
   assert.match(alone.out, /bbbbbbbb/)
   assert.match(alone.err, /also uses volume wal, which keeps its present data/)
@@ -154,4 +163,85 @@ test('node rm refuses the node with the newest copy of a volume whose home is go
     (await cluster.meshctl('node', 'rm', 'n3')).err,
     /n3 has the newest copy of volume data/,
   )
+})
+
+const markerOf = (name: string) => ({ id: name.padEnd(25, '0'), epoch: 1 })
+
+for (const [role, ShrunkFromBytes, expected] of [
+  ['smaller volume returns as it was', 10, /bbbbbbbb.*\n.*dddddddd/],
+  ['larger volume takes the task back to the last good run', 5000, /aaaaaaaa.*\n.*cccccccc/],
+] as const) {
+  test(`an emptied ${role}`, async () => {
+    await using cluster = await startDatabase()
+    const data = [snapshotOf('a', 30), snapshotOf('b', 5)]
+    const wal = data.map((it, at) => ({ ...it, id: (at === 0 ? 'c' : 'd').repeat(64) }))
+    const [good, emptied] = wal.map(toBackup)
+    const Backups = data.map((it) => ({ ...toBackup(it), Bytes: 1000 })).toReversed()
+    cluster.addBackups('offsite', 'data', data, { Backups })
+    cluster.addBackups('offsite', 'wal', wal, {
+      Backups: [
+        { ...emptied, Bytes: 0, ShrunkFromBytes },
+        { ...good, Bytes: ShrunkFromBytes },
+      ],
+    })
+    assert.match((await cluster.restore()).out, expected)
+    assert.match((await cluster.restore('--from', 'bbbbbbbb')).out, /dddddddd/)
+    assert.match((await cluster.meshctl('volume', 'restore', 'wal')).out, /cccccccc.*\n.*aaaaaaaa/)
+  })
+}
+
+test('a partner that a former home has left empty returns as empty, unless its disk is missing', async () => {
+  await using cluster = await startDatabase()
+  cluster.report(2, 'data', { hasData: true, marker: markerOf('data') })
+  cluster.report(2, 'wal', { marker: markerOf('wal'), isOtherFolder: true })
+  assert.match((await cluster.restore('--from', 'n3')).err, /no copy of that time/)
+  cluster.report(2, 'wal', { marker: markerOf('wal') })
+  await cluster.start({ From: 'n3' })
+  const Home = cluster.node(2)
+  assert.partialDeepStrictEqual(cluster.volumes(), [
+    { Home, Setup: 'as-is' },
+    { Home, Setup: 'empty' },
+  ])
+})
+
+test('a single volume of a task is restored only on the node that has the others', async () => {
+  await using cluster = await startDatabase()
+  cluster.report(2, 'data', { hasData: true, marker: markerOf('data') })
+  for (const flags of [['--empty'], ['--from', 'n3', '--only']])
+    assert.match((await cluster.restore(...flags, '--node', 'n3')).err, /uses volume wal on n2/)
+  await cluster.start({ From: 'n3', Only: true })
+  assert.equal(cluster.volumes()[0]?.Transfer?.To, cluster.node(1))
+})
+
+test('an empty start replaces a live copy in a transfer, and refuses what it cannot empty', async () => {
+  await using cluster = await startDatabase()
+  const live = { hasData: true, marker: markerOf('data') }
+  for (const more of [{ device: '/srv/data' }, { isShared: true }] as const) {
+    cluster.report(1, 'data', { ...live, ...more })
+    assert.match((await cluster.restore('--empty')).err, /cannot empty volume data/)
+  }
+  const mount = ['--mount', 'source=logs,target=/logs', '--mode', 'global', '--name', 'agent']
+  await cluster.meshctl('service', 'create', '--detach', '--no-resolve-image', ...mount, 'img')
+  assert.match((await cluster.meshctl('volume', 'restore', 'logs', '--empty')).err, /has no home/)
+  cluster.report(1, 'data', live)
+  await cluster.start({ Empty: true })
+  assert.deepEqual(cluster.sources(), [{ Kind: 'empty' }, undefined])
+})
+
+test('the plan refuses to copy data to which a task writes', async () => {
+  await using cluster = await startDatabase()
+  const { mesh } = cluster.api
+  const ServiceID = mesh.view().catalog.list('service')[0]?.id ?? assert.fail()
+  const state = { DesiredState: 'running', Status: { State: 'running' } }
+  const body = { ServiceID, NodeID: cluster.node(1), ...state }
+  mesh.apply([{ kind: 'create', object: { kind: 'task', id: 'writer', claims: [], body } }])
+  assert.match((await cluster.restore('--from', 'n2', '--as', 'new')).err, /db writes to the copy/)
+})
+
+test('the way to load a dump empties every volume for which it stands, while the service is stopped', async () => {
+  await using cluster = await startDatabase()
+  const snapshots = [snapshotOf('a', 1, 'dump')]
+  for (const name of ['data', 'wal']) cluster.addBackups('offsite', name, snapshots)
+  for (const text of [(await cluster.restore()).err, cluster.advice()])
+    assert.match(text, /service stop db.*data --empty.*wal --empty.*service start db/)
 })

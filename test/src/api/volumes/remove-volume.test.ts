@@ -5,6 +5,9 @@ import { waitFor } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { VolumeCluster } from './volume-cluster.ts'
 
+const old = 'old-2020-01-05T000000.000Z'
+const kept = 'kept-2020-01-04T000000.000Z'
+
 test('both CLIs remove the data and end the home, but not while a service needs it', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(0, 'v1', ['db'])
@@ -58,8 +61,8 @@ test('a removal waits until the home learns that the task of a removed service m
 
 test('data that was never a copy of the volume stays, and the next service does not start on it', async () => {
   await using cluster = await VolumeCluster.start()
-  const id = cluster.addHome(0, 'v1')
-  cluster.addCopy(1, 'v1', { marker: { id, epoch: 0 } })
+  cluster.addHome(0, 'v1')
+  cluster.addCopy(1, 'v1', { hasData: false, folders: [old] })
   cluster.addCopy(2, 'v1')
   const { err } = await succeeded(cluster.meshctl('volume', 'rm', 'v1'))
   assert.match(err, /^warning: n3 still has data .* `meshctl volume rm v1@n3`\n$/)
@@ -171,4 +174,44 @@ test('node rm refuses a home without --force', async () => {
   await succeeded(cluster.meshctl('node', 'rm', '--force', 'n3'))
   await succeeded(cluster.meshctl('volume', 'rm', 'v1'))
   assert.deepEqual(cluster.bodies, [])
+})
+
+test('a volume takes along what a move has left, but no copy that may have other writes', async () => {
+  await using cluster = await VolumeCluster.start()
+  const id = cluster.addHome(0, 'v1')
+  cluster.addCopy(1, 'v1', { marker: { id, epoch: 0 } })
+  cluster.addCopy(2, 'v1', { hasData: false, folders: [old, kept] })
+  assert.equal((await cluster.api.call('DELETE', '/volumes/v1')).status, 204)
+  assert.deepEqual(cluster.names, [[], ['v1'], ['v1']])
+  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: null, Setup: 'empty' }])
+})
+
+test('while the home is down, the newest copy goes only with --force and by its name', async () => {
+  await using cluster = await VolumeCluster.start()
+  for (const name of ['v1', 'v2']) {
+    cluster.addHome(1, name)
+    cluster.addCopy(0, name, { hasData: false, folders: [old] })
+  }
+  cluster.api.mesh.setMember(cluster.id(1), 'dead')
+  const { text } = await cluster.api.call('DELETE', '/volumes/v1')
+  assert.match(text, /restore v1 --from n1\/old-/)
+  assert.doesNotMatch(text, /volume rm/)
+  for (const reference of ['v1@n1', `v1@n1/${old}`])
+    assert.match((await cluster.meshctl('volume', 'rm', reference)).err, /newest[^]*--force/)
+  const { err } = await succeeded(cluster.meshctl('volume', 'rm', '--force', 'v1'))
+  assert.match(err, /n1 still has data in a volume v1 \(n1\/old-/)
+  assert.match((await cluster.meshctl('volume', 'rm', '--force', 'v1')).err, /the node is down/)
+  await succeeded(cluster.meshctl('volume', 'rm', '--force', 'v2@n1'))
+  assert.deepEqual(cluster.names[0], ['v1'])
+})
+
+test('the name of a node takes neither the live copy nor folders with different data', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'v1')
+  cluster.addCopy(1, 'v1', { folders: [kept] })
+  assert.match((await cluster.meshctl('volume', 'rm', '-f', 'v1@n1')).err, /is the live copy/)
+  assert.match((await cluster.meshctl('volume', 'rm', 'v1@n2')).err, /different data[^]*n2\/kept-/)
+  for (const folder of [old, '_data', '../other'])
+    assert.equal((await cluster.meshctl('volume', 'rm', `v1@n2/${folder}`)).code, 3)
+  assert.deepEqual(cluster.names, [['v1'], ['v1'], []])
 })

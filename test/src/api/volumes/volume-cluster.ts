@@ -15,6 +15,8 @@ import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 import { dockerAt } from '../fake-engine-api.ts'
 
 interface EngineVolume {
+  /** Its removal fails with the status 500. */
+  readonly isBusy?: true
   readonly Labels?: Readonly<Record<string, string>>
   readonly Options?: Readonly<Record<string, string>>
 }
@@ -27,16 +29,19 @@ interface EngineContainer {
 
 /** What one engine has, by name. */
 interface EngineContent {
+  /** The data root. It exists only once a test creates it. */
+  readonly root: string
   readonly volumes: Map<string, EngineVolume>
   readonly containers: Map<string, EngineContainer>
   /** `METHOD PATH` of each request so far. */
   readonly requests: string[]
 }
 
-function respond({ volumes, containers }: EngineContent, route: string): [number, unknown?] {
+function respond({ root, volumes, containers }: EngineContent, route: string): [number, unknown?] {
   const [, kind, name = ''] = /^DELETE \/(volumes|containers)\/(.+)/.exec(route) ?? []
   const isUsed = (volume: string) => [...containers.values()].some((it) => it.volume === volume)
   if (kind === 'containers') return [containers.delete(name) ? 204 : 404]
+  if (kind === 'volumes' && volumes.get(name)?.isBusy) return [500, { message: 'busy' }]
   if (kind === 'volumes') return [isUsed(name) ? 409 : volumes.delete(name) ? 204 : 404]
   if (route === 'GET /containers/json')
     return [200, [...containers].map(([Id, it]) => ({ ...it, Id, Names: [`/${Id}`] }))]
@@ -44,7 +49,7 @@ function respond({ volumes, containers }: EngineContent, route: string): [number
   const Volumes = [...volumes]
     .filter(([Name]) => !isUsed(Name))
     .map(([Name, it]) => ({ ...it, Name, Driver: 'local', UsageData: { Size: 100 } }))
-  return [200, { Volumes, MinAPIVersion: '1.24' }]
+  return [200, { Volumes, MinAPIVersion: '1.24', DockerRootDir: root }]
 }
 
 /** Requests go to n1. All nodes are named by their index: 0 is n1. */
@@ -122,7 +127,12 @@ export class VolumeCluster implements AsyncDisposable {
   }
 
   async #addNode(socketPath: string): Promise<void> {
-    const content: EngineContent = { volumes: new Map(), containers: new Map(), requests: [] }
+    const content: EngineContent = {
+      root: `${socketPath}.root`,
+      volumes: new Map(),
+      containers: new Map(),
+      requests: [],
+    }
     this.engines.push(content)
     const server: Server = createServer((req, res) => {
       const path = req.url?.replace(/^\/v[\d.]+\/|^\//, '/').replace(/\?.*/, '')

@@ -182,3 +182,25 @@ describe('after --force-new-cluster', () => {
     assert.equal(cluster.volume.body.ForcedRecovery, undefined)
   })
 })
+
+test('no removal is advised for a node that has other folders too', () => {
+  const cluster = withHome()
+  addBackup(cluster, 6)
+  cluster.setRecord('c', 'data', { ...empty, hasData: true, folders: ['replaced-1700000000000'] })
+  assert.match(problemsOf(cluster), /has data on c/)
+  assert.doesNotMatch(problemsOf(cluster), /volume rm/)
+})
+
+test('data that a restore has discarded ranks below the later state of its node', () => {
+  const cluster = withHome()
+  const later = 'old-2020-01-06T000000.000Z'
+  const writtenAtMs = { [old]: onDay(4), [later]: onDay(2) }
+  cluster.setRecord('a', 'data', { ...empty, folders: [later, old], writtenAtMs })
+  assert.deepEqual(listOf(cluster), ['live b', `set-aside a/${later}`, `set-aside a/${old}`])
+})
+
+test('an empty start that the home has not carried out is reported, with the way to keep the data', () => {
+  const cluster = withHome()
+  cluster.setVolume(adoptedVolume(cluster.volume, idOf('b'), 'empty'))
+  assert.match(problemsOf(cluster), /has not set its data aside.*--from b keeps the data/)
+})

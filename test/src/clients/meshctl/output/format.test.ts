@@ -11,6 +11,7 @@ test('renders fields, JSON and maps, and names a missing field', () => {
   assert.equal(render('{{json .A.L}}'), '["x","y"]')
   assert.equal(render('{{.A.L}} {{.A.M}}'), '[x y] map[k:v]')
   assert.equal(render('{{upper .A.B}}\\t{{len .A.L}}'), 'C\t2')
+  assert.equal(render('{{range .A.L}}{{.}}{{"\\n"}}{{end}}\\n'), 'x\ny\n\n')
   assert.equal(render('{{index .A.M "k"}}'), 'v')
   assert.throws(() => render('{{.A.X}}'), /no field X/)
   assert.throws(() => render('{{range .A}}'), /not understood/)

@@ -1,0 +1,63 @@
+// Finds the backups that were taken of the volumes of one task at the same instant.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { isShrunken, repositoriesOfVolume, type Backup } from '../backup/repository.ts'
+import type { ClusterView } from '../observed.ts'
+import { listCopies } from './copies.ts'
+import { groupOf } from './transfer-groups.ts'
+import { volumeById, type VolumeView } from './volume.ts'
+
+/** The backups of one run have the same time, unless the leader had to correct it or a target lists only seconds. */
+export const sameRunMs = 999
+
+/** Whether a backup belongs to the run of that time. */
+export const isOfRun = ({ AtMs }: Backup, runMs: number): boolean =>
+  Math.abs(AtMs - runMs) <= sameRunMs
+
+/** Lists the backups of a volume that can be read now, the newest first. */
+export function readableBackups(view: ClusterView, volume: VolumeView, target?: string): Backup[] {
+  const readable = listCopies(view, volume).filter(
+    ({ Kind, Unavailable, Place }) =>
+      Kind === 'backup' && !Unavailable && (target ?? Place) === Place,
+  )
+  const ids = new Set(readable.map(({ ID }) => ID))
+  return repositoriesOfVolume(view.catalog, volume.id)
+    .flatMap(({ Backups }) => Backups.filter(({ ID }) => ids.has(ID)))
+    .sort((left, right) => right.AtMs - left.AtMs)
+}
+
+/**
+ * Returns the backup of a partner that returns together with `named`. An emptied spool must not hold its
+ * database back, and a small volume must not bring back an emptied database. So a shrunken backup
+ * counts only if its volume was the smaller one.
+ */
+export const findPartner = (named: Backup, backups: readonly Backup[]): Backup | undefined =>
+  backups.find((it) => isOfRun(it, named.AtMs) && (it.ShrunkFromBytes ?? 0) <= (named.Bytes ?? 0))
+
+/**
+ * Returns the newest good backup of a volume for which each partner has one too.
+ *
+ * @param named - The newest first.
+ * @param partners - The backups of each. One without any is left out.
+ */
+export const findCommonRun = (
+  named: readonly Backup[],
+  partners: readonly (readonly Backup[])[],
+): Backup | undefined =>
+  named.find(
+    (it) =>
+      !isShrunken(it) && partners.every((other) => other.length === 0 || findPartner(it, other)),
+  )
+
+/** Lists the ids of a volume's backups on a target that a restore of any volume of its task would take. */
+export function backupsOfCommonRuns(catalog: CatalogReader, id: string, target: string): string[] {
+  const volume = volumeById(catalog, id)
+  const lists = (volume === undefined ? [] : groupOf(catalog, volume).volumes).map((member) =>
+    repositoriesOfVolume(catalog, member.id)
+      .flatMap(({ Target, Backups }) => (Target === target ? Backups : []))
+      .filter(({ MissingSinceMs }) => MissingSinceMs === undefined),
+  )
+  const [own = [], ...others] = lists
+  if (others.every(({ length }) => length === 0)) return []
+  const runs = lists.flatMap((named, at) => findCommonRun(named, lists.toSpliced(at, 1)) ?? [])
+  return own.filter((it) => runs.some(({ AtMs }) => isOfRun(it, AtMs))).map(({ ID }) => ID)
+}
