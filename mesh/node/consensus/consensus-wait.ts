@@ -11,11 +11,17 @@ export interface ConsensusWaitDeps {
   readonly clock: Clock
   /** Whether a leader is in contact, or this manager cannot tell because it waits for its disk. */
   readonly mayHaveLeader: () => boolean
+  /** Whether a majority of the voters is connected, so that a leader can be elected. */
+  readonly isQuorumConnected: () => boolean
   /** Returns the error that currently stalls Raft, or null. */
   readonly stallError: () => MeshError | null
   /** Returns the names of the unreachable managers, for error messages. */
   readonly unreachable: () => readonly string[]
 }
+
+/** Whether a request can expect a leader: one is in contact, or this manager can take part in electing one. */
+export const isLeaderPossible = (deps: ConsensusWaitDeps): boolean =>
+  deps.mayHaveLeader() || (deps.isQuorumConnected() && deps.stallError() === null)
 
 /**
  * The time that a read or a write has waited for Raft. It counts ticks, so a pause of this process
@@ -47,15 +53,19 @@ export class ConsensusWait {
     const { stallError, mayHaveLeader, unreachable, clock } = this.#deps
     const stall = stallError()
     if (stall !== null) return stall.fault
-    if (!mayHaveLeader() || this.#blockedMs >= maxBlockedMs) {
-      return { code: 'raft/no-leader', unreachable: unreachable() }
+    const missing = unreachable()
+    if (this.#blockedMs >= maxBlockedMs || (!mayHaveLeader() && missing.length > 0)) {
+      return { code: 'raft/no-leader', unreachable: missing }
     }
     const elapsedMs = clock.monotonicMs() - this.#startedAtMs
     const seconds = Math.round(elapsedMs / 1000)
-    const reason =
-      elapsedMs > 2 * this.#waitedMs
-        ? `meshd got too little CPU time on this machine for ${seconds} s`
-        : `the leader has not confirmed the request for ${seconds} s: its CPU or disk, or those of most managers, are overloaded`
+    const ofOthers = mayHaveLeader()
+      ? `the leader has not confirmed the request for ${seconds} s: its CPU or disk, or those of most managers, are overloaded`
+      : `all managers are connected, but have elected no leader for ${seconds} s: the disks of some are stalled or full, or their CPUs are overloaded`
+    const isStarved = elapsedMs > 2 * this.#waitedMs
+    const reason = isStarved
+      ? `meshd got too little CPU time on this machine for ${seconds} s`
+      : ofOthers
     return { code: 'raft/overloaded', reason }
   }
 

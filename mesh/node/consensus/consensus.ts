@@ -177,7 +177,6 @@ export class Consensus {
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
       admissionError: (isEssential) => this.#quota.admissionError(isEssential),
-      isQuorumConnected: () => this.#group.isQuorumConnected(),
     })
   }
 
@@ -195,6 +194,7 @@ export class Consensus {
     return {
       clock: this.#options.clock,
       mayHaveLeader: () => this.#mayHaveLeader(),
+      isQuorumConnected: () => !this.#removedCheck.isRemoved && this.#group.isQuorumConnected(),
       stallError: () => this.#quota.stallError(),
       unreachable: () => this.#group.unreachableManagers(),
     }

@@ -10,7 +10,12 @@ import {
   proposeReplyCodec,
   type ProposeReply,
 } from '../../wire/transaction.ts'
-import { ConsensusWait, maxConsensusWaitMs, type ConsensusWaitDeps } from './consensus-wait.ts'
+import {
+  ConsensusWait,
+  isLeaderPossible,
+  maxConsensusWaitMs,
+  type ConsensusWaitDeps,
+} from './consensus-wait.ts'
 
 /** The protocol over which a manager forwards a transaction to the leader. */
 export const proposeProtocol = '/mesh/propose/1'
@@ -41,8 +46,6 @@ export interface ProposalsDeps extends ConsensusWaitDeps {
   readonly isAdmitted: (node: NodeId) => boolean
   /** Returns why the local log accepts no new entries, or null. */
   readonly admissionError: (isEssential: boolean) => Promise<MeshError | null>
-  /** Whether a majority of the voters is connected, so that a leader can be elected. */
-  readonly isQuorumConnected: () => boolean
 }
 
 interface PendingProposal {
@@ -169,10 +172,10 @@ export class Proposals {
    */
   tick(elapsedMs: number): void {
     if (!this.isWaiting) return
-    const mayHaveLeader = this.#deps.mayHaveLeader()
+    const mayServe = isLeaderPossible(this.#deps)
     const mayElect = this.#deps.isQuorumConnected()
     for (const { wait, isSent, isRefused } of this.#pending.values()) {
-      wait.advance(elapsedMs, isRefused || !(mayHaveLeader || (isSent && mayElect)))
+      wait.advance(elapsedMs, isRefused || !(mayServe || (isSent && mayElect)))
     }
     this.retryPending()
   }

@@ -1,6 +1,6 @@
 import { MeshError } from '../../base/mesh-error.ts'
 import type { RaftId, ReadState } from '../../raft/types.ts'
-import { ConsensusWait, type ConsensusWaitDeps } from './consensus-wait.ts'
+import { ConsensusWait, isLeaderPossible, type ConsensusWaitDeps } from './consensus-wait.ts'
 
 /** A ReadIndex request or its response may be lost, with or without a change of leader. */
 const retryIntervalMs = 200
@@ -87,7 +87,7 @@ export class ReadBarrier {
   tick(elapsedMs: number): void {
     if (!this.isWaiting) return
     const nowMs = this.#deps.clock.monotonicMs()
-    const isBlocked = !this.#deps.mayHaveLeader()
+    const isBlocked = !isLeaderPossible(this.#deps)
     for (const waiter of this.#waiters) {
       waiter.wait.advance(elapsedMs, isBlocked)
       if (waiter.wait.isExpired) this.#fail(waiter, new MeshError(waiter.wait.fault()))

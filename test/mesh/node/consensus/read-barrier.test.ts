@@ -7,7 +7,7 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 function setUp(bootId = 1) {
   const clock = new FakeClock()
   const contexts: Uint8Array[] = []
-  const state = { applied: 0 }
+  const state = { applied: 0, unreachable: ['bob'] }
   const reads = new ReadBarrier({
     clock,
     raftId: 7,
@@ -16,7 +16,8 @@ function setUp(bootId = 1) {
     appliedIndex: () => state.applied,
     mayHaveLeader: () => false,
     stallError: () => null,
-    unreachable: () => ['bob'],
+    isQuorumConnected: () => state.unreachable.length === 0,
+    unreachable: () => state.unreachable,
   })
   return { clock, contexts, state, reads }
 }
@@ -105,4 +106,20 @@ test('times out without a response, and names the unreachable managers', async (
   clock.advance(4000)
   reads.tick(4000)
   await rejection
+})
+
+test('waits for an election among connected managers, and then blames their disks or CPUs', async () => {
+  const { clock, state, reads } = setUp()
+  state.unreachable = []
+  const barrier = reads.barrier()
+  clock.advance(24_000)
+  reads.tick(24_000)
+  assert.equal(await isPending(barrier), true)
+  clock.advance(1000)
+  reads.tick(1000)
+  await assert.rejects(
+    barrier,
+    (error) =>
+      isFault(error, 'raft/overloaded') && /all managers are connected/.test(error.message),
+  )
 })
