@@ -1,8 +1,12 @@
 // Which bridge networks the engine must create and remove for a network table. Pure.
+import type { NodeId } from '#mesh/base/ids.ts'
 import { blocksOverlap, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { BridgeNetwork, EngineNetwork } from '../containers/engine-networks.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { engineRange } from '#model/task-addresses.ts'
+import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
+import type { TaskBridgeLink } from './link-plan.ts'
 
 /** Returns the bridge network that stands for an overlay network on the node `self`. */
 export function bridgeNetworkOf(network: OverlayNetwork, self: string): BridgeNetwork {
@@ -104,4 +108,20 @@ export function bridgedNetworks(
 function overlaps(subnets: readonly string[], subnet: string): boolean {
   const blocks = parseIpv4Blocks(subnets)
   return parseIpv4Blocks([subnet]).some((own) => blocks.some((other) => blocksOverlap(own, other)))
+}
+
+/** Returns the device and its address if `network` is one of the two task networks of `node`. */
+export function taskBridgeOf(network: EngineNetwork, node: NodeId): TaskBridgeLink | null {
+  const {
+    name,
+    device,
+    subnets: [subnet],
+  } = network
+  const isOwn = name === bridgeNameOf({ node }) || name === replyBridgeNameOf({ node })
+  if (!isOwn || device === null || subnet === undefined) return null
+  return {
+    device,
+    gateway: engineRange(subnet).gateway,
+    prefixLength: Number(subnet.split('/')[1]),
+  }
 }

@@ -20,6 +20,7 @@ import {
   findClash,
   neededNetworks,
   outdatedNetworks,
+  taskBridgeOf,
   type NetworkFailure,
 } from './engine-plan.ts'
 import { syncDnsAccess, warnOfInputPolicy } from './dns-access.ts'
@@ -361,7 +362,9 @@ export class HostNetworks implements Disposable {
     const keepsBridges = this.#faults.hasKernelFault && needed.length === 0 && !this.#isLeaving
     // A network whose bridge was deleted is created again. With containers, `syncLinks` restores it.
     const broken = listed.filter(
-      ({ overlay, device }) => overlay?.node === table.self && !hasDevice(device ?? ''),
+      (network) =>
+        (network.overlay?.node === table.self || taskBridgeOf(network, table.self) !== null) &&
+        !hasDevice(network.device ?? ''),
     )
     for (const network of keepsBridges
       ? []
@@ -405,16 +408,13 @@ export class HostNetworks implements Disposable {
     const { engine, log } = this.#deps
     try {
       const isGone = await engine.remove(id, { shouldDisconnect: this.#isLeaving })
-      if (isGone) log.info({ network: name }, 'removed the bridge of an overlay network')
+      if (isGone) log.info({ network: name }, 'removed the bridge of a network')
       return isGone
     } catch (error) {
       if (isUnreachable(error)) throw error
       this.#hasRemovalFailed = true
       const facts = { network: name, reason: describeFault(error) }
-      log[this.#isLeaving ? 'warn' : 'debug'](
-        facts,
-        'cannot remove the bridge of an overlay network',
-      )
+      log[this.#isLeaving ? 'warn' : 'debug'](facts, 'cannot remove the bridge of a network')
       return false
     }
   }
@@ -448,7 +448,7 @@ export class HostNetworks implements Disposable {
     // A fault of one step must not hold back the other.
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = describeFault(error))
-    await this.#syncLinks(networks, existing, isCheck).catch(onError)
+    await this.#syncLinks(networks, existing, isDue).catch(onError)
     if (isDue) await this.#verifyRules().catch(onError)
     await this.#syncRules(table, networks, isCheck).catch(onError)
     if (reason !== null && reason !== this.#kernelError) {
@@ -464,7 +464,7 @@ export class HostNetworks implements Disposable {
   async #syncLinks(
     networks: readonly OverlayNetwork[],
     existing: readonly EngineNetwork[],
-    isCheck: boolean,
+    isDue: boolean,
   ): Promise<void> {
     const { self, run, ingressUser } = this.#deps
     const wanted = networks.map(({ id, subnet, gateway, services, endpoints }) => ({
@@ -477,10 +477,20 @@ export class HostNetworks implements Disposable {
         node === self && state === 'ready' ? id : [],
       ),
     }))
-    const key = JSON.stringify([wanted, existing.flatMap(({ id, overlay }) => (overlay ? id : []))])
+    const taskBridges = this.#isLeaving
+      ? []
+      : existing.flatMap((network) => taskBridgeOf(network, self) ?? [])
+    const overlayIds = existing.flatMap(({ id, overlay }) => (overlay ? id : []))
+    const key = JSON.stringify([wanted, overlayIds, taskBridges])
+    const isCheck = isDue && wanted.length + taskBridges.length > 0
     if (key === this.#linksKey && !isCheck) return
     this.#linksKey = null
-    this.#missingBridges = await syncLinks(wanted, run, ingressUser ?? { uid: 0, name: 'root' })
+    this.#missingBridges = await syncLinks(
+      wanted,
+      run,
+      ingressUser ?? { uid: 0, name: 'root' },
+      taskBridges,
+    )
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }
 

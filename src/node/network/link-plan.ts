@@ -38,6 +38,13 @@ export interface WantedLinks {
   readonly vips: readonly string[]
 }
 
+/** The bridge of the node's tasks, or of those that have only internal networks. The engine sets it up. */
+export interface TaskBridgeLink {
+  readonly device: string
+  readonly gateway: string
+  readonly prefixLength: number
+}
+
 /** Marks a bridge that replaces a deleted one. The engine does not remove it with its network. */
 const restoredAlias = 'restored-by-meshd'
 
@@ -50,13 +57,17 @@ export function planLinks(
   networks: readonly WantedLinks[],
   links: readonly HostLink[],
   tapOwner = 0,
+  taskBridges: readonly TaskBridgeLink[] = [],
 ): string[] {
   const byName = new Map(links.map((link) => [link.ifname, link]))
   const taps = new Set(networks.map(({ id }) => tapDevice(id)))
   const commands = links
     .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
     .map(({ ifname }) => `link delete ${ifname}`)
-  const bridges = new Set(networks.map(({ id }) => bridgeDevice(id)))
+  const bridges = new Set([
+    ...networks.map(({ id }) => bridgeDevice(id)),
+    ...taskBridges.map(({ device }) => device),
+  ])
   for (const { ifname, ifalias } of links) {
     if (ifalias !== restoredAlias || bridges.has(ifname)) continue
     const isInUse = links.some((link) => link.master === ifname && !isTapDevice(link.ifname))
@@ -81,7 +92,43 @@ export function planLinks(
       ...[...ports, ...detached].flatMap((port) => portCommands(port, bridge)),
     )
   }
-  return commands
+  return [...commands, ...taskBridges.flatMap((bridge) => taskBridgeCommands(bridge, links))]
+}
+
+/** The alias of a port also has the bridge's MAC address, which its container keeps in its ARP cache. */
+function taskBridgeCommands(
+  { device, gateway, prefixLength }: TaskBridgeLink,
+  links: readonly HostLink[],
+): string[] {
+  const bridge = links.find(({ ifname }) => ifname === device)
+  const detached = links.filter(
+    ({ master, ifalias }) => !master && ifalias?.startsWith(`${device}/`),
+  )
+  const mac = bridge?.address ?? detached[0]?.ifalias?.slice(device.length + 1)
+  // Without containers, the network is removed, and created again for the next task.
+  if (mac === undefined) return []
+  const commands: string[] = []
+  if (bridge === undefined) {
+    commands.push(
+      `link add ${device} address ${mac} type bridge`,
+      `link set ${device} alias ${restoredAlias}`,
+    )
+  }
+  const ports = links.filter(({ master }) => master === device)
+  // The engine may still be setting up a bridge without ports.
+  if (ports.length + detached.length === 0) return []
+  if (bridge?.addr_info?.some(({ local }) => local === gateway) !== true) {
+    commands.push(`address add ${gateway}/${prefixLength} broadcast + dev ${device}`)
+  }
+  if (bridge?.flags.includes('UP') !== true) commands.push(`link set ${device} up`)
+  const alias = `${device}/${mac}`
+  return [
+    ...commands,
+    ...detached.map(({ ifname }) => `link set ${ifname} master ${device}`),
+    ...ports.flatMap(({ ifname, ifalias }) =>
+      ifalias === alias ? [] : `link set ${ifname} alias ${alias}`,
+    ),
+  ]
 }
 
 function portCommands({ ifname, ifalias, linkinfo }: HostLink, bridge: string): string[] {

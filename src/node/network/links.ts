@@ -12,6 +12,7 @@ import {
   tapsOfOthers,
   type HostLink,
   type TapOwner,
+  type TaskBridgeLink,
   type WantedLinks,
 } from './link-plan.ts'
 import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
@@ -21,7 +22,7 @@ const maxAttempts = 3
 
 /**
  * Brings TAP devices, bridge settings, routes and policy rules in line with `networks`, and deletes the TAP
- * devices of other networks.
+ * devices of other networks. It also restores `taskBridges`.
  *
  * @returns The ids of the networks whose bridge does not exist.
  * @throws Error with the message of `ip`.
@@ -30,13 +31,14 @@ export async function syncLinks(
   networks: readonly WantedLinks[],
   run: RunCommand,
   owner: TapOwner,
+  taskBridges: readonly TaskBridgeLink[] = [],
 ): Promise<string[]> {
   for (let attempt = 1; ; attempt++) {
     const state = await readState(run)
     // After a failure, the ingress reports that it cannot open the device.
     for (const tap of tapsOfOthers(state.links, owner)) TapQueue.setOwner(tap, owner.uid)
     const commands = [
-      ...planLinks(networks, state.links, owner.uid),
+      ...planLinks(networks, state.links, owner.uid, taskBridges),
       ...planRoutes(networks, state),
     ]
     await setSysctls(networks)

@@ -205,3 +205,24 @@ test("a TAP device of another user or of none is given to the ingress's user", (
     links.slice(0, 3).map(({ ifname }) => ifname),
   )
 })
+
+test('a deleted task bridge gets its MAC address, its gateway and its containers back', () => {
+  const bridges = [{ device: 'br-1', gateway: '172.18.0.1', prefixLength: 16 }]
+  const plan = (...links: HostLink[]) => planLinks([], links, 0, bridges)
+  const address = '02:42:00:00:00:01'
+  const intact = link('br-1', { address, addr_info: [{ local: '172.18.0.1' }] })
+  const ifalias = `br-1/${address}`
+  assert.deepEqual(plan(intact, link('veth1', { master: 'br-1' })), [
+    `link set veth1 alias ${ifalias}`,
+  ])
+  assert.deepEqual(plan(intact, link('veth1', { master: 'br-1', ifalias })), [])
+  assert.deepEqual(plan(link('veth1', { ifalias }), link('veth9')), [
+    `link add br-1 address ${address} type bridge`,
+    'link set br-1 alias restored-by-meshd',
+    'address add 172.18.0.1/16 broadcast + dev br-1',
+    'link set br-1 up',
+    'link set veth1 master br-1',
+  ])
+  assert.deepEqual(plan(link('veth9')), [])
+  assert.deepEqual(plan({ ...intact, ifalias: 'restored-by-meshd' }), [], 'its network needs it')
+})
