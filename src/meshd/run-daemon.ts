@@ -341,7 +341,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     openRepository: backups.openRepository,
     probeTargets: backups.probeTargets,
     advertiseAddr: () => address.current,
-    eventLoopDelayMs: () => loopDelay.recentMs(),
+    eventLoopDelayMs: (windowMs) => loopDelay.recentMs(windowMs),
     membership: run.commands,
     socket: run.socket,
     audit: daemon.audit,

@@ -50,7 +50,7 @@ export interface StartApiOptions {
   readonly peers: Pick<ApiDeps, 'dialApi' | 'dialStream' | 'fanOut'>
   readonly socket: OperatorSocket
   readonly logTail: LogTail
-  readonly eventLoopDelayMs: () => number
+  readonly eventLoopDelayMs: (windowMs?: number) => number
   readonly ingress: IngressSupervisor
   readonly streams: NodeStreams
   readonly images: RunningImages

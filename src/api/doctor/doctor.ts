@@ -163,10 +163,14 @@ const probe = shared(async (context) => {
   return { ...observed, backupProblems, programProblems }
 })
 
+/** The other nodes may begin their probes this much earlier, as when the request waited out a pause. */
+const probeLeadMs = 1000
+
 /** Observes this node. The Raft index is not shared, because an earlier request waits for a lower one. */
 async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {
   const parts = observedPartsOf(context)
   const startedAtMs = parts.clock.nowMs()
+  const sinceMs = parts.clock.monotonicMs() - probeLeadMs
   const [probed, raft] = await Promise.all([probe(context), observeRaft(parts, appliedIndex)])
   const { cleanup, snapshots } = context.deps
   const [cleanupError, snapshotError] = [cleanup, snapshots].map((part) =>
@@ -178,7 +182,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
     cleanupError,
     snapshotError,
     failing: failingControllers(),
-    pausedMs: Math.round(context.deps.eventLoopDelayMs()),
+    pausedMs: Math.round(context.deps.eventLoopDelayMs(parts.clock.monotonicMs() - sinceMs)),
   }
   return { startedAtMs, endedAtMs: parts.clock.nowMs(), observation }
 }

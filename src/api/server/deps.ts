@@ -80,8 +80,8 @@ export interface ApiDeps extends UsageSources {
   /** The blobs of pushed images. */
   readonly blobs: ClusterBlobs
   readonly version: string
-  /** The largest event loop delay in the last minute. */
-  readonly eventLoopDelayMs: () => number
+  /** The largest event loop delay in the last `windowMs`, by default a minute. */
+  readonly eventLoopDelayMs: (windowMs?: number) => number
   /** The metrics of this node's ingress. */
   readonly ingressMetrics: () => readonly Metric[]
   /** The published ports of this node. Null while its ingress is not running. */

@@ -147,7 +147,7 @@ export interface IngressPrivileges {
 
 /** Everything that one node observes. */
 export interface NodeObservation {
-  /** The longest time in the last minute for which the daemon did not run. Absent before 0.7. */
+  /** The longest pause of the daemon during the probes or just before them. Absent before 0.7. */
   readonly pausedMs?: number | undefined
   readonly version: string
   /** Null with the `process` runtime. */

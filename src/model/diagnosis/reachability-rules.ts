@@ -117,7 +117,7 @@ export function judgeReachability(examination: Examination): Reachability {
   const paused = pausedNodesOf(observed)
   for (const { name: node, observation } of paused.values()) {
     const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
-    const Problem = `the machine is overloaded: meshd did not run for ${seconds} s, and missed pings`
+    const Problem = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
     problems.push({ node, Severity: 'warning', Problem, Remedy: reduceLoad })
   }
   const failed: FailedProbe[] = []

@@ -7,8 +7,8 @@ const historySeconds = 60
 export interface EventLoopDelay extends Disposable {
   /** Returns the largest delay since the previous call, in milliseconds. */
   sample(): number
-  /** Returns the largest delay of the last minute. */
-  recentMs(): number
+  /** Returns the largest delay that ended in the last `windowMs`, rounded up to seconds. The default and limit is a minute. */
+  recentMs(windowMs?: number): number
 }
 
 /**
@@ -34,8 +34,8 @@ export function watchEventLoopDelay(clock: Clock, subscribe = onTimerDelay): Eve
       maxDelayMs = 0
       return delayMs
     },
-    recentMs() {
-      const oldest = currentSecond() - historySeconds
+    recentMs(windowMs = Infinity) {
+      const oldest = currentSecond() - Math.min(historySeconds, Math.ceil(windowMs / 1000) + 1)
       return Math.max(...history.map(({ second, delayMs }) => (second > oldest ? delayMs : 0)))
     },
     [Symbol.dispose]: stop,

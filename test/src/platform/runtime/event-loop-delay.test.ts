@@ -19,6 +19,7 @@ test('samples the largest delay once and keeps it in the recent maximum for a mi
   clock.advance(59_000)
   report(3)
   assert.equal(delay.recentMs(), 80)
+  assert.equal(delay.recentMs(5000), 3, 'an earlier pause explains no probe of the last seconds')
   clock.advance(1000)
   assert.equal(delay.recentMs(), 3)
 })
