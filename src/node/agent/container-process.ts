@@ -1,17 +1,16 @@
 // Observes the main process of a container through proc(5), which needs no engine.
-import { existsSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 
 /** The main process of a container. */
 export interface ContainerProcess {
-  /** Resolves with true only if the process has certainly ended. Never rejects. */
-  hasExited(): Promise<boolean>
-  /** Whether no process has its id. It costs one system call, and misses a zombie and a reused id. */
-  isGone(): boolean
+  /** True only if the process has certainly ended. It reads one file, and wakes no other thread. */
+  hasExited(): boolean
 }
 
 /** Indexes into the fields of `/proc/PID/stat` that follow the command name (proc_pid_stat(5)). */
 const statField = { state: 0, threads: 17, startTime: 19 }
+const fieldsOf = (text: string): string[] => text.slice(text.lastIndexOf(')') + 2).split(' ')
 
 /**
  * Finds the process that the engine reports for a running container. Its cgroup shows that the pid
@@ -25,18 +24,13 @@ export async function findContainerProcess(
   procDir = '/proc',
 ): Promise<ContainerProcess | null> {
   const read = (name: string): Promise<string> => readFile(`${procDir}/${pid}/${name}`, 'latin1')
-  const readStat = async (): Promise<string[]> => {
-    const text = await read('stat')
-    return text.slice(text.lastIndexOf(')') + 2).split(' ')
-  }
-  const startTime = (await readStat().catch(() => []))[statField.startTime]
+  const startTime = fieldsOf(await read('stat').catch(() => ''))[statField.startTime]
   const cgroups = await read('cgroup').catch(() => '')
   if (startTime === undefined || !cgroups.includes(containerId)) return null
   return {
-    isGone: () => !existsSync(`${procDir}/${pid}`),
-    async hasExited() {
+    hasExited() {
       try {
-        const stat = await readStat()
+        const stat = fieldsOf(readFileSync(`${procDir}/${pid}/stat`, 'utf8'))
         // A process whose first thread has ended also shows as a zombie.
         const isZombie = stat[statField.state] === 'Z' && stat[statField.threads] === '1'
         return isZombie || stat[statField.startTime] !== startTime

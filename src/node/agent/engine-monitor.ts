@@ -43,7 +43,7 @@ const describePeriodMs = 300_000
  * Only `describe` and `ping` decide about health. Any other request can block on one container, for example
  * on a volume that is slow to mount, so its failure merely brings the next health check forward.
  *
- * An idle engine gets only the `ping`. `describe` also reaches containerd, so it is the check while a
+ * An idle engine gets only the `ping`. `describe` costs the engine more, and is the check while a
  * request waits and after a failure.
  */
 export class EngineMonitor {

@@ -74,6 +74,8 @@ const progressPeriodMs = 1_000
 /** Pauses between the samples of the ports that a running task listens on. */
 const portSamplePausesMs = [0, 500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000]
 const maxListeningPorts = 16
+/** A healthy engine has this long to report the exit code of a process that has ended. */
+const maxExitDelaySeconds = 10
 
 /**
  * Drives one `TaskMachine`, like SwarmKit's controller: performs its effects on the engine and the
@@ -101,6 +103,8 @@ export class TaskController {
   #revision: string | null = null
   /** Null unless the last inspection found the container running. */
   #process: { readonly pid: number; readonly found: Promise<ContainerProcess | null> } | null = null
+  #hasProcessExited = false
+  #isAwaitingExit = false
   #isListed = false
   #lastRetryReason = ''
   #record: TaskRecord | null = null
@@ -247,18 +251,33 @@ export class TaskController {
     this.#isRefreshing = false
   }
 
-  /** Inspects the container if its process is gone, in case the engine's event was lost. */
+  /**
+   * Inspects the container if its process is gone, in case the engine's event was lost. If a healthy
+   * engine does not report the exit, as with a hung shim, the task fails without an exit code.
+   */
   async refreshIfGone(): Promise<void> {
-    if ((await this.#process?.found)?.isGone() === true) await this.refresh()
+    const isGone = this.#hasProcessExited || (await this.#process?.found)?.hasExited() === true
+    if (!isGone || this.#isAwaitingExit || !this.isActive || this.hasEnded) return
+    this.#isAwaitingExit = true
+    void this.refresh()
+    // Steps are counted, so that a pause of this process does not use up the engine's time.
+    for (let second = 1; second <= maxExitDelaySeconds; second++) {
+      await this.#sleep(1000)
+      await this.checkProcess()
+      if (!this.#hasProcessExited || !this.#deps.monitor.isReady) break
+      if (second === maxExitDelaySeconds) this.#step({ kind: 'exit-unreported' })
+    }
+    this.#isAwaitingExit = false
   }
 
   /** Takes the task out of service if its process has ended. It needs no engine. */
   async checkProcess(): Promise<void> {
     const watched = this.#process
-    const hasExited = await (await watched?.found)?.hasExited()
+    const hasExited = (await watched?.found)?.hasExited()
     if (hasExited !== true || watched !== this.#process) return
     this.#process = null
-    this.#deps.log.warn({ task: this.id }, 'task process ended while the engine is unreachable')
+    this.#hasProcessExited = true
+    this.#deps.log.warn({ task: this.id }, 'task process ended, and the engine has not reported it')
     this.#step({ kind: 'process-exited' })
   }
 

@@ -22,12 +22,16 @@ export interface DockerdSettings {
   readonly hasFirewallRules: boolean
   /** The paths of the unix sockets that it was told to open. */
   readonly sockets: readonly string[]
+  /** Where its containerd may listen: the configured socket, or that of its own child and the system's. */
+  readonly containerdSockets: readonly string[]
 }
 
 const list = { type: 'string', multiple: true } as const
 const flagOptions = {
   'config-file': { type: 'string', default: '/etc/docker/daemon.json' },
   host: { ...list, short: 'H' },
+  containerd: list,
+  'exec-root': list,
   dns: list,
   'dns-search': list,
   'dns-opt': list,
@@ -49,6 +53,9 @@ export function parseDockerdSettings(args: readonly string[], file: string): Doc
     [flags[flag], keys[key]].flat().filter((value) => typeof value === 'string')
   const servers = listOf('dns', 'dns').flatMap((value) => value.split(','))
   const iptables = String(flags['iptables'] ?? keys['iptables'] !== false)
+  const [containerd] = listOf('containerd', 'containerd')
+  const [execRoot] = listOf('exec-root', 'exec-root')
+  const ownContainerd = `${execRoot || '/run/docker'}/containerd/containerd.sock`
   return {
     dns: {
       servers: servers.map((server) => server.trim()).filter((server) => isIP(server) !== 0),
@@ -57,6 +64,9 @@ export function parseDockerdSettings(args: readonly string[], file: string): Doc
     },
     hasFirewallRules: !/^(?:0|f|false)$/i.test(iptables),
     sockets: listOf('host', 'hosts').flatMap((host) => /unix:\/\/(.+)/.exec(host)?.[1] ?? []),
+    containerdSockets: containerd
+      ? [containerd.replace('unix://', '')]
+      : [ownContainerd, '/run/containerd/containerd.sock'],
   }
 }
 

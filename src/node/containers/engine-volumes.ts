@@ -44,8 +44,11 @@ export interface EngineVolumes {
    * Returns a text of `withRemedy`, or null. It finds none if the daemon cannot see the engine's processes.
    */
   findHiddenFiles(name: string, folder: string): Promise<string | null>
-  /** Calls `listener` when a volume may have been created or removed. Returns the way to stop. */
-  watch(listener: (name: string) => void): () => void
+  /**
+   * Calls `listener` when a volume may have been created or removed, with null if it may be any volume.
+   * Returns the way to stop.
+   */
+  watch(listener: (name: string | null) => void): () => void
 }
 
 /** Whether a volume has the local driver and no mount options, so that its data is in the data root. */

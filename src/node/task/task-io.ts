@@ -16,6 +16,8 @@ export type TaskInput =
   | { readonly kind: 'inspected'; readonly container: ContainerStatus | null }
   /** The container's process has ended, but the engine is unreachable and cannot say how. */
   | { readonly kind: 'process-exited' }
+  /** Since `process-exited`, a healthy engine has had enough time to report the exit. */
+  | { readonly kind: 'exit-unreported' }
   | { readonly kind: 'created'; readonly container: ContainerStatus | null }
   /** Why the container may not be created or started yet. Empty when the wait has ended. */
   | { readonly kind: 'waiting'; readonly reason: string }

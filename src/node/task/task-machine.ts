@@ -163,6 +163,8 @@ export class TaskMachine {
         return this.#onInspection(input.container, nowMs)
       case 'process-exited':
         return this.#onProcessExited()
+      case 'exit-unreported':
+        return this.#onExitUnreported()
       case 'created':
         return this.#phase === 'creating' ? this.#onCreated(input.container) : []
       case 'waiting':
@@ -461,6 +463,13 @@ export class TaskMachine {
     if (!this.isActive || hasEnded(this.#state)) return []
     this.#hasProcessExited = true
     return this.#report(this.#state, this.#message)
+  }
+
+  /** A task that was being stopped keeps the result that it was stopped for. */
+  #onExitUnreported(): TaskEffect[] {
+    if (!this.isActive || hasEnded(this.#state)) return []
+    const reason = 'its process has ended, but the engine has not reported the exit'
+    return this.#terminate(this.#pendingResult ?? failed(reason))
   }
 
   /** Fails the task. Later reports omit the ports, so that the failure itself can be published. */

@@ -61,7 +61,7 @@ export class DiskVolumes implements LocalVolumes {
     return this.#engine.create(Source, { labels: Labels, options: DriverConfig?.Options })
   }
 
-  watch(listener: (name: string) => void): () => void {
+  watch(listener: (name: string | null) => void): () => void {
     return this.#engine.watch(listener)
   }
 

@@ -65,18 +65,23 @@ export class VolumeKeeper implements TaskVolumes {
   #known: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
   #isRetryDue = false
+  /** Aborted when the next scan must not wait. */
+  #scanPause = new AbortController()
 
   constructor(deps: VolumeKeeperDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    this.#unwatch = this.#deps.volumes.watch((name) => this.refresh(name))
+    this.#unwatch = this.#deps.volumes.watch((name) =>
+      name === null ? this.#scanPause.abort() : this.refresh(name),
+    )
     void this.#scanRepeatedly()
   }
 
   close(): void {
     this.#closed.abort()
+    this.#scanPause.abort()
     this.#unwatch()
   }
 
@@ -140,6 +145,8 @@ export class VolumeKeeper implements TaskVolumes {
     let scannedAtMs = -Infinity
     while (!signal.aborted) {
       let pauseMs = scanPeriodMs
+      if (this.#scanPause.signal.aborted) scannedAtMs = -Infinity
+      this.#scanPause = new AbortController()
       try {
         if (this.#published.size > 0 || clock.monotonicMs() - scannedAtMs >= emptyScanPeriodMs) {
           await this.#scan()
@@ -149,7 +156,7 @@ export class VolumeKeeper implements TaskVolumes {
         log.debug({ reason: describeFault(error) }, 'cannot list volumes')
         pauseMs = retryMs
       }
-      await sleep(clock, pauseMs, signal)
+      await sleep(clock, pauseMs, this.#scanPause.signal)
     }
   }
 

@@ -41,6 +41,7 @@ import {
   summaryOf,
   type ContainerOwner,
 } from './container-state.ts'
+import { isContainerdResponding } from './containerd-probe.ts'
 import { createOptions } from './create-options.ts'
 import { dataRootOf, type DockerClient } from './docker-client.ts'
 import { DockerNetworks } from './docker-networks.ts'
@@ -126,6 +127,8 @@ export class DockerEngine implements ContainerEngine {
   readonly #log: DockerEngineDeps['log']
   #isRootless = false
   #hasListed = false
+  /** Null until the first `ping` after a `describe`. */
+  #containerdSockets: readonly string[] | null = null
   #hasLiveRestore = false
   #idOffsets: EngineDescription['idOffsets']
 
@@ -183,6 +186,7 @@ export class DockerEngine implements ContainerEngine {
           this.#logRotation.reset()
           this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
           this.networks.notify(true)
+          this.volumes.notify(null)
         },
       })
     // Events of networks and volumes carry no labels, so they need a separate stream.
@@ -210,6 +214,7 @@ export class DockerEngine implements ContainerEngine {
       await this.#requireAccepting(signal)
       return response
     })
+    this.#containerdSockets = null
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
@@ -227,9 +232,17 @@ export class DockerEngine implements ContainerEngine {
     }
   }
 
-  /** For `GET /info`, the engine starts `runc` and `docker-init`. This request starts nothing. */
+  /** `GET /info` starts `runc` and `docker-init`, so it is sent only if containerd is silent or not found. */
   async ping(): Promise<void> {
-    await this.#calls.checkHealth((signal) => this.#requireAccepting(signal))
+    this.#containerdSockets ??= (await this.#dockerd?.read())?.containerdSockets ?? []
+    const sockets = this.#containerdSockets
+    await this.#calls.checkHealth(async (signal) => {
+      const [isResponding] = await Promise.all([
+        isContainerdResponding(sockets, this.#deps.clock),
+        this.#requireAccepting(signal),
+      ])
+      if (!isResponding) await this.#client.info()
+    })
     for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
   }
 

@@ -21,7 +21,7 @@ export class DockerVolumes implements EngineVolumes {
   readonly #client: DockerClient
   readonly #docker: Docker
   readonly #calls: DockerCalls
-  readonly #listeners = new Set<(name: string) => void>()
+  readonly #listeners = new Set<(name: string | null) => void>()
 
   constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls) {
     this.#owner = owner
@@ -112,13 +112,14 @@ export class DockerVolumes implements EngineVolumes {
     return null
   }
 
-  watch(listener: (name: string) => void): () => void {
+  watch(listener: (name: string | null) => void): () => void {
     this.#listeners.add(listener)
     return () => void this.#listeners.delete(listener)
   }
 
-  /** Passes on an event of the engine. */
-  notify(name: string): void {
-    if (!anonymousName.test(name)) for (const listener of this.#listeners) listener(name)
+  /** Passes on an event of the engine. Null means that events may have been missed. */
+  notify(name: string | null): void {
+    if (name !== null && anonymousName.test(name)) return
+    for (const listener of this.#listeners) listener(name)
   }
 }

@@ -59,8 +59,7 @@ export class AgentFixture {
           new Promise((resolve) => this.drains.push({ taskId, deadlineMs, resolve })),
         findProcess: (_pid, id) =>
           Promise.resolve({
-            hasExited: () => Promise.resolve(this.exited.has(id)),
-            isGone: () => this.exited.has(id),
+            hasExited: () => this.exited.has(id),
           }),
         probe: (address) => {
           this.probes.push(address)

@@ -7,7 +7,16 @@ const dns = { servers: ['192.0.2.1', '192.0.2.2'], search: ['corp.test'], option
 test('reads the same DNS settings from flags and from daemon.json', () => {
   const flags = '-D -H fd:// --dns 192.0.2.1 --live-restore --dns=192.0.2.2 --mtu 1400'.split(' ')
   flags.push('--dns-search', 'corp.test', '--dns-opt=ndots:2')
-  assert.deepEqual(parseDockerdSettings(flags, ''), { dns, hasFirewallRules: true, sockets: [] })
+  const containerdSockets = [
+    '/run/docker/containerd/containerd.sock',
+    '/run/containerd/containerd.sock',
+  ]
+  assert.deepEqual(parseDockerdSettings(flags, ''), {
+    dns,
+    hasFirewallRules: true,
+    sockets: [],
+    containerdSockets,
+  })
   const file = JSON.stringify({
     dns: dns.servers,
     'dns-search': dns.search,

@@ -22,6 +22,7 @@ import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
 
@@ -165,4 +166,21 @@ test('the innermost and latest mount decides whether a path is shared', () => {
     [...paths, '/pool/db', '/ntfs/db'].filter((path) => isOnSharedFileSystem(table, path)),
     ['/mnt/my nas/db', '/gluster'],
   )
+})
+
+test('a node without volumes lists them again as soon as events may have been missed', async (context) => {
+  const { volumes } = await setUp(context, { driver: 'local', options: {} })
+  const list = context.mock.method(volumes, 'list', () => Promise.resolve<string[]>([]))
+  const watch = context.mock.method(volumes, 'watch', () => () => {})
+  const clock = new FakeClock()
+  const { catalog } = new FakeCluster()
+  const deps = { node: self, volumes, clock, log: silentLog }
+  const keeper = new VolumeKeeper({ ...deps, catalog: () => catalog, publish: () => null })
+  keeper.start()
+  await clock.run(61_000)
+  assert.equal(list.mock.callCount(), 1)
+  watch.mock.calls[0]?.arguments[0]?.(null)
+  await clock.run(1)
+  assert.equal(list.mock.callCount(), 2)
+  keeper.close()
 })
