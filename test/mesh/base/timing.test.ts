@@ -96,6 +96,20 @@ test('a timeout does not count a pause of its own process, wherever that falls',
   }
 })
 
+test('a pause uses up at most the first half of a timeout', () => {
+  const world = new FakeClock()
+  const clock = new MachineClock(world, (callback) => callback())
+  let isExpired = false
+  afterRunning(clock, 5000, () => (isExpired = true))
+  clock.pause()
+  world.advance(60_000)
+  clock.resume()
+  world.advance(2400)
+  assert.equal(isExpired, false)
+  world.advance(200)
+  assert.equal(isExpired, true)
+})
+
 test('a poller checks often only while it has work or was woken', () => {
   const clock = new FakeClock()
   const checks: number[] = []
