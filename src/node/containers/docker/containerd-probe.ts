@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 
 /** A miss costs only a `GET /info`, so it can be short. */
-const greetingTimeoutMs = 500
+const handshakeTimeoutMs = 500
 
 /**
  * Whether the first of `sockets` that accepts a connection also writes to it. A gRPC server sends its
@@ -20,7 +20,7 @@ export async function isContainerdResponding(
       socket.once('data', () => resolve('responded'))
       socket.on('error', () => resolve('closed')).once('end', () => resolve('closed'))
     })
-    const result = await withTimeout(clock, greetingTimeoutMs, outcome, () => 'silent' as const)
+    const result = await withTimeout(clock, handshakeTimeoutMs, outcome, () => 'silent' as const)
     socket.destroy()
     if (result !== 'closed') return result === 'responded'
   }
