@@ -142,9 +142,7 @@ for (const names of [one, three]) {
       const releases = stalled.map((name) => cluster.disks.get(name)?.holdSyncs())
       const results: Promise<unknown>[] = []
       for (const atMs of [0, 5000, 10_000]) {
-        // Without a majority of the disks there is no leader, so a later request is refused.
-        const isServed = atMs === 0 || victims !== 'followers'
-        if (isServed) results.push(...names.map((name) => request(cluster, name, name + atMs)))
+        results.push(...names.map((name) => request(cluster, name, name + atMs)))
         await cluster.clock.run(5000)
       }
       for (const release of releases) release?.()
