@@ -110,5 +110,6 @@ export async function assertOldHomeStaysIdle(fixture: EngineFixture): Promise<vo
   await removeAndWait(fixture, 'saved')
   await removeAndWait(fixture, database.name)
   await ok(first, 'backup', 'target', 'rm', 'spare')
-  await ok(first, 'volume', 'rm', 'saved', database.volume)
+  // The copies of a former home go only by their own names.
+  await ok(first, 'volume', 'rm', 'saved@n3', `${database.volume}@n3`, 'saved', database.volume)
 }
