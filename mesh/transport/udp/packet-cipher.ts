@@ -1,4 +1,12 @@
-import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } from 'node:crypto'
+import {
+  createCipheriv,
+  createDecipheriv,
+  createHash,
+  createSecretKey,
+  hkdfSync,
+  randomBytes,
+  type KeyObject,
+} from 'node:crypto'
 import QuickLRU from 'quick-lru'
 import { assert } from '../../base/assert.ts'
 import { ReplayWindows } from './replay-window.ts'
@@ -36,9 +44,9 @@ export class PacketCipher {
   readonly #salt = Uint8Array.from(randomBytes(saltBytes))
   readonly #windows = new ReplayWindows(maxSenders)
   /** Caches the derived keys of authenticated senders. */
-  readonly #senderKeys = new QuickLRU<string, Uint8Array>({ maxSize: maxSenders })
+  readonly #senderKeys = new QuickLRU<string, KeyObject>({ maxSize: maxSenders })
   #ring: readonly RingKey[] = []
-  #sendKey: { id: Uint8Array; key: Uint8Array } | null = null
+  #sendKey: { id: Uint8Array; key: KeyObject } | null = null
   #counter = 0n
 
   constructor(keys: readonly Uint8Array[]) {
@@ -101,7 +109,7 @@ export class PacketCipher {
 }
 
 function decryptPayload(
-  key: Uint8Array,
+  key: KeyObject,
   header: Uint8Array,
   ciphertext: Uint8Array,
 ): Uint8Array | null {
@@ -129,8 +137,9 @@ function nonceOf(header: Uint8Array): Uint8Array {
 const keyIdOf = (key: Uint8Array): Uint8Array =>
   Uint8Array.from(createHash('sha256').update(key).digest().subarray(0, keyIdBytes))
 
-const deriveSenderKey = (key: Uint8Array, salt: Uint8Array): Uint8Array =>
-  new Uint8Array(hkdfSync('sha256', key, salt, 'meshd datagram 1', 32))
+/** A `KeyObject` spares each packet the validation of raw key bytes. */
+const deriveSenderKey = (key: Uint8Array, salt: Uint8Array): KeyObject =>
+  createSecretKey(new Uint8Array(hkdfSync('sha256', key, salt, 'meshd datagram 1', 32)))
 
 const isEqual = (one: Uint8Array, other: Uint8Array): boolean =>
   one.every((byte, at) => byte === other[at])
