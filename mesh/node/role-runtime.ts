@@ -42,6 +42,8 @@ export interface RoleRuntimeDeps extends MeshNodeDeps {
   readonly maxLogBytes: number
   readonly transport: RoleTransport
   readonly registry: MemberRegistry
+  /** See `RaftGroupDeps`. */
+  readonly isDead: (node: NodeId) => boolean
 }
 
 /** Starts a worker's replica from `saved`, the catalog of its previous run or role. */

@@ -98,7 +98,16 @@ async function start(
   membership.onDuplicateIdentity((at) => duplicates.onDuplicate(at))
   resources.defer(duplicates.watch())
   const maxLogBytes = options.maxLogBytes ?? defaultMaxLogBytes
-  const roleDeps = { ...deps, self, registry, maxLogBytes, transport: new RoleTransport(transport) }
+  const isDead = (node: string): boolean =>
+    membership.members().some(({ id, state }) => id === node && state === 'dead')
+  const roleDeps = {
+    ...deps,
+    self,
+    registry,
+    isDead,
+    maxLogBytes,
+    transport: new RoleTransport(transport),
+  }
   await persistBootstrap(started, deps)
   if (options.forceNewCluster === true && mode === 'resumed') await forceNewCluster(identity, deps)
   const roles = await RoleManager.open(roleDeps, identity)

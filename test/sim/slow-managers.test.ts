@@ -57,12 +57,13 @@ class PausableProcess extends RoleTransport {
 
 async function startIdleCluster(names: readonly string[], seed = 1) {
   const processes = new Map<string, PausableProcess>()
+  const gossip = { areOthersDead: false }
   const cluster = await ConsensusCluster.bootstrap(names, {
     seed,
     wrap: (name, { clock, transport }) => {
       const process = new PausableProcess(clock as ConsensusCluster['clock'], transport)
       processes.set(name, process)
-      return { clock: process.clock, transport: process }
+      return { clock: process.clock, transport: process, isDead: () => gossip.areOthersDead }
     },
   })
   const leader = await cluster.agreedLeader()
@@ -70,7 +71,7 @@ async function startIdleCluster(names: readonly string[], seed = 1) {
   const processOf = (name: string): PausableProcess => processes.get(name) ?? assert.fail(name)
   const followers = names.filter((name) => name !== leader)
   const terms = (): number[] => names.map((name) => cluster.consensus(name).leader().term)
-  return { cluster, leader, followers, processOf, terms }
+  return { cluster, leader, followers, processOf, terms, gossip }
 }
 
 /** Starts a read and then a write, as a request to the API does. Resolves with the error, or null. */
@@ -132,6 +133,16 @@ test('a pause of all managers at once causes no election', async () => {
   for (const name of three) processOf(name).resume()
   await cluster.clock.run(3000)
   assert.deepEqual(terms(), before)
+})
+
+test('a read fails after 4 s if gossip has found most managers dead, although they are still connected', async () => {
+  const { cluster, leader, followers, processOf, gossip } = await startIdleCluster(three)
+  for (const name of followers) processOf(name).clock.pause()
+  await cluster.clock.run(2500)
+  gossip.areOthersDead = true
+  const error = await cluster.runUntilSettled(request(cluster, leader, 'web'), 5000)
+  assert.ok(isFault(error, 'raft/no-leader'))
+  assert.deepEqual(error.fault['unreachable'], followers)
 })
 
 for (const names of [one, three]) {

@@ -11,8 +11,8 @@ export interface ConsensusWaitDeps {
   readonly clock: Clock
   /** Whether a leader is in contact, or this manager cannot tell because it waits for its disk. */
   readonly mayHaveLeader: () => boolean
-  /** Whether a majority of the voters is connected, so that a leader can be elected. */
-  readonly isQuorumConnected: () => boolean
+  /** Whether a majority of the voters is connected and not known to be dead. */
+  readonly isQuorumAlive: () => boolean
   /** Returns the error that currently stalls Raft, or null. */
   readonly stallError: () => MeshError | null
   /** Returns the names of the unreachable managers, for error messages. */
@@ -21,7 +21,7 @@ export interface ConsensusWaitDeps {
 
 /** Whether a request can expect a leader: one is in contact, or this manager can take part in electing one. */
 export const isLeaderPossible = (deps: ConsensusWaitDeps): boolean =>
-  deps.mayHaveLeader() || (deps.isQuorumConnected() && deps.stallError() === null)
+  deps.mayHaveLeader() || (deps.isQuorumAlive() && deps.stallError() === null)
 
 /**
  * The time that a read or a write has waited for Raft. It counts ticks, so a pause of this process

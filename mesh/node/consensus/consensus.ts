@@ -39,6 +39,8 @@ export interface ConsensusOptions extends DriverDeps {
   /** Must be open. `stop` closes it. */
   readonly storage: RaftStorage
   readonly transport: Transport
+  /** See `RaftGroupDeps`. */
+  readonly isDead?: (node: NodeId) => boolean
   readonly random: Random
   /** Called at most once, when the disk or the state is unusable. The process must end. */
   readonly fatal: (error: Error) => void
@@ -177,6 +179,7 @@ export class Consensus {
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
       admissionError: (isEssential) => this.#quota.admissionError(isEssential),
+      isQuorumConnected: () => this.#group.isQuorumConnected(),
     })
   }
 
@@ -194,7 +197,7 @@ export class Consensus {
     return {
       clock: this.#options.clock,
       mayHaveLeader: () => this.#mayHaveLeader(),
-      isQuorumConnected: () => !this.#removedCheck.isRemoved && this.#group.isQuorumConnected(),
+      isQuorumAlive: () => !this.#removedCheck.isRemoved && this.#group.isQuorumAlive(),
       stallError: () => this.#quota.stallError(),
       unreachable: () => this.#group.unreachableManagers(),
     }

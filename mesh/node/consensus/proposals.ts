@@ -46,6 +46,8 @@ export interface ProposalsDeps extends ConsensusWaitDeps {
   readonly isAdmitted: (node: NodeId) => boolean
   /** Returns why the local log accepts no new entries, or null. */
   readonly admissionError: (isEssential: boolean) => Promise<MeshError | null>
+  /** Whether a majority of the voters is connected, so that a leader can be elected. */
+  readonly isQuorumConnected: () => boolean
 }
 
 interface PendingProposal {

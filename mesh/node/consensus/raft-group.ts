@@ -11,6 +11,8 @@ export interface RaftGroupDeps {
   readonly policy: MeshPolicy
   readonly transport: Transport
   readonly catalog: () => CatalogReader
+  /** Whether gossip has found the node dead. The connection to a silent node stays open for 12 s. */
+  readonly isDead?: (node: NodeId) => boolean
 }
 
 /**
@@ -55,8 +57,16 @@ export class RaftGroup {
 
   /** Whether this node and those that it is connected to are a majority of the voters. */
   isQuorumConnected(): boolean {
-    const { self, transport } = this.#deps
-    const present = new Set([self, ...transport.connected()])
+    return this.#isQuorumWith(this.#deps.transport.connected())
+  }
+
+  /** The same without the nodes that gossip has found dead, which may only be paused. */
+  isQuorumAlive(): boolean {
+    return this.#isQuorumWith(this.#alive())
+  }
+
+  #isQuorumWith(others: readonly NodeId[]): boolean {
+    const present = new Set([this.#deps.self, ...others])
     const count = this.voters().filter((node) => present.has(node)).length
     return 2 * count > this.confState.voters.length
   }
@@ -72,12 +82,17 @@ export class RaftGroup {
 
   /** Returns the names of the managers that this node is not connected to, for error messages. */
   unreachableManagers(): string[] {
-    const { self, policy, transport, catalog } = this.#deps
-    const connected = new Set(transport.connected())
+    const { self, policy, catalog } = this.#deps
+    const connected = new Set(this.#alive())
     return policy
       .members(catalog())
       .filter(({ role, node }) => role === 'manager' && node !== self && !connected.has(node))
       .map(({ name }) => name)
+  }
+
+  #alive(): NodeId[] {
+    const { transport, isDead } = this.#deps
+    return transport.connected().filter((node) => isDead?.(node) !== true)
   }
 
   nodeOf(id: RaftId): NodeId | null {

@@ -108,6 +108,7 @@ export interface ConsensusClusterOptions {
 }
 
 export interface ProcessParts {
+  readonly isDead?: (node: string) => boolean
   readonly clock: Clock
   readonly transport: Transport
 }

@@ -16,7 +16,7 @@ function setUp(bootId = 1) {
     appliedIndex: () => state.applied,
     mayHaveLeader: () => false,
     stallError: () => null,
-    isQuorumConnected: () => state.unreachable.length === 0,
+    isQuorumAlive: () => state.unreachable.length === 0,
     unreachable: () => state.unreachable,
   })
   return { clock, contexts, state, reads }
