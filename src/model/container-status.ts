@@ -31,6 +31,8 @@ export interface ContainerStatus {
   readonly healthOutput?: string
   /** The bound host-mode ports. Set while the container runs, if it has any. */
   readonly hostPorts?: readonly HostModePort[]
+  /** The paths of the anonymous volumes that its image declares, and that its spec does not mount. */
+  readonly imageVolumes?: readonly string[]
   /** The last line of output. Set after the container exits, to explain a failure. */
   readonly lastLine?: string
 }
@@ -57,3 +59,7 @@ export interface LogLine {
   /** Includes the line terminator, if there is one. */
   readonly text: Uint8Array
 }
+
+/** Bound the paths of an image's volumes in a task's record. They reach terminals, so they have no control characters. */
+export const maxImageVolumes = 8
+export const imageVolumePattern: RegExp = /^\/\P{Cc}{0,120}$/u

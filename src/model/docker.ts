@@ -220,6 +220,8 @@ export interface Task {
   readonly IsLost?: true
   /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
+  /** Extension: where its image has anonymous volumes that its spec lacks, as its node first reported. */
+  readonly ImageVolumes?: readonly string[]
   /**
    * Extension: the end of the restart delay. The task stays in desired state `ready` until then.
    */

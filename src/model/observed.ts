@@ -123,6 +123,8 @@ export interface TaskRecord {
   readonly listeningPorts?: string
   /** The first 64 host-mode ports that the node bound, if any. */
   readonly hostPorts?: readonly HostModePort[]
+  /** The first paths of `ContainerState.imageVolumes`, if any. */
+  readonly imageVolumes?: readonly string[]
   /**
    * Not on the wire: the record is from before its node was silent, and the node has not confirmed
    * it since. The task may have ended.

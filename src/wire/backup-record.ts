@@ -33,6 +33,7 @@ export const runRecordSchema: z.ZodType<RunRecord> = z.union([
     IsVerified: z.literal(true).exactOptional(),
     Removed: z.array(id).max(maxRemovedBackups).exactOptional(),
     Missing: z.array(id).max(maxMissingBackups).exactOptional(),
+    Unreadable: z.array(id).max(maxMissingBackups).exactOptional(),
     Found: z.array(found).max(maxFoundBackups).exactOptional(),
   }),
 ])

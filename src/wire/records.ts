@@ -3,6 +3,7 @@
 
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
+import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
   maxGenericResources,
@@ -72,6 +73,7 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   closedPorts: portList.exactOptional(),
   listeningPorts: portList.exactOptional(),
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
+  imageVolumes: z.array(z.string().regex(imageVolumePattern)).max(maxImageVolumes).exactOptional(),
 })
 
 const containerRecord: z.ZodType<ContainerRecord> = z.object({

@@ -119,7 +119,7 @@ function choose(
 ): BackupSubject[] {
   if (matching.length === 0) {
     const why =
-      'only named local volumes that have a home are backed up, and the mounts in mesh.backup.include once a task has run'
+      'only named local volumes that have a home are backed up, and the mounts in mesh.backup.include while the cluster has a task or a backup of them'
     throw conflict(`${name} has no kept volume`, why, 'see `meshctl backup ls`')
   }
   const covered = matching.filter(({ isCovered }) => isCovered)

@@ -10,6 +10,7 @@ import { stateRepositoryName } from '#model/backup/repository.ts'
 import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
 import { withRequest } from '#model/backup/planning/plan.ts'
 import { reportOf } from '#model/backup/planning/status.ts'
+import { formerStoresOf } from '#model/backup/store-node.ts'
 import { backupTargetByName, backupTargetsOf, targetKind } from '#model/backup/target.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
@@ -148,7 +149,9 @@ async function checkAndUpdate(
   const inherited = Address.startsWith('node:') ? '' : former.Secret
   const secret = findSecret(catalog, (wanted.Secret ?? inherited) || undefined, Address)
   const { StoreNode: _a, StoreRemovedAtMs: _b, HostKeys: _c, ...unplaced } = former
-  const placed = isMoved ? { ...unplaced, ...(await placeOf(catalog, name, Address)) } : former
+  const placed = isMoved
+    ? { ...unplaced, ...formerStoresOf(former), ...(await placeOf(catalog, name, Address)) }
+    : former
   const { Secret: _d, SharedSecretID = '', ...rest } = placed
   const target = {
     ...rest,

@@ -13,8 +13,9 @@ import {
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
 import { describeShrinkage, withSizeCheck } from '#model/backup/size-check.ts'
-import { backupTargetByName } from '#model/backup/target.ts'
+import { backupTargetByName, missingRemedy } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
+import { humanBytes } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { repositoriesFor } from '#model/volumes/copies.ts'
@@ -22,7 +23,7 @@ import { volumeById } from '#model/volumes/volume.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, notFound, unavailable } from '../server/api-error.ts'
+import { ApiError, conflict, notFound, unavailable } from '../server/api-error.ts'
 
 /** A volume, which may have been removed. */
 export interface BackupOwner {
@@ -60,6 +61,8 @@ interface Listing {
   readonly unlisted: readonly Backup[]
   /** The folders that could not be read, with the reason. */
   readonly errors: ReadonlyMap<string, string>
+  /** The ids of the snapshots that exist and could not be read, with the reason. */
+  readonly unreadable: ReadonlyMap<string, string>
 }
 
 async function list(
@@ -68,8 +71,10 @@ async function list(
   repository: BackupRepository,
 ): Promise<Listing> {
   const errors = new Map<string, string>()
+  const unreadable = new Map<string, string>()
+  const onUnreadable = (id: string, reason: string): void => void unreadable.set(id, reason)
   const target = backupTargetByName(catalog, repository.Target)
-  if (target === undefined) return { repository, backups: [], unlisted: [], errors }
+  if (target === undefined) return { repository, backups: [], unlisted: [], errors, unreadable }
   const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
   const epoch = volumeById(catalog, repository.Volume?.ID ?? '')?.epoch ?? 1
   const used = foldersOf(repository)
@@ -82,7 +87,7 @@ async function list(
     try {
       if (isDown) throw new Error('its node is down')
       const restic = context.deps.openRepository(access, limit.signal)
-      const listed = (await restic.snapshots()).map((it) => ({ ...it, folder }))
+      const listed = (await restic.snapshots({ onUnreadable })).map((it) => ({ ...it, folder }))
       for (const snapshot of listed) snapshots.push(snapshot)
       if (!recovered.includes(folder)) continue
       for (const found of unlistedBackups(repository, listed).slice(0, maxMeasuredBackups)) {
@@ -103,7 +108,7 @@ async function list(
     const earlier = repository.Backups.filter(({ AtMs }) => AtMs < it.AtMs)
     return Bytes === undefined ? it : withSizeCheck({ ...it, Bytes }, earlier, repository.Labels)
   })
-  return { repository, backups, unlisted, errors }
+  return { repository, backups, unlisted, errors, unreadable }
 }
 
 /** Whether a snapshot that the catalog does not list may be chosen without its id. */
@@ -136,11 +141,15 @@ function explainNewer(
   listings: readonly Listing[],
   { At, isDump }: { readonly At: string | undefined; readonly isDump: boolean },
 ): string[] {
-  const newer = listings.flatMap(({ repository, backups, unlisted }) =>
+  const newer = listings.flatMap(({ repository, backups, unlisted, unreadable }) =>
     [...repository.Backups, ...unlisted.filter((it) => isRecovered(repository, it))]
       .filter((it) => it.AtMs > chosen.AtMs && matchesAt(it, At))
       .map((it) => {
         const subject = `backup ${it.ID} of ${formatRfc3339(it.AtMs)} on ${repository.Target}`
+        if (unreadable.has(it.ID)) {
+          const text = `${subject} is newer, but cannot be read: ${unreadable.get(it.ID)}`
+          return { it, reason: 'unreadable', text }
+        }
         if (!backups.includes(it) && !unlisted.includes(it))
           return { it, reason: 'missing', text: `${subject} is newer, but the target lacks it` }
         if (isDump && !it.IsDump) {
@@ -171,11 +180,45 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
   return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${reason}${remedy ?? ''}`
 }
 
+/** After a recovery, a snapshot that is not listed may be the newest backup. Returns why the first cannot be read. */
+const unreadableRecoveredOf = ({ repository, unreadable }: Listing): string[] =>
+  [...(repository.RecoveredFolders ? unreadable : [])]
+    .flatMap(([id, reason]) => (repository.Backups.some(({ ID }) => ID === id) ? [] : reason))
+    .slice(0, 1)
+
+/**
+ * A volume that was removed and created again soon has a backup of its own, which no size check has compared with
+ * those of the earlier one. Returns a warning if such a comparison would mark it.
+ *
+ * @throws ApiError 409 if the request names no time, and the later volume has only empty backups.
+ */
+function compareWithEarlierVolume(
+  { repository, backup }: { readonly repository: BackupRepository; readonly backup: Backup },
+  picks: readonly { readonly repository: BackupRepository; readonly backup: Backup | undefined }[],
+  at: string | undefined,
+): string[] {
+  if (backup.Bytes === undefined || isShrunken(backup)) return []
+  const [larger] = picks
+    .flatMap((it) => (it.repository.Volume?.ID === repository.Volume?.ID ? [] : (it.backup ?? [])))
+    .filter((it) => isShrunken(withSizeCheck(backup, [it])))
+    .toSorted((left, right) => right.AtMs - left.AtMs)
+  if (larger === undefined) return []
+  const name = repository.Volume?.Name
+  const fact = `an earlier volume ${name} has a backup of ${humanBytes(larger.Bytes ?? 0)}, taken at ${formatRfc3339(larger.AtMs)}`
+  if (at !== undefined || repository.Backups.some(({ Bytes }) => Bytes !== 0))
+    return [`${fact}; --at ${larger.ID} selects it`]
+  throw conflict(
+    `the backup of volume ${name} is empty`,
+    fact,
+    `\`meshctl volume restore ${name} --at ${larger.ID}\` takes that one, and --at ${backup.ID} the empty one`,
+  )
+}
+
 /**
  * Chooses the newest matching backup. It prefers the volume's own to that of an earlier volume of its
  * name, then one that is not shrunken, then a target that responds, and then one whose last trial restore did not fail.
  *
- * @throws ApiError 404 if there is none, or 503 if that is not known.
+ * @throws ApiError 404 if there is none, 409 if an empty one would hide that of an earlier volume, or 503 if that is not known.
  */
 export async function chooseBackup(
   context: ApiContext,
@@ -215,8 +258,17 @@ export async function chooseBackup(
         ]
       : []),
   ])
+  const unknown = listings.flatMap(unreadableRecoveredOf)
+  warnings.push(
+    ...unknown.map((reason) => `a snapshot that may be newer cannot be read: ${reason}`),
+  )
   if (best === undefined) {
-    const [unread] = listings.flatMap(({ errors }) => [...errors.values()])
+    const [unread] = listings
+      .flatMap(({ repository, errors, unreadable }) => [
+        ...errors.values(),
+        ...repository.Backups.filter(matches).flatMap(({ ID }) => unreadable.get(ID) ?? []),
+      ])
+      .concat(unknown)
     if (unread !== undefined) {
       const [why, hint] = splitRemedy(unread, 'see `meshctl doctor`')
       throw unavailable(`cannot read the backups of ${owner.name}`, why, hint)
@@ -224,11 +276,7 @@ export async function chooseBackup(
     const lacking = repositories.find(({ Backups }) => Backups.some(matches))
     if (lacking !== undefined) {
       const why = `they are listed, but target ${lacking.Target} does not have them now`
-      throw unavailable(
-        `cannot find the backups of ${owner.name}`,
-        why,
-        "check that the target's disk is mounted",
-      )
+      throw unavailable(`cannot find the backups of ${owner.name}`, why, missingRemedy)
     }
     const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
     throw new ApiError({
@@ -240,6 +288,7 @@ export async function chooseBackup(
     })
   }
   const { repository, backup, doubt } = best
+  if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, At))
   if (doubt !== undefined) warnings.push(doubt)
   if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
   warnings.push(...explainNewer(backup, listings, { At, isDump: isDump === true }))
@@ -260,6 +309,7 @@ export async function chooseBackup(
       TakenAt: formatRfc3339(backup.AtMs),
       IsVerified: backup.VerifiedAtMs !== undefined && doubt === undefined,
       IsDump: backup.IsDump === true,
+      ...(backup.Bytes !== undefined && { Bytes: backup.Bytes }),
     },
     warnings,
   }

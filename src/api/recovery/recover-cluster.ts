@@ -51,7 +51,7 @@ const readTimeoutMs = 600_000
 export async function recoverCluster(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const wanted = decode(requestSchema, await readJson(request.req), 'request')
-  const { reached, backup, file } = await readState(
+  const { reached, backup, file, Warnings } = await readState(
     context,
     await context.linearizableView(),
     wanted,
@@ -99,6 +99,7 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
       config: count('config'),
     },
     Volumes,
+    ...(Warnings.length > 0 && { Warnings }),
     MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)).toSorted(),
   })
 }
@@ -125,7 +126,14 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
     }
     using limit = deadline(context.deps.clock, readTimeoutMs)
     const restic = context.deps.openRepository(access, limit.signal)
-    const snapshots = (await restic.snapshots()).map((it) => ({ ...it, folder: access.Repository }))
+    const Warnings: string[] = []
+    const onUnreadable = (_id: string, reason: string): void => {
+      Warnings[0] = `a backup of the state that may be newer cannot be read: ${reason}`
+    }
+    const snapshots = (await restic.snapshots({ onUnreadable })).map((it) => ({
+      ...it,
+      folder: access.Repository,
+    }))
     const backups = unlistedBackups(
       { Name: access.Repository, Backups: [], Outcomes: {} },
       snapshots,
@@ -137,6 +145,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
     return {
       reached,
       backup,
+      Warnings,
       file: await restic.readFile(backup.ID, stateFileName, maxSnapshotBytes),
     }
   } catch (error) {

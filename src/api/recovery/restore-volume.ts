@@ -64,6 +64,7 @@ const requestSchema = z
           TakenAt: text,
           IsVerified: z.boolean(),
           IsDump: z.boolean(),
+          Bytes: z.number().exactOptional(),
         }),
       )
       .optional(),

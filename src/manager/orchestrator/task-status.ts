@@ -14,8 +14,14 @@ export function adoptObservedStatus(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
     const record = task.hasEnded ? undefined : changeSet.recordOf(task)
     if (record === undefined) continue
-    if (compareTaskStates(record.state, task.state) <= 0) continue
+    // A task that version 0.6 has started reports these only after the upgrade.
+    const ImageVolumes = task.body.ImageVolumes === undefined ? record.imageVolumes : undefined
+    if (compareTaskStates(record.state, task.state) <= 0) {
+      if (ImageVolumes !== undefined) changeSet.patchTask(task, { ImageVolumes })
+      continue
+    }
     changeSet.patchTask(task, {
+      ...(ImageVolumes !== undefined && { ImageVolumes }),
       Status: statusFrom(record, task),
       ...(record.state === 'running' && { RunningAt: record.at }),
     })

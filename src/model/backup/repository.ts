@@ -64,6 +64,8 @@ export interface Backup {
   readonly VerifiedAtMs?: number
   /** Since when the target has not had it, as while its disk is not mounted. Retention does not count it. */
   readonly MissingSinceMs?: number
+  /** With `MissingSinceMs`: the target has its snapshot, but restic cannot read that. It stays listed. */
+  readonly IsUnreadable?: true
   /** The size of the last large backup, if this one has lost most of that and no operator has accepted it. */
   readonly ShrunkFromBytes?: number
   /** It was the last large backup before a shrunken one. Retention spares it until an operator accepts the change. */

@@ -47,6 +47,8 @@ export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
   readonly Removed?: readonly string[]
   /** Only from the manager that prunes: the ids of those that stay listed, although the target lacks them. */
   readonly Missing?: readonly string[]
+  /** Those of `Missing` whose snapshot exists, and cannot be read. */
+  readonly Unreadable?: readonly string[]
   /** Only from the manager that prunes: the backups of a lost cluster that were not listed. */
   readonly Found?: readonly Backup[]
 }

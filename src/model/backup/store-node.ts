@@ -3,6 +3,7 @@ import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { nodeById, nodesOf } from '../node.ts'
+import { repositoriesOf } from './repository.ts'
 import { backupTargetsOf, targetKind, type BackupTarget } from './target.ts'
 
 const storeNameOf = ({ Address }: BackupTarget): string => Address.replace(/^node:/, '')
@@ -17,14 +18,34 @@ export function explainRemovedStore(catalog: CatalogReader, target: BackupTarget
   return withRemedy(reason, remedyOf(target))
 }
 
-/** Returns a warning for each target that loses its backups with this node. */
-export const storeRemovalWarnings = (catalog: CatalogReader, node: string): string[] =>
-  backupTargetsOf(catalog)
-    .filter(({ StoreNode }) => StoreNode === node)
-    .map(
-      (target) =>
-        `node ${storeNameOf(target)} holds the backups of target ${target.Name}. They stay on its disk, in the folder beside its data directory whose name ends in -backups. They cannot be restored, and new ones fail, until you ${remedyOf(target)}`,
+const maxFormerStores = 8
+const whereTheyStay =
+  'They stay on its disk, in the folder beside its data directory whose name ends in -backups'
+
+/** Returns a warning for each target that loses backups with this node. */
+export function storeRemovalWarnings(catalog: CatalogReader, node: string): string[] {
+  return backupTargetsOf(catalog).flatMap((target) => {
+    if (target.StoreNode === node) {
+      return `node ${storeNameOf(target)} holds the backups of target ${target.Name}. ${whereTheyStay}. They cannot be restored, and new ones fail, until you ${remedyOf(target)}`
+    }
+    const lacksBackups = repositoriesOf(catalog).some(
+      ({ Target, Backups }) =>
+        Target === target.Name && Backups.some((it) => it.MissingSinceMs !== undefined),
     )
+    if (!lacksBackups || !target.FormerStoreNodes?.some((it) => it === node)) return []
+    return `node ${nodeById(catalog, node)?.name ?? node} was the address of target ${target.Name}, and may hold the only copies of its missing backups. ${whereTheyStay}. Copy them to ${target.Address}`
+  })
+}
+
+/** Returns what a target remembers of its nodes when its address changes. */
+export function formerStoresOf({
+  StoreNode,
+  FormerStoreNodes = [],
+}: BackupTarget): Pick<BackupTarget, 'FormerStoreNodes'> {
+  if (StoreNode === undefined) return {}
+  const nodes = new Set([StoreNode, ...FormerStoreNodes])
+  return { FormerStoreNodes: [...nodes].slice(0, maxFormerStores) }
+}
 
 /**
  * Gives a target whose node was removed to the node that has joined under its name. A node that takes

@@ -21,6 +21,8 @@ export interface BackupTarget {
   readonly StoreNode?: NodeId
   /** When the leader found that node removed, and no other of its name. */
   readonly StoreRemovedAtMs?: number
+  /** The last few nodes that earlier addresses named, the latest first. They may have the backups that are missing. */
+  readonly FormerStoreNodes?: readonly NodeId[]
   /** The name of the secret with the credentials. Its current version is used. */
   readonly Secret?: string
   /**
@@ -39,6 +41,10 @@ export interface BackupTarget {
   /** An IANA name such as `Europe/Berlin`. */
   readonly TimeZone: string
 }
+
+/** What to try if a target lacks listed backups. */
+export const missingRemedy =
+  "check that the target's disk is mounted, or, if its address was changed, copy the folders from the former one"
 
 /** Lists the targets in the order in which they were added. */
 export const backupTargetsOf = (catalog: CatalogReader): BackupTarget[] =>

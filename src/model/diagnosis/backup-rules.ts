@@ -5,7 +5,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { backupOverviewOf } from '../backup/planning/status.ts'
 import { relevantProblems } from '../backup/programs.ts'
 import { maxMissingDays } from '../backup/run-record.ts'
-import { backupTargetsOf } from '../backup/target.ts'
+import { backupTargetsOf, missingRemedy } from '../backup/target.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
@@ -79,12 +79,15 @@ function checkBackups({
 function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): Finding[] {
   // Only a further backup would end the warning.
   if (Status === 'off' || Status === 'removed') return []
-  const ids = Backups.flatMap(({ ID, MissingSinceMs }) => (MissingSinceMs === undefined ? [] : ID))
+  // An unreadable one is the error of each run.
+  const ids = Backups.flatMap((it) =>
+    it.MissingSinceMs === undefined || it.IsUnreadable ? [] : it.ID,
+  )
   const name = Volume?.Name ?? Name
   return warning(
     ids,
     `target ${Target} lacks ${countOf(ids.length, 'backup')} of ${name}`,
-    `mount the target's disk, and run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
+    `${missingRemedy}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
   )
 }
 

@@ -1,4 +1,5 @@
 // The `mesh.backup` labels of a service, which apply to its kept volumes and its included mounts.
+import { cleanPath } from '../formats/posix-path.ts'
 import {
   oneOf,
   parseList,
@@ -23,7 +24,7 @@ export interface BackupSettings {
   readonly pattern: string | null
   readonly timeZone: string | null
   readonly targets: readonly string[] | null
-  /** The targets of the mounts whose files are backed up, without a final slash. */
+  /** The targets of the mounts whose files are backed up, in the form of `cleanPath`. */
   readonly include: 'all' | readonly string[]
   readonly keep: KeepPolicy
   readonly method: BackupMethod
@@ -39,9 +40,6 @@ const defaultKeep: KeepPolicy = { last: 3, daily: 7, weekly: 4, monthly: 6 }
 
 /** The form of a target's name. */
 export const targetNamePattern: RegExp = /^[a-zA-Z0-9][\w.-]{0,63}$/
-
-/** Removes the final slashes of a path. */
-export const trimPath = (path: string): string => path.replace(/(?<=[^/])\/+$/, '')
 
 const section = 'Backups'
 const shellCommand: ValueParser<string> = {
@@ -74,7 +72,7 @@ const rows = {
     section,
     description: 'Also backs up these bind mounts and per-node volumes, on each node with a task.',
     values: 'all, or mount targets such as /data,/uploads',
-    parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(trimPath) ?? null)),
+    parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(cleanPath) ?? null)),
   },
   'mesh.backup.keep': {
     section,

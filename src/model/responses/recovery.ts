@@ -10,6 +10,8 @@ export interface ChosenBackup {
   readonly TakenAt: string
   readonly IsVerified: boolean
   readonly IsDump: boolean
+  /** The size of its data, if that is known. */
+  readonly Bytes?: number
 }
 
 /** One copy on a node's disk that was chosen for one volume. */
@@ -132,6 +134,8 @@ export interface RecoveryPlan {
   readonly Volumes: readonly LostVolume[]
   /** The names of former nodes that no node of this cluster has. */
   readonly MissingNodes: readonly string[]
+  /** Absent if there are none. */
+  readonly Warnings?: readonly string[]
 }
 
 /** One entry of `GET /mesh/backups/passwords`: what restic needs, besides the credentials. */

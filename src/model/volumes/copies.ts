@@ -1,5 +1,5 @@
 // The list of all copies of a volume. Every plan of a restore, and every hint that names one, comes from it.
-import type { NodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   isShrunken,
@@ -11,8 +11,11 @@ import { backupTargetByName } from '../backup/target.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
+import { serviceById } from '../service.ts'
+import { tasksOfNode, type TaskView } from '../task.ts'
 import { claimsTo, type VolumeClaim } from './claims.ts'
 import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
+import { classifyTaskMounts } from './mounts.ts'
 import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
 
@@ -36,7 +39,7 @@ export interface VolumeCopy {
   readonly At: string
   /** Why it cannot be read now. Empty if it can. */
   readonly Unavailable: string
-  /** These three are empty for a backup. `Folder` is an entry of the volume's directory. */
+  /** These three are empty for a backup, except `Node` for that of a per-node volume. `Folder` is an entry of the volume's directory. */
   readonly NodeID: string
   readonly Node: string
   readonly Folder: string
@@ -101,6 +104,30 @@ export function listCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] 
         left.copy.ID.localeCompare(right.copy.ID),
     )
     .map(({ copy }) => copy)
+}
+
+/**
+ * Lists the copies of a name without a home. The data that a running task mounts is live, and the backups are those
+ * that `mesh.backup.include` has taken on any node.
+ */
+export function listPerNodeCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
+  const { catalog } = view
+  const mountsIt = (task: TaskView): boolean => {
+    const service = serviceById(catalog, task.serviceId)
+    const mounts = service && task.state === 'running' ? classifyTaskMounts(task, service) : []
+    return mounts.some(({ source }) => source === volume.name)
+  }
+  const copies = listCopies(view, volume).map((copy): VolumeCopy => {
+    const isLive = copy.Kind === 'stray' && tasksOfNode(catalog, nodeId(copy.NodeID)).some(mountsIt)
+    return isLive ? { ...copy, Kind: 'live', At: '' } : copy
+  })
+  const backups = repositoriesOf(catalog).flatMap((repository) => {
+    if (repository.Mount?.Source !== volume.name) return []
+    const { ID: id = '', Name = '' } = repository.Volume ?? {}
+    const Node = Name.slice(volume.name.length + 1)
+    return repository.Backups.map((it) => ({ ...backupCopy(view, { id }, repository, it), Node }))
+  })
+  return [...copies, ...backups].toSorted((left, right) => timeOf(right) - timeOf(left))
 }
 
 /** The time by which copies compare. One that is not known may be the latest. */
@@ -197,14 +224,15 @@ function classify(
 
 function backupCopy(
   view: ClusterView,
-  { id }: VolumeView,
+  { id }: Pick<VolumeView, 'id'>,
   { Target, Volume }: BackupRepository,
   backup: Backup,
 ): VolumeCopy {
   const store = backupTargetByName(view.catalog, Target)?.StoreNode
   const reasons = [
     store !== undefined && isNodeLost(view, store) && `the node of ${Target} is down`,
-    backup.MissingSinceMs !== undefined && `${Target} does not have it`,
+    backup.MissingSinceMs !== undefined &&
+      (backup.IsUnreadable ? `${Target} cannot read it` : `${Target} does not have it`),
   ]
   return {
     ID: backup.ID,

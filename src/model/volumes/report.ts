@@ -6,7 +6,7 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
-import { listCopies, type VolumeCopy } from './copies.ts'
+import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
@@ -102,7 +102,7 @@ export function reportWithoutHome(
   view: ClusterView,
   name: string,
   uses: readonly VolumeUse[] = [],
-  Copies: readonly VolumeCopy[] = listCopies(view, unstoredVolume('', name)),
+  Copies: readonly VolumeCopy[] = listPerNodeCopies(view, unstoredVolume('', name)),
 ): VolumeReport {
   const { catalog, observed } = view
   const sizes = Copies.flatMap(({ Kind, SizeBytes }) =>

@@ -55,6 +55,16 @@ export const cannotOpen = (errors: string): boolean => [...errors.matchAll(confi
 export const isListIncomplete = (output: Buffer, errors: string): boolean =>
   /^could not load snapshots:/m.test(errors) || (!output.includes('{') && errors.trim() !== '')
 
+/** The line of 0.14, and that of later versions. */
+const skippedSnapshot = /^(?:could not load snapshot |Ignoring ")([\da-f]{8})[\da-f]*"?: .*$/gm
+
+/** Returns the first 8 digits of each snapshot that `restic snapshots` has left out, with its words for why. */
+export const unreadableSnapshots = (errors: string): [id: string, reason: string][] =>
+  [...errors.matchAll(skippedSnapshot)].map(([line, id = '']) => [
+    id,
+    describeErrors({ code: 0, errors: line.replace(/^Ignoring "\w+": /, '') }),
+  ])
+
 /** With `--json`, these take the place of lines of text. In 0.14, `error` has no message. */
 const errorLine = z.union([
   z.object({ message: z.string() }).transform(({ message }) => message),

@@ -12,6 +12,7 @@ import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.t
 import { requireProgram } from './program.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
 import { cannotOpen, classifyFailure, describeErrors, isListIncomplete } from './restic-errors.ts'
+import { unreadableSnapshots } from './restic-errors.ts'
 import { guardLocks } from './restic-locks.ts'
 
 /** One backup in a repository. */
@@ -60,6 +61,13 @@ export interface ResticOptions {
   readonly queryTimeoutMs?: number
   /** Default: `runProgram`. */
   readonly run?: typeof runProgram
+}
+
+interface SnapshotQuery {
+  /** Reads only this one. */
+  readonly id?: string
+  /** Gets the first 8 digits of each snapshot that exists and cannot be read, and restic's reason. */
+  readonly onUnreadable?: (id: string, reason: string) => void
 }
 
 interface ResticCall {
@@ -190,10 +198,14 @@ export class Restic {
     return this.#backup(['--stdin', '--stdin-filename', file], { tags }, { input })
   }
 
-  /** Lists the snapshots, oldest first, without invalid ones, which a worker can add. With `ids`, it reads only those. */
-  async snapshots(...ids: string[]): Promise<ResticSnapshot[]> {
-    const list = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable(), {
-      hasFailed: isListIncomplete,
+  /** Lists the snapshots, oldest first, without invalid and unreadable ones, which a worker can add. */
+  async snapshots({ id: only, onUnreadable }: SnapshotQuery = {}): Promise<ResticSnapshot[]> {
+    const args = ['snapshots', ...(only === undefined ? [] : [only])]
+    const list = await this.#query(args, z.array(z.unknown()).nullable(), {
+      hasFailed(output, errors) {
+        for (const [id, reason] of unreadableSnapshots(errors)) onUnreadable?.(id, reason)
+        return isListIncomplete(output, errors)
+      },
     })
     return (list ?? [])
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])

@@ -32,7 +32,7 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
  */
 export async function restoreInto(restic: Restic, request: RestoreRequest): Promise<void> {
   const { folder, idRange, signal, onProgress } = request
-  const snapshot = (await restic.snapshots(request.snapshot))[0]
+  const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
   if (snapshot === undefined) throw failure(`the target no longer has backup ${request.snapshot}`)
   const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {

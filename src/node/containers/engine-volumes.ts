@@ -37,7 +37,7 @@ export interface EngineVolumes {
   create(name: string, settings: NewVolumeSettings): Promise<void>
   /** The engine refuses while any container refers to the volume. A missing one is no error. */
   remove(name: string): Promise<void>
-  /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in or at it. */
+  /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in, at or above it. */
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
   /**
    * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.

@@ -10,7 +10,7 @@ export interface TaskMount {
   readonly pid: number
   /** Where the container has it. */
   readonly target: string
-  /** Those of all its volumes and bind mounts. Their files belong to those. */
+  /** Those of all volumes and bind mounts of its spec. Their files belong to those. */
   readonly targets: readonly string[]
 }
 

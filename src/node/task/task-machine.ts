@@ -1,6 +1,7 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
+import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { packTargets } from '#model/task-ports.ts'
@@ -555,6 +556,12 @@ export class TaskMachine {
     }
   }
 
+  get #reportedVolumes(): Pick<TaskReport, 'imageVolumes'> {
+    const paths = this.#container?.imageVolumes?.filter((it) => imageVolumePattern.test(it)) ?? []
+    if (this.#isRecordTooLarge || paths.length === 0) return {}
+    return { imageVolumes: paths.slice(0, maxImageVolumes) }
+  }
+
   /** Sets the status, and returns a `report` effect unless the status is unchanged. */
   #report(state: TaskState, message: string): TaskEffect[] {
     this.#state = state
@@ -571,6 +578,7 @@ export class TaskMachine {
       draining: this.#phase === 'draining' || this.#phase === 'stopping',
       ...this.#reportedWait,
       ...this.#reportedPorts,
+      ...this.#reportedVolumes,
     }
     if (jsonEqual(this.#lastReport, report)) return []
     this.#lastReport = report

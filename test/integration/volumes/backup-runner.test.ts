@@ -222,6 +222,13 @@ test('a backup fails if the task has other files, also if the folder is empty', 
   assert.deepEqual([(await home.run()).Error, home.contents()], [home.task.hidden, []])
 })
 
+/** What bzip2, xz and lz4 print without input. */
+const emptyStreams = [
+  '425a683917724538509000000000',
+  'fd377a585a000004e6d6b446000000001cdf44211fb6f37d010000000004595a',
+  '04224d186440a700000000055dcc02',
+]
+
 test('a failed or empty dump does not displace a good one', async () => {
   await using home = await startHome({ 'mesh.backup.keep': 'last=1', 'mesh.backup.dump': 'dump' })
   const results = []
@@ -230,13 +237,14 @@ test('a failed or empty dump does not displace a good one', async () => {
     ['half', 1],
     ['', 0],
     [gzipSync('').toString('latin1'), 0],
+    ...emptyStreams.map((hex) => [Buffer.from(hex, 'hex').toString('latin1'), 0] as const),
   ] as const) {
     Object.assign(home.dump, { output, exitCode })
     results.push((await home.run()).Result)
   }
   assert.deepEqual(
     [results, home.contents()],
-    [['succeeded', 'failed', 'empty', 'empty'], ['whole']],
+    [['succeeded', 'failed', ...Array<string>(5).fill('empty')], ['whole']],
   )
   assert.deepEqual(
     [home.cluster.repository('data').Backups[0]?.IsDump, home.task.pauses],

@@ -16,6 +16,7 @@ const cases: Record<string, readonly [string, string, string, string | null]> = 
   'a link to the folder': ['mv data real; ln -s real data', '', '', null],
   'a disk below the folder': ['mount --bind disk data/sub', '', '', null],
   'another volume below the folder': ['', 'mount --bind disk task/other', '', null],
+  'a volume of the image below the folder': ['', 'mount --bind disk task/sub', '', 'data/sub'],
   'a tmpfs of the task': ['', 'mount -t tmpfs x task/sub; echo >task/sub/file', '', null],
   'a later disk on an empty folder': ['', '', 'mount --bind disk data/other', null],
   'a replaced folder': ['', '', 'mv data old; cp -a old data', 'data'],

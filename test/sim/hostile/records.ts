@@ -74,7 +74,7 @@ export class HostileRecords {
     const [id, { record }] = this.#pick([...records].filter(([, { node }]) => node !== hostile))
     const state = this.#pick(['running', 'failed', 'shutdown'] as const)
     const forged = { ...record, state, serving: state === 'running', targets: { 80: '10.6.6.6:1' } }
-    return [`task/${id}`, this.#pick([toJson(forged), null])]
+    return [`task/${id}`, this.#pick([toJson({ ...forged, imageVolumes: ['/forged'] }), null])]
   }
 
   /** A container at the address of another node's task. */

@@ -56,6 +56,8 @@ test('returns null for an invalid task record', () => {
     { targets: { '1-65535': '127.0.0.1' } },
     { targets: { '1-3000': '127.0.0.1', '3001-6000': '127.0.0.1' } },
     { closedPorts: '81-80' },
+    { imageVolumes: ['/a\nb'] },
+    { imageVolumes: Array<string>(9).fill('/a') },
     { targets: { '0': '127.0.0.1:80' } },
     { targets: { '80': 'evil/path:80' } },
     { err: 'x'.repeat(2000) },

@@ -122,7 +122,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
 }
 
 function statusOf(backup: Backup, report: BackupReport): string {
-  if (backup.MissingSinceMs !== undefined) return 'missing'
+  if (backup.MissingSinceMs !== undefined) return backup.IsUnreadable ? 'unreadable' : 'missing'
   if (isShrunken(backup)) return 'shrunken'
   if (backup === unrestorableOf(report)) return 'unrestorable'
   return backup.VerifiedAtMs === undefined ? 'good' : 'verified'

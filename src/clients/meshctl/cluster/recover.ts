@@ -44,6 +44,7 @@ export async function recoverCluster(
   const plan = await client.recovery.recoverCluster(request)
   io.out(`${describePlan(plan, flags).join('\n')}\n`)
   const missing = `these nodes have not joined: ${plan.MissingNodes.join(', ')}. They get their labels when they do, but their volumes go to other nodes`
+  printWarnings(session, { Warnings: plan.Warnings ?? [] })
   if (plan.MissingNodes.length > 0) printWarnings(session, { Warnings: [missing] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const done = await client.recovery.recoverCluster({ ...request, Confirmed: plan.Snapshot })

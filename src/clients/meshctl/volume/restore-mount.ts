@@ -19,7 +19,7 @@ interface MountRestoreFlags {
 /**
  * Restores the included mount `SOURCE@NODE`, or `SOURCE` if only one node has backups of it.
  *
- * @returns False if the reference names none, or also names a kept volume.
+ * @returns False if the reference names none or also a kept volume, or if a copy on a disk goes into a new volume.
  * @throws CommandError if the operator does not confirm, or the restore fails.
  */
 export async function restoreMount(
@@ -35,15 +35,31 @@ export async function restoreMount(
       ? Status !== 'removed' && [Volume?.Name, `${Volume?.Name}@${Node}`].includes(reference)
       : [Volume?.Name, Mount.Source].includes(reference),
   )
-  const [Name, ...others] = new Set(reports.flatMap(({ Volume }) => Volume?.Name ?? []))
-  if (Name === undefined || reports.some(({ Mount }) => Mount === undefined)) return false
+  if (reports.length === 0 || reports.some(({ Mount }) => Mount === undefined)) return false
+  const { from } = flags
+  if (from !== undefined && !/^[\da-f]{8,64}$/.test(from)) {
+    const source = reports[0]?.Mount?.Source ?? ''
+    if (flags.as !== undefined && reference === source && !source.startsWith('/')) return false
+    const copy = source.startsWith('/')
+      ? ''
+      : `; \`meshctl volume restore ${source} --from ${from} --as NAME\` puts a copy on a disk into a new volume`
+    throw usageError(
+      `${reference} is no kept volume, so --from takes only the ID of a backup${copy}`,
+    )
+  }
+  // The id of a backup also tells its node.
+  const holders = reports.filter(({ Backups }) =>
+    Backups.some(({ ID }) => (from ?? flags.at)?.startsWith(ID)),
+  )
+  const names = (holders.length > 0 ? holders : reports).flatMap(({ Volume }) => Volume?.Name ?? [])
+  const [Name = '', ...others] = new Set(names)
   if (others.length > 0) {
     throw usageError(
       `several nodes have backups of ${reference}; write ${[Name, ...others].join(' or ')}`,
     )
   }
   if (flags.empty) throw usageError(`${Name} is no kept volume, so it has only backups`)
-  const At = parseBackupTime(flags.from ?? flags.at, io.nowMs())
+  const At = parseBackupTime(from ?? flags.at, io.nowMs())
   const request = { Name, At, Target: flags.target, As: flags.as, Node: flags.node }
   const plan = await client.recovery.restoreMount(request)
   io.out(`${describeBackup(plan.Backup, plan.Now)}\n${describeEffect(plan, flags)}\n`)

@@ -1,4 +1,5 @@
 // `volume restore`, and its hidden alias `volume failover`.
+import { humanBytes } from '#model/formats/units.ts'
 import type {
   ChosenBackup,
   ChosenCopy,
@@ -101,7 +102,10 @@ export function startConfirmed(
 /** One line with the age and the origin of a backup. */
 const describeBackup = (backup: ChosenBackup, now: string): string =>
   `The backup of ${backup.Volume} is ${describeAge(backup.TakenAt, now)}: ` +
-  `${backup.Snapshot} on ${backup.Target}, ${backup.IsVerified ? 'verified' : 'not verified'}.`
+  `${backup.Snapshot} on ${backup.Target}, ${backup.IsVerified ? 'verified' : 'not verified'}${describeSize(backup)}.`
+
+const describeSize = ({ Bytes }: ChosenBackup): string =>
+  Bytes === undefined ? '' : `, ${Bytes === 0 ? 'empty' : humanBytes(Bytes)}`
 
 function describeDiskCopy({ Volume, ID, Kind, At, HasData }: ChosenCopy, now: string): string {
   if (Kind === 'live') return `The copy of ${Volume} is the live one: ${ID}.`

@@ -70,6 +70,15 @@ export function backupSubjectsOf(
   ])
 }
 
+/** Lists the users of each kept volume and included mount, also without a target. */
+export function userGroupsOf(catalog: CatalogReader): (readonly VolumeUse[])[] {
+  const uses = usesByName(catalog)
+  return [
+    ...keptVolumesOf(catalog).map((it) => usersOf(uses.get(it.name) ?? [], it, catalog)),
+    ...includedMountsIn(catalog).map(({ users }) => users),
+  ]
+}
+
 function buildSubject(
   catalog: CatalogReader,
   target: BackupTarget,

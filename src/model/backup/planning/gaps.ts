@@ -1,13 +1,17 @@
 // The writable mounts that no backup holds, and that no label excludes.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupLabel, backupSettingsOf, trimPath } from '../../labels/backup-labels.ts'
+import { cleanPath } from '../../formats/posix-path.ts'
+import { backupLabel, backupSettingsOf } from '../../labels/backup-labels.ts'
 import { readLabel } from '../../labels/service-labels.ts'
 import type { SkippedMount } from '../../responses/backups.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
+import { tasksOfService } from '../../task.ts'
 import { classifyMounts, type ClassifiedMount } from '../../volumes/mounts.ts'
+import type { VolumeUse } from '../../volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '../../volumes/volume.ts'
 import { backupTargetsOf } from '../target.ts'
-import { isDumped, isIncluded, needsInclusion } from './included-mounts.ts'
+import { decidingUsers, userGroupsOf } from './coverage.ts'
+import { hasKnownNode, isDumped, isIncluded, needsInclusion } from './included-mounts.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
 
@@ -20,21 +24,47 @@ export function skippedMountsOf(
     Reason: 'there is no backup target',
     Remedy: 'run `meshctl backup target add`',
   }
-  return servicesOf(catalog).flatMap((service) =>
-    dataMountsOf(service).flatMap((mount) => {
-      const cause = explainGap(catalog, service, mount) ?? (hasTarget ? null : noTarget)
+  const shared = userGroupsOf(catalog).filter((users) => users.length > 1)
+  return servicesOf(catalog).flatMap((service) => [
+    ...dataMountsOf(service).flatMap((mount) => {
+      const cause =
+        explainGap(catalog, service, mount) ??
+        explainOtherDump({ service, mount }, shared) ??
+        (hasTarget ? null : noTarget)
       if (cause === null) return []
       return { Service: service.name, Mount: mount.source || mount.target, ...cause }
     }),
+    ...imageVolumesOf(catalog, service).map((Mount) => ({
+      Service: service.name,
+      Mount,
+      Reason: 'its image declares a VOLUME there, which ends with its task',
+      Remedy: `save its files, and mount a named volume at ${Mount}; ${howToExclude(Mount)}`,
+    })),
+  ])
+}
+
+const howToExclude = (target: string): string =>
+  `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=off for the whole service`
+
+function isExcluded({ labels }: ServiceView, target: string): boolean {
+  const cached = readLabel(labels, 'mesh.volume.cache') ?? []
+  if (backupSettingsOf(labels).isOff || cached === 'all') return true
+  return cached.map(cleanPath).includes(cleanPath(target))
+}
+
+/** The paths that the nodes have reported for the service's current tasks. */
+function imageVolumesOf(catalog: CatalogReader, service: ServiceView): string[] {
+  const paths = tasksOfService(catalog, service.id).flatMap(({ isRunnable, body }) =>
+    isRunnable ? (body.ImageVolumes ?? []) : [],
   )
+  return [...new Set(paths)].filter((path) => !isExcluded(service, path))
 }
 
 /** Leaves out what a label excludes, and what holds no data: memory, sockets and the kernel's folders. */
-function dataMountsOf({ id, labels, body: { Spec } }: ServiceView): ClassifiedMount[] {
-  const cached = readLabel(labels, 'mesh.volume.cache') ?? []
-  if (backupSettingsOf(labels).isOff || cached === 'all') return []
-  return classifyMounts(Spec, 1, id).filter((mount, index) => {
-    if (!mount.isWritable || cached.includes(trimPath(mount.target))) return false
+function dataMountsOf(service: ServiceView): ClassifiedMount[] {
+  const { Spec } = service.body
+  return classifyMounts(Spec, 1, service.id).filter((mount, index) => {
+    if (!mount.isWritable || isExcluded(service, mount.target)) return false
     if (mount.class === 'bind') return needsInclusion(mount)
     const { Type, VolumeOptions } = Spec.TaskTemplate.ContainerSpec?.Mounts?.[index] ?? {}
     const fileSystem = VolumeOptions?.DriverConfig?.Options?.['type']
@@ -50,7 +80,7 @@ function explainGap(
   const { target } = mount
   const gap = (Reason: string, remedy: string): GapCause => ({
     Reason,
-    Remedy: `${remedy}; if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=off for the whole service`,
+    Remedy: `${remedy}; ${howToExclude(target)}`,
   })
   const include = `list ${target} in the label ${backupLabel}.include`
   const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
@@ -67,6 +97,9 @@ function explainGap(
       ? gap('only the copy of the first replica is backed up', include)
       : gap('each node has a copy of its own', include)
   }
+  if (needsInclusion(mount) && !hasKnownNode(catalog, { service, mount })) {
+    return gap('no task shows which node has it', 'start the service until its first backup')
+  }
   // The dump of a database is unlikely to contain a second volume, such as one with uploads.
   const dumped = dataMountsOf(service).filter(
     (it) =>
@@ -77,5 +110,25 @@ function explainGap(
   return {
     Reason: `${backupLabel}.dump is stored in place of its files`,
     Remedy: `keep the dumped data in a kept volume, and list the other mounts in the label ${backupLabel}.include`,
+  }
+}
+
+const commandOf = ({ labels }: ServiceView): string | null => backupSettingsOf(labels).dump
+
+/** A volume has one backup. If several of its writers have a dump, that of the first is taken. */
+function explainOtherDump(
+  { service, mount }: VolumeUse,
+  groups: readonly (readonly VolumeUse[])[],
+): GapCause | null {
+  const other = groups
+    .filter((users) =>
+      users.some((it) => it.service === service && it.mount.target === mount.target),
+    )
+    .map((users) => decidingUsers(users).find(isDumped)?.service)
+    .find((it) => it !== undefined && commandOf(it) !== commandOf(service))
+  if (other === undefined) return null
+  return {
+    Reason: `the ${backupLabel}.dump of service ${other.name} is stored in place of its files`,
+    Remedy: `give each service a volume of its own; if that dump has all the data, mount it read-only in ${service.name}, or set ${backupLabel}=off there`,
   }
 }

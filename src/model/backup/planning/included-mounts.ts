@@ -4,7 +4,8 @@ import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../../catalog-object.ts'
 import { expandTemplate } from '../../container-template.ts'
-import { backupSettingsOf, trimPath } from '../../labels/backup-labels.ts'
+import { cleanPath } from '../../formats/posix-path.ts'
+import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById, type NodeView } from '../../node.ts'
 import { servicesOf, type ServiceView } from '../../service.ts'
 import { endedAtMs, runningAtMs, tasksOfService, type TaskView } from '../../task.ts'
@@ -36,17 +37,18 @@ export interface IncludedMount {
 /** Bounds the work for a source with `{{.Task.Slot}}`. */
 const maxExpandedSlots = 1000
 
-/** Whether `mesh.backup.include` names a mount of its service. */
+/** Whether `mesh.backup.include` names a mount of its service. `all` names those that need it. */
 export function isIncluded({ service, mount }: VolumeUse): boolean {
   const { include, isOff } = backupSettingsOf(service.labels)
-  return !isOff && (include === 'all' || include.includes(trimPath(mount.target)))
+  if (isOff) return false
+  return include === 'all' ? needsInclusion(mount) : include.includes(cleanPath(mount.target))
 }
 
 /** Whether a mount is backed up only if `mesh.backup.include` names it. */
 export const needsInclusion = (mount: ClassifiedMount): boolean =>
   writesData(mount) &&
   ['bind', 'per-node', 'replicated'].includes(mount.class) &&
-  !/^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(mount.source)
+  !/^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(cleanPath(mount.source))
 
 /** The included mounts of all slots of a service. A source that depends on the node is still a template. */
 export const includedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
@@ -81,7 +83,7 @@ export function sourceOnNode(
   if (expanded.kind !== 'text') return null
   const { text } = expanded
   const isValid = mount.class === 'bind' ? text.startsWith('/') : volumeNamePattern.test(text)
-  return isValid ? trimPath(text) : null
+  return isValid ? cleanPath(text) : null
 }
 
 /** Describes a mount as a volume whose home is its node, and whose name is its source. It is never stored. */
@@ -131,6 +133,10 @@ function observationsOf(catalog: CatalogReader, service: ServiceView): MountObse
   })
   return [...ofTasks, ...ofRepositories]
 }
+
+/** Whether a task or an earlier backup tells on which node an included mount has its data. */
+export const hasKnownNode = (catalog: CatalogReader, { service, mount }: VolumeUse): boolean =>
+  observationsOf(catalog, service).some((it) => it.mount.target === mount.target)
 
 /** Lists the included mounts of all nodes. It leaves out a kept volume on its home. */
 export function includedMountsIn(catalog: CatalogReader): IncludedMount[] {

@@ -239,12 +239,13 @@ function afterPruning(
     return { ...subject.body, Run }
   }
   if (run.Pruning?.Upload !== undefined) return afterFreeingSpace(subject, run, record, nowMs)
-  const { Removed = [], Missing, Found } = record
+  const { Removed = [], Missing, Unreadable, Found } = record
   const { RecoveredFolders: _, ...complete } = subject.body
   const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
     if (Missing === undefined) return backup
-    const { MissingSinceMs = nowMs, ...present } = backup
-    return Missing.includes(backup.ID) ? { ...present, MissingSinceMs } : present
+    const { MissingSinceMs = nowMs, IsUnreadable: _was, ...present } = backup
+    const cause = Unreadable?.includes(backup.ID) && ({ IsUnreadable: true } as const)
+    return Missing.includes(backup.ID) ? { ...present, MissingSinceMs, ...cause } : present
   })
   if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
   const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)

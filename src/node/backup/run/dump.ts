@@ -131,9 +131,22 @@ async function runDump(
   )
 }
 
+/** In hexadecimal, the streams without content of the formats that Node.js cannot read. */
+const emptyStreams = [
+  // bzip2: the header, and at once the end marker.
+  /^425a683[1-9]177245385090/,
+  // xz: the header, and at once an index without records.
+  /^fd377a585a00.{12}0000/,
+  // lz4: the frame's header, which may have a size of 0, the end mark, and perhaps a checksum.
+  /^04224d18.{4}(?:0{16})?..0{8}(?:.{8})?$/,
+  // The legacy frame of lz4.
+  /^02214c18$/,
+]
+
 /** Without `pipefail`, a compressor hides a failure before it, and prints only its header. */
 const hasContent = (output: Buffer): boolean =>
   output.length > 0 &&
+  !emptyStreams.some((it) => it.test(output.toString('hex'))) &&
   [gunzipSync, zstdDecompressSync].every(
     (decompress) => output.length < 9 || orNull(() => decompress(output).length) !== 0,
   )

@@ -1,10 +1,11 @@
 // The second step of a backup, on a manager: confirms the new snapshot, and removes the expired ones.
 import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
-import { foldersOf } from '#model/backup/repository.ts'
+import { folderOf, foldersOf } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
-import type { BackupContext, RunItem } from './run-context.ts'
+import { missingRemedy } from '#model/backup/target.ts'
+import { runFault, type BackupContext, type RunItem } from './run-context.ts'
 
 /**
  * Prunes the folders of each repository. An earlier folder that cannot be read or pruned keeps its backups, and
@@ -24,9 +25,11 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   const errors = new Map<string, unknown>()
   const snapshots: TargetSnapshot[] = []
   const existing = new Set<string>()
+  const reasons = new Map<string, string>()
+  const onUnreadable = (id: string, reason: string): void => void reasons.set(id, reason)
   for (const folder of new Set([current, ...foldersOf(item), ...(item.RecoveredFolders ?? [])])) {
     try {
-      const listed = await context.open(item, folder).snapshots()
+      const listed = await context.open(item, folder).snapshots({ onUnreadable })
       existing.add(folder)
       for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
     } catch (error) {
@@ -34,7 +37,12 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
       if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
     }
   }
-  const Backups = item.Backups.filter(({ Folder = item.Name }) => !errors.has(Folder))
+  const ofNewest = reasons.get(item.Backups[0]?.ID ?? '')
+  if (ofNewest !== undefined && item.Run.Pruning?.Error === undefined)
+    return unconfirmed(item, runFault(ofNewest))
+  const Backups = item.Backups.filter(
+    ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
+  )
   const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId)
   const Found = errors.size === 0 ? plan.found : undefined
   const removed: string[] = []
@@ -75,13 +83,22 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   }
   // A backup in a folder that could not be read keeps its state.
   const missing = item.Backups.filter((it) =>
-    Backups.includes(it) ? plan.missing.includes(it.ID) : it.MissingSinceMs !== undefined,
+    Backups.includes(it)
+      ? plan.missing.includes(it.ID)
+      : reasons.has(it.ID) || it.MissingSinceMs !== undefined,
   ).slice(0, maxMissingBackups)
   const Missing = missing.map(({ ID }) => ID)
   const result = { Result: 'succeeded', Removed, Missing, ...(Found && { Found }) } as const
+  const unreadable = missing.filter(({ ID }) => reasons.has(ID))
+  const [first] = unreadable
+  if (first !== undefined) {
+    const text = `the backup was stored, but the earlier backup ${first.ID} cannot be read: ${reasons.get(first.ID)}`
+    const hint = `if that lasts, check the target's disk, and delete its file ${folderOf(item, first)}/snapshots/${first.ID}*, which prevents pruning`
+    return { ...result, Unreadable: unreadable.map(({ ID }) => ID), Error: withRemedy(text, hint) }
+  }
   if (missing.some((it) => it.MissingSinceMs === undefined)) {
     const text = `the backup was stored, but the target lacks ${plan.missing.length} of the earlier ones`
-    return { ...result, Error: withRemedy(text, "check that the target's disk is mounted") }
+    return { ...result, Error: withRemedy(text, missingRemedy) }
   }
   const [failed] = errors
   return failed ? withCleanupError(result, failed[1], failed[0]) : result

@@ -2,7 +2,9 @@
 import { basename, dirname, join } from 'node:path'
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
@@ -83,6 +85,7 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
     const root = await requireEngine(context).volumes.dataRoot()
     const directory = Source.startsWith('/') ? root : volumePaths(root, Source).directory
     const data = await folderOfMount(Source, context)
+    await requireKnownUsers(Source, context)
     return { item, volume: volumeOfMount(item.Mount), directory, data }
   }
   const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
@@ -101,6 +104,19 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   if (fault !== null) throw runFault(fault.text, fault.hint)
   const data = (found && boundFolderOf(found)) ?? paths.data
   return { item, volume, directory: paths.directory, data }
+}
+
+/** A task whose container is not found by its mount would be neither paused nor compared with the folder. */
+async function requireKnownUsers(source: string, context: BackupContext): Promise<void> {
+  const mountsIt = ({ isRunnable, state, spec }: TaskView): boolean =>
+    isRunnable &&
+    state === 'running' &&
+    (spec.settings.Mounts ?? []).some(({ Source = '' }) => cleanPath(Source) === source)
+  const failure = `a task mounts ${source}, but the engine lists no container with it`
+  await poll(context, maxStartWaitMs, failure, async () => {
+    if (!tasksOfNode(context.catalog(), context.self).some(mountsIt)) return true
+    return (await requireEngine(context).volumes.usersOf([source])).length > 0 || undefined
+  })
 }
 
 const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method

@@ -2,6 +2,7 @@
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine } from '#model/container-status.ts'
 import type { HostModePort } from '#model/docker.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import {
   lastLineOf,
   type ContainerRequest,
@@ -15,6 +16,9 @@ export interface ContainerOwner {
   readonly cluster: string
   readonly node: string
 }
+
+/** The name that the engine gives to an anonymous volume. */
+export const anonymousName: RegExp = /^[0-9a-f]{64}$/
 
 const portsLabel = 'mesh.ports'
 const addressLabel = 'mesh.address'
@@ -83,6 +87,7 @@ export function hasTaskName(
 export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
   const { State } = info
   const health = checkedHealthOf(info)
+  const imageVolumes = imageVolumesOf(info)
   const hasExited = State.Status === 'exited' || State.Status === 'dead'
   return {
     id: info.Id,
@@ -102,8 +107,19 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     targets: State.Running ? targetsOf(info) : {},
     ...(health === 'unhealthy' && lastHealthOutput(State.Health?.Log)),
     ...(State.Running && hostPortsOf(info)),
+    ...(imageVolumes.length > 0 && { imageVolumes }),
     ...(lastLine !== null && { lastLine }),
   }
+}
+
+/** The paths at which the engine has mounted an anonymous volume, because the image has a `VOLUME` that the spec lacks. */
+export function imageVolumesOf({ Mounts, HostConfig }: ContainerInspectInfo): string[] {
+  const declared = (HostConfig.Mounts ?? []).map(({ Target }) => cleanPath(Target))
+  return (Mounts ?? [])
+    .filter(({ Name = '', RW }) => RW && anonymousName.test(Name))
+    .map(({ Destination }) => Destination)
+    .filter((path) => !declared.includes(cleanPath(path)))
+    .toSorted()
 }
 
 /** Converts an entry of `GET /containers/json`, which has the health only in its status text. */

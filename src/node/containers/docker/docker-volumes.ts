@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import type {
   EngineVolume,
   EngineVolumes,
@@ -10,10 +11,12 @@ import type {
 } from '../engine-volumes.ts'
 import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
-import { isOwnedBy, type ContainerOwner } from './container-state.ts'
+import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
 
-const anonymousName = /^[0-9a-f]{64}$/
+/** Whether one folder is the other, or lies in it. The root is left out, because monitoring agents mount it. */
+const overlaps = (left: string, right: string): boolean =>
+  `${left}/`.startsWith(`${right}/`) || `${right}/`.startsWith(`${left}/`)
 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
@@ -70,7 +73,7 @@ export class DockerVolumes implements EngineVolumes {
       Source,
     }: Docker.ContainerInfo['Mounts'][number]): boolean =>
       names.includes(Name) ||
-      (Type === 'bind' && paths.some((it) => `${Source}/`.startsWith(`${it}/`)))
+      (Type === 'bind' && paths.some((it) => overlaps(cleanPath(Source), it)))
     const filters = paths.length > 0 ? {} : { volume: [...names] }
     const running = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ filters, abortSignal }),
@@ -94,15 +97,23 @@ export class DockerVolumes implements EngineVolumes {
       const pid = info?.State.Pid ?? 0
       const cgroups = await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')
       if (!info || !cgroups.includes(user.id)) continue
-      const targets = info.Mounts.map(({ Destination }) => Destination)
+      // No backup and no move has the files of an image's volume, so they count as those of the folder around it.
+      const ofImage = imageVolumesOf(info)
+      const targets = info.Mounts.map((it) => it.Destination).filter((it) => !ofImage.includes(it))
       for (const { Name, Source, Destination: target } of info.Mounts) {
-        if ((Name ?? Source) !== name) continue
+        if ((Name ?? cleanPath(Source)) !== name) continue
         const spec = info.HostConfig.Mounts?.find(
           ({ Target }) => join(Target, '.') === join(target, '.'),
         )
         const { Subpath = '' } = (spec?.VolumeOptions ?? {}) as { Subpath?: string }
         const hidden = await findHiddenFolder({ pid, target, targets }, join(folder, Subpath))
         if (hidden === null) continue
+        if (ofImage.includes(hidden.inTask)) {
+          return withRemedy(
+            `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
+            `they end with the task, so save them first; then mount a volume at ${hidden.inTask}`,
+          )
+        }
         return withRemedy(
           `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
           'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',

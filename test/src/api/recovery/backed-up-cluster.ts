@@ -12,7 +12,10 @@ import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 /** The snapshots of each `ADDRESS/REPOSITORY`, oldest first. A repository that is absent cannot be read. */
-export type FakeTargets = Map<string, (ResticSnapshot & { readonly content?: Buffer })[]>
+export type FakeTargets = Map<
+  string,
+  (ResticSnapshot & { readonly content?: Buffer; readonly isDamaged?: true })[]
+>
 
 /** The password of every target. */
 export const password = 'hunter2'
@@ -30,7 +33,13 @@ function fakeRestic(
   const readFile = async (id: string) => (await list()).find((it) => it.id.startsWith(id))?.content
   const copyFile = async (id: string, _file: string, to: Writable) =>
     void to.write(await readFile(id))
-  return { snapshots: list, sizeOf: async () => 0, readFile, copyFile } as unknown as Restic
+  const snapshots: Restic['snapshots'] = async (query) => {
+    const all = await list()
+    for (const { id, isDamaged } of all)
+      if (isDamaged) query?.onUnreadable?.(id.slice(0, 8), 'invalid data')
+    return all.filter(({ isDamaged }) => !isDamaged)
+  }
+  return { snapshots, sizeOf: async () => 0, readFile, copyFile } as unknown as Restic
 }
 
 /** A snapshot of `hours` ago, whose id repeats `digit`. */

@@ -64,3 +64,32 @@ for (const [state, snapshots, Backups, message] of [
     assert.doesNotMatch(err, /has no|--empty/)
   })
 }
+
+test('a snapshot that cannot be read does not count as absent', async () => {
+  await using cluster = await startWithVolume()
+  cluster.addBackups('offsite', 'data', [dumpOf('a', 9), { ...dumpOf('b', 5), isDamaged: true }])
+  assert.match((await cluster.dump()).err, /bbbbbbbb .* is newer, but cannot be read: invalid data/)
+  assert.match((await cluster.dump('--at', 'bbbbbbbb')).err, /cannot read[^]*invalid data/)
+})
+
+for (const [Bytes, message] of [
+  [0, /backup of volume data is empty[^]*restore data --at aaaaaaaa/],
+  [20, /bbbbbbbb on offsite, not verified, 20B[^]*earlier volume data .* --at aaaaaaaa selects it/],
+] as const) {
+  test(`a backup of ${Bytes} bytes does not hide the large one of an earlier volume`, async () => {
+    await using cluster = await startWithVolume()
+    const large = snapshotOf('a', 9)
+    const own = snapshotOf('b', 1)
+    cluster.addBackups('offsite', 'removed', [large], {
+      Volume: { ID: 'removed', Name: 'data' },
+      Backups: [{ ...toBackup(large), Bytes: 3e6 }],
+    })
+    cluster.addBackups('offsite', 'data', [own], { Backups: [{ ...toBackup(own), Bytes }] })
+    const plan = async (...flags: string[]) => {
+      const { out, err } = await cluster.meshctl('volume', 'restore', 'data', ...flags)
+      return out + err
+    }
+    assert.match(await plan(), message)
+    assert.match(await plan('--at', 'aaaaaaaa'), /aaaaaaaa on offsite, not verified, \S+Mi?B/)
+  })
+}

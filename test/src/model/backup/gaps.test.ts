@@ -6,10 +6,12 @@ import { allowedUse } from '#model/backup/planning/grants.ts'
 import type { BackupRepository, UploadFailure } from '#model/backup/repository.ts'
 import { planPruning } from '#model/backup/retention.ts'
 import { runRecordKey } from '#model/backup/run-record.ts'
-import { storeRemovalWarnings } from '#model/backup/store-node.ts'
+import { formerStoresOf, storeRemovalWarnings } from '#model/backup/store-node.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { listPerNodeCopies } from '#model/volumes/copies.ts'
+import { unstoredVolume } from '#model/volumes/volume.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 
 const minute = 60_000
@@ -39,20 +41,48 @@ describe('a writable mount without a backup', () => {
     cluster.addTarget()
     assert.deepEqual(gapsOf(cluster), ['/srv: it is a bind mount', '/: it ends with its task'])
     cluster.putService('db', mounts, { ...include, 'mesh.volume.cache': '/' })
+    assert.deepEqual(gapsOf(cluster), ['/srv: no task shows which node has it'])
+    cluster.putTask('db', 1)
+    cluster.settle()
+    assert.deepEqual(gapsOf(cluster), [])
+    cluster.remove('task', 'db-1')
     assert.deepEqual(gapsOf(cluster), [])
   })
 
-  test('keeps its files beside a dump if it is included', () => {
-    const cluster = started(['data', '/srv'], {
-      'mesh.backup.include': '//srv',
-      'mesh.backup.dump': 'x',
-    })
+  test('may be a volume that only the image declares', () => {
+    const cluster = started(['data'])
+    const task = getBody(cluster.catalog, 'task', 'db-1')
+    cluster.put('task', 'db-1', { ...task, ImageVolumes: ['/data/base'] })
+    assert.match(gapsOf(cluster).join(), /^\/data\/base: its image declares a VOLUME/)
+    cluster.putService('db', ['data'], { 'mesh.volume.cache': '/data/base' })
     assert.deepEqual(gapsOf(cluster), [])
-    assert.deepEqual(
-      [cluster.report('data').Method, cluster.report('/srv@n2').Method],
-      ['dump', 'pause'],
-    )
   })
+
+  test("is one whose files another service's dump replaces", () => {
+    const cluster = started(['data'], { 'mesh.backup.dump': 'x' })
+    const gapsWith = (mount: string, labels = {}) => {
+      cluster.putService('web', [mount], labels)
+      return skippedMountsOf(cluster.catalog).map(({ Service, Reason }) => `${Service}: ${Reason}`)
+    }
+    const gap = 'web: the mesh.backup.dump of service db is stored in place of its files'
+    assert.deepEqual(gapsWith('data'), [gap])
+    assert.deepEqual(gapsWith('data', { 'mesh.backup.dump': 'y' }), [gap])
+    assert.deepEqual(gapsWith('data', { 'mesh.backup.dump': 'x' }), [])
+    assert.deepEqual(gapsWith('data:ro'), [])
+  })
+
+  for (const listed of ['//srv', 'all'])
+    test(`keeps its files beside a dump if it is included by ${listed}`, () => {
+      const cluster = started(['data', '/srv'], {
+        'mesh.backup.include': listed,
+        'mesh.backup.dump': 'x',
+      })
+      assert.deepEqual(gapsOf(cluster), [])
+      assert.deepEqual(
+        [cluster.report('data').Method, cluster.report('/srv@n2').Method],
+        ['dump', 'pause'],
+      )
+    })
 })
 
 describe('an included mount', () => {
@@ -74,6 +104,10 @@ describe('an included mount', () => {
     assert.deepEqual(cluster.running, ['backup /srv/n2@n2'])
   })
 
+  test('has the path that the engine reports', () => {
+    assert.deepEqual(started(['/srv//a/./b/../c/'], include).running, ['backup /srv/a/c@n2'])
+  })
+
   test('goes on while its service is stopped, and gets one last backup after the task has left', () => {
     const cluster = started(['/srv'], include)
     for (const _ of ['backup', 'verify']) {
@@ -91,6 +125,27 @@ describe('an included mount', () => {
     assert.deepEqual(
       [Status, Backups.length, cluster.report('/srv@n3').Status],
       ['off', 2, 'pending'],
+    )
+  })
+
+  test('is listed among the copies of its per-node volume, whose data in use is live', () => {
+    const cluster = new BackupCluster()
+    cluster.putService('db', ['pages'], include)
+    const service = getBody(cluster.catalog, 'service', 'db')
+    cluster.put('service', 'db', { ...service, Spec: { ...service?.Spec, Mode: { Global: {} } } })
+    cluster.putTask('db', 1)
+    cluster.addTarget()
+    cluster.settle()
+    cluster.settle(minute)
+    cluster.reportRun('pages@n2')
+    const view = cluster.mesh.view()
+    const records = new Map([['pages', { exists: true, hasData: true }]])
+    const volumes = new Map([1, 2].map((at) => [cluster.node(at), records]))
+    const observed = { ...view.observed, volumes }
+    const copies = listPerNodeCopies({ ...view, observed }, unstoredVolume('', 'pages'))
+    assert.deepEqual(
+      copies.map(({ Kind, Node }) => `${Kind} ${Node}`),
+      ['live n2', 'stray n3', 'backup n2'],
     )
   })
 
@@ -222,6 +277,20 @@ test('a target whose node was removed says so, and follows a machine that joins 
   cluster.put('node', 'joined', body)
   cluster.settle()
   assert.equal(backupTargetByName(cluster.catalog, 'spare')?.StoreNode, 'joined')
+})
+
+test('the removal of the former node of a target warns while backups are missing', () => {
+  const cluster = started(['data'])
+  cluster.reportRun('data')
+  const target = backupTargetByName(cluster.catalog, 'offsite') ?? assert.fail()
+  cluster.addTarget('offsite', formerStoresOf({ ...target, StoreNode: cluster.node(2) }))
+  const warnings = () => storeRemovalWarnings(cluster.catalog, cluster.node(2)).join()
+  assert.equal(warnings(), '')
+  const Missing = cluster.repository('data').Backups.map(({ ID }) => ID)
+  cluster.request('backup', 'data')
+  cluster.reportRun('data', { Result: 'stored', ID: 'later', AtMs: cluster.nowMs })
+  cluster.reportRun('data', { Result: 'succeeded', Missing })
+  assert.match(warnings(), /^node n3 .* only copies of its missing backups/)
 })
 
 test('the secret of an S3 target may have certificates beside each form of credentials', () => {

@@ -5,6 +5,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { BackupOutcome } from '#model/backup/repository.ts'
 import { pruneBackups } from '#node/backup/run/prune-backups.ts'
 import type { BackupContext, RunItem } from '#node/backup/run/run-context.ts'
+import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 
 type FaultCode = 'backup/failed' | 'backup/locked' | 'backup/no-repository'
 
@@ -42,12 +43,18 @@ async function run(
     const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
     return {
       prepare: async () => void (isStale && delete faults[`forget ${folder}`]),
-      snapshots: () => call('list', () => [snapshot]),
+      snapshots: ({ onUnreadable }: { onUnreadable: (id: string, reason: string) => void }) =>
+        call('list', () => {
+          if (faults[`load ${folder}`] === undefined) return [snapshot]
+          onUnreadable(snapshot.id, 'invalid data')
+          return []
+        }),
       forget: (expired: string[]) =>
         call('forget', () => forgotten.push(`${folder}/${expired.join()}`)),
     }
   }
-  const context = { clusterId: 'us', open } as unknown as BackupContext
+  const { catalog } = new BackupCluster()
+  const context = { clusterId: 'us', open, catalog: () => catalog } as unknown as BackupContext
   return { forgotten, ...((await pruneBackups([item], context)).get(item) ?? assert.fail()) }
 }
 
@@ -80,6 +87,14 @@ test('the backups of a folder that is gone stay listed, and the run reports them
   const { Removed, Missing, Error = '' } = await run({ 'list r': 'backup/no-repository' })
   assert.deepEqual([Removed, Missing], [['bbbbbbbb'], ['aaaaaaaa']])
   assert.match(Error, /the target lacks 1 of the earlier ones/)
+})
+
+test("a snapshot that cannot be read is reported in restic's words, and stays listed", async () => {
+  const { Removed, Unreadable, Error = '' } = await run({ 'load r': 'backup/failed' })
+  assert.deepEqual([Removed, Unreadable], [['bbbbbbbb'], ['aaaaaaaa']])
+  assert.match(Error, /aaaaaaaa cannot be read: invalid data/)
+  const added = await run({ 'load r.3': 'backup/failed' })
+  assert.deepEqual([added.Result, added.forgotten], ['failed', []])
 })
 
 test('a lock is an error, except right after a run that failed', async () => {

@@ -182,7 +182,7 @@ test('an error in JSON is shown as its text', async (t) => {
 test('an empty list with a warning does not mean that there is no backup', async (t) => {
   fakeRestic(t, 'echo "[]"; [ "$5" = --no-lock ] && echo "Ignoring a: access denied" >&2; exit 0')
   assert.deepEqual(await resticOf(repository).snapshots(), [])
-  await assert.rejects(resticOf(repository).snapshots('a'), /access denied/)
+  await assert.rejects(resticOf(repository).snapshots({ id: 'a' }), /access denied/)
 })
 
 test('a restic that keeps trying to open the repository is stopped, and its reason is shown', async (t) => {
@@ -191,3 +191,20 @@ test('a restic that keeps trying to open the repository is stopped, and its reas
   const reason = 'restic cat failed: unable to open config file: the key is unknown'
   await assert.rejects(resticOf(repository).exists(), { fault: { code: 'backup/failed', reason } })
 })
+
+for (const [version, line] of [
+  ['0.14.0', 'could not load snapshot abababab: invalid data returned'],
+  [
+    '0.18.1',
+    `Ignoring "${'ab'.repeat(32)}": failed to load snapshot abababab: invalid data returned`,
+  ],
+]) {
+  test(`a snapshot that ${version} cannot read is reported beside the others`, async (t) => {
+    const list = JSON.stringify([{ id: 'c'.repeat(64), time: '2020-01-01T00:00:00Z', paths: [] }])
+    fakeRestic(t, `echo '${line}' >&2; echo '${list}'`, version)
+    const skipped: string[] = []
+    const onUnreadable = (id: string, reason: string) => void skipped.push(`${id} ${reason}`)
+    assert.equal((await resticOf(repository).snapshots({ onUnreadable })).length, 1)
+    assert.match(skipped.join(), /^abababab .*load snapshot abababab: invalid data returned$/)
+  })
+}

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerInspectInfo } from 'dockerode'
-import { lastLineOfLog, stateOf } from '#node/containers/docker/container-state.ts'
+import { imageVolumesOf, lastLineOfLog, stateOf } from '#node/containers/docker/container-state.ts'
 
 const line = (stream: 'stdout' | 'stderr', text: string) => ({
   at: '',
@@ -35,4 +35,15 @@ test('a container that a pause has marked unhealthy is so only once its checks f
   assert.equal(inspect(2, 0, 1, 1).health, 'unhealthy')
   // The engine sends no event for the last step, so the next listing must cause an inspection.
   assert.notEqual(inspect(1, 0, 1).revision, inspect(2, 0, 1, 1).revision)
+})
+
+test('an anonymous volume that the spec does not mount is one of the image', () => {
+  const Mounts = [
+    { Name: 'named', Destination: '/var/lib', RW: true },
+    { Name: 'a'.repeat(64), Destination: '/var/lib/data', RW: true },
+    { Name: 'b'.repeat(64), Destination: '/scratch', RW: true },
+    { Source: '/srv', Destination: '/srv', RW: true },
+  ]
+  const info = { Mounts, HostConfig: { Mounts: [{ Target: '/scratch/' }] } }
+  assert.deepEqual(imageVolumesOf(info as unknown as ContainerInspectInfo), ['/var/lib/data'])
 })
