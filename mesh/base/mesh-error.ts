@@ -12,6 +12,7 @@ export interface FaultAreas {
     | 'clocks-differ'
     | 'data-path-port'
     | 'member-elsewhere'
+    | 'no-path'
     | 'not-now'
     | 'other-cluster'
     | 'refused'

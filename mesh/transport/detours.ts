@@ -32,6 +32,10 @@ export interface Detours {
    * `movedAtMs` is a wall-clock time, and connections from before it may not work any more.
    */
   onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void
+  /** A new gossip connection to `node` is open. A router may have forgotten the earlier ones. */
+  reportConnection(node: NodeId): void
+  /** Calls `listener` when idle connections to a node may be dead, although they were not closed. */
+  onStale(listener: (node: NodeId) => void): void
 }
 
 /** Starts to connect through a relay. `tls.connect` can take the socket at once. */

@@ -9,6 +9,8 @@ import { encodeJson, isNestedWithin } from './frames.ts'
 export const maxJoinRequestBytes = 64 * 1024
 /** Larger, because the reply comes from an authenticated manager and lists every member. */
 export const maxJoinReplyBytes = 1024 * 1024
+/** The managers that a joining node dials, all at once. */
+export const maxManagersProbed = 9
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
@@ -64,6 +66,8 @@ export const joinRequest = z.object({
   nowMs: z.number().exactOptional(),
   /** Asks to be refused with `dataPathPort` if the cluster uses another port. */
   adoptsDataPathPort: z.boolean().exactOptional(),
+  /** Asks to be refused with `managers` instead of being admitted as outbound only. */
+  probesManagers: z.boolean().exactOptional(),
 })
 
 /**
@@ -107,6 +111,8 @@ export const joinReply = z.discriminatedUnion('kind', [
     isTemporary: z.boolean().exactOptional(),
     /** The cluster's data path port, with which the node should ask again. */
     dataPathPort: z.int().min(1).max(65_535).exactOptional(),
+    /** The node cannot be dialled. It should ask again if it can dial one of these. */
+    managers: z.array(memberAddress).max(maxManagersProbed).readonly().exactOptional(),
   }),
 ])
 

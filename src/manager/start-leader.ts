@@ -1,7 +1,9 @@
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
 import { manageTasks, type LeaderDeps } from './leader/leader-loop.ts'
+import { clearOutboundOnlyMarks } from './leader/outbound-only-marks.ts'
 import { manageTraffic, type TrafficLoopDeps } from './leader/traffic-loop.ts'
 import { startNotifier, type NotifierDeps } from './notify/notifier.ts'
 import type { TrafficController } from './traffic/traffic-controller.ts'
@@ -29,6 +31,7 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   const scope = new DisposableStack()
   const tasks = scope.use(manageTasks(named('leader')))
   const traffic = scope.use(manageTraffic(named('traffic')))
+  scope.use(clearOutboundOnlyMarks({ ...named('leader'), probeTcp: (at) => probeTcpConnect(at) }))
   scope.use(manageCertificates(named('acme')))
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))

@@ -264,6 +264,7 @@ const table = z.object({
       isDead: z.boolean().exactOptional(),
       isLost: z.boolean().exactOptional(),
       isOutboundOnly: z.boolean().exactOptional(),
+      isDraining: z.boolean().exactOptional(),
       replacedTasks: z.array(z.string()).exactOptional(),
     }),
   ),

@@ -11,6 +11,7 @@ import { keyDigest } from '../../identity/pem.ts'
 import { toMemberMeta } from '../../membership/types.ts'
 import { probePort, type PortAddress } from '../../transport/control/reachability.ts'
 import {
+  maxManagersProbed,
   withSeenHost,
   type JoinRefused,
   type JoinReply,
@@ -55,7 +56,7 @@ export async function admitNode(
     if (!(error instanceof MeshError)) throw error
     return { ...refuse(explainTemporaryFailure(error, received, deps)), isTemporary: true }
   })
-  if (reply.kind === 'refused' && reply.dataPathPort === undefined) {
+  if (reply.kind === 'refused' && reply.dataPathPort === undefined && !reply.managers) {
     deps.log.warn({ remote: remoteHost, reason: reply.reason }, 'join refused')
   }
   return reply
@@ -106,6 +107,10 @@ async function admit(
   const obstacle = isOutboundOnly ? explainPortsNeeded(role, request, deps) : null
   if (obstacle !== null) {
     return refuse(`${finding}; open the port, or correct the address; ${obstacle}`)
+  }
+  if (isOutboundOnly && request.probesManagers === true) {
+    const managers = deps.policy.members(deps.catalog()).filter((it) => it.role === 'manager')
+    return { ...refuse(finding), managers: managers.slice(0, maxManagersProbed) }
   }
   const consequence = isOutboundOnly ? outboundOnlyNotice : udpNotice
   const warning = unreachable.length > 0 ? `${finding}; ${consequence}` : null

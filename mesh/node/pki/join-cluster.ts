@@ -1,15 +1,14 @@
 import type { Log } from '../../base/log.ts'
+import { MeshError } from '../../base/mesh-error.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
+import { maxManagersProbed } from '../../wire/join-message.ts'
 import { maxConsensusWaitMs } from '../consensus/consensus-wait.ts'
 import type { JoinParams, MeshNodeDeps, NodeRegistration } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
-
-/** Probing more managers would only slow down a join behind a firewall. */
-const maxManagersProbed = 3
 
 /** The registration as it is sent in a join request. */
 export interface JoinRegistration extends NodeRegistration {
@@ -20,7 +19,8 @@ export interface JoinRegistration extends NodeRegistration {
 /**
  * The joining node's side of a join: generates keys, sends a CSR, and returns the state to save.
  *
- * @throws MeshError `join/…`, as `requestJoin` does.
+ * @throws MeshError `join/…`, as `requestJoin` does, and `join/no-path` if neither this node nor a
+ *   manager can dial the other.
  */
 export async function joinCluster(
   target: JoinParams,
@@ -33,6 +33,7 @@ export async function joinCluster(
     // A slow manager admits the node even if it has stopped waiting.
     replyTimeoutMs: target.timeoutMs + 2 * maxConsensusWaitMs,
     clock: deps.clock,
+    checkManagers,
     request: {
       certificateRequest: createCertificateRequest(keys),
       ...registration,
@@ -52,16 +53,42 @@ export async function joinCluster(
   }
 }
 
+/** A TCP port of a manager. `reason` says why this node cannot dial it, and is null if it can. */
+interface ManagerProbe {
+  readonly name: string
+  readonly address: string
+  readonly reason: string | null
+}
+
+/** Dials the managers, and returns the results for their gossip ports and for their data paths. */
+function probeManagers(members: readonly MemberAddress[]): Promise<ManagerProbe[][]> {
+  const managers = members.filter(({ role }) => role === 'manager').slice(0, maxManagersProbed)
+  const probeAll = (port: 'gossipAddress' | 'dataPathAddress'): Promise<ManagerProbe[]> =>
+    Promise.all(
+      managers.map(async ({ name, [port]: address }) => {
+        return { name, address, reason: await probeTcpConnect(address) }
+      }),
+    )
+  return Promise.all([probeAll('gossipAddress'), probeAll('dataPathAddress')])
+}
+
+/** A node that cannot be dialled gets its catalog and all traffic on connections that it opens. */
+async function checkManagers(managers: readonly MemberAddress[], finding: string): Promise<void> {
+  const closed = (await probeManagers(managers))
+    .filter((probes) => probes.every(({ reason }) => reason !== null))
+    .flat()
+    .map(({ name, address, reason }) => `${name} at ${address}/tcp (${reason})`)
+  if (closed.length === 0) return
+  const reason = `this node cannot dial ${closed.join(', ')}, and ${finding}`
+  throw new MeshError({ code: 'join/no-path', reason })
+}
+
 /** Checks the direction from this node to the managers. The manager has checked the other one. */
 async function warnOfUnreachableManagers(
   members: readonly MemberAddress[],
   log: Log,
 ): Promise<void> {
-  const managers = members.filter(({ role }) => role === 'manager').slice(0, maxManagersProbed)
-  const addresses = managers.flatMap((each) => [each.gossipAddress, each.dataPathAddress])
-  const reasons = await Promise.all(addresses.map((address) => probeTcpConnect(address)))
-  for (const [at, address] of addresses.entries()) {
-    const reason = reasons[at] ?? null
+  for (const { address, reason } of (await probeManagers(members)).flat()) {
     if (reason !== null)
       log.warn({ address, protocol: 'tcp', reason }, 'cannot reach a manager from here')
   }

@@ -37,6 +37,15 @@ export interface JoinOptions {
   /** How long to wait for the reply once connected. The default is `timeoutMs`. */
   readonly replyTimeoutMs?: number
   readonly clock: Clock
+  /**
+   * Is called before a node that cannot be dialled is admitted, and rejects to end the join.
+   *
+   * @param finding - The ports that the manager could not reach.
+   */
+  readonly checkManagers?: (
+    managers: NonNullable<JoinRefused['managers']>,
+    finding: string,
+  ) => Promise<void>
 }
 
 /** A successful join. */
@@ -55,6 +64,7 @@ export interface JoinResult {
  *   `join/data-path-port` or `join/bad-reply`.
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
+  const { checkManagers, ...unchecked } = options
   const { host, port, clock } = options
   const token = parseJoinToken(options.token)
   if ('refused' in token) {
@@ -67,13 +77,24 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   try {
     const nowMs = clock.nowMs()
     const clusterId = checkServer(socket, token, nowMs)
-    const request: JoinRequest = { ...options.request, version: 1, secret: token.secret, nowMs }
+    const request: JoinRequest = {
+      ...options.request,
+      ...(checkManagers && { probesManagers: true }),
+      version: 1,
+      secret: token.secret,
+      nowMs,
+    }
     socket.write(encodeControlMessage(request))
     const timeoutMs = options.replyTimeoutMs ?? options.timeoutMs
     const read = { schema: joinReply, maxBytes: maxJoinReplyBytes, timeoutMs, clock }
     const reply = await readControlMessage(socket, read).catch(
       rethrowAs({ code: 'join/bad-reply' }),
     )
+    if (reply.kind === 'refused' && reply.managers !== undefined && checkManagers !== undefined) {
+      socket.destroy()
+      await checkManagers(reply.managers, reply.reason)
+      return await requestJoin(unchecked)
+    }
     if (reply.kind === 'refused') throw toJoinError(reply)
     checkReply(reply, token, clusterId, options)
     const differenceMs = Math.round(reply.nowMs - clock.nowMs())

@@ -334,6 +334,7 @@ export class Libp2pTransport implements ClusterTransport {
     this.#guard.markAuthenticated(connection)
     // A connected peer dials again only if it has lost its connection, or wants to replace it.
     this.#markOutdated(peer.nodeId, connection.timeline.open - simultaneousMs)
+    this.#deps.detours?.reportConnection(peer.nodeId)
     if (!this.#peers.add(connection, peer)) return
     this.#redialer.onUp(peer.nodeId)
     this.#emitConnection(peer.nodeId, 'up')

@@ -67,7 +67,7 @@ export class ApiDialer implements Disposable {
     this.#endpoints.clear()
   }
 
-  /** Like `renew`, for one node. Call it after the way to that node has changed. */
+  /** Like `renew`, for one node. Call it when its idle connections may be dead. */
   renewNode(node: NodeId): void {
     this.#endpoints.get(node)?.agent.retire()
     this.#endpoints.delete(node)

@@ -26,7 +26,7 @@ export function connectPeers(deps: PeerClientDeps, scope: AsyncDisposableStack) 
   const openPool = (maxSockets?: number): ApiDeps['dialApi'] => {
     const dialer = scope.use(new ApiDialer(node, clock, maxSockets, detours))
     node.onIdentity(() => dialer.renew())
-    detours.onChange((peer, movedAtMs) => movedAtMs !== null && dialer.renewNode(peer))
+    detours.onStale((peer) => dialer.renewNode(peer))
     return (to) => dialer.endpoint(to, controlAddressOf(view(), to))
   }
   // A log stream occupies its connection, so streams get their own pool and never delay a request.

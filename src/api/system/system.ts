@@ -1,5 +1,5 @@
 // The system endpoints, which every node serves without a leader.
-import { isOutboundOnly } from '#model/diagnosis/paths.ts'
+import { explainCutOff, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
@@ -112,13 +112,21 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
       warnings.push(udpWarning(meta.name, meta.gossipAddress))
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }
-  if (nodeById(view.catalog, self)?.mesh.OutboundOnly) warnings.push(outboundOnlyWarning)
+  const own = nodeById(view.catalog, self)
+  if (own?.mesh.OutboundOnly) {
+    const cutOff = explainCutOff(view, own.id)
+    warnings.push(
+      cutOff === null
+        ? outboundOnlyWarning
+        : `WARNING: this node is outbound only and ${cutOff.problem}: ${cutOff.remedy}`,
+    )
+  }
   return warnings.length === 0 ? null : warnings
 }
 
 const outboundOnlyWarning =
-  'WARNING: this node is outbound only, because the manager could not dial it when it joined. It works, ' +
-  'but cannot be promoted. If it is not behind NAT, check --advertise-addr and the firewall'
+  'WARNING: this node is outbound only, because the manager could not dial it when it joined. It is reached ' +
+  'through connections that it opens, and cannot be promoted. If it is not behind NAT, check --advertise-addr and the firewall'
 
 const udpWarning = (name: string, address: string): string =>
   `WARNING: UDP is blocked between this node and ${name} (${address}): ` +

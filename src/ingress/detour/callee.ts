@@ -12,8 +12,11 @@ import { unreportedCounters } from './detour-relay.ts'
 
 /** For one caller through one relay. A daemon's pools hold about 300 connections to a control port. */
 export const maxDaemonCalls = { control: 384, gossip: 8 }
-/** For all callers through one relay. The control port takes 1,024 connections. */
-const maxDaemonCallsPerRelay = 768
+/**
+ * For all other callers through one relay. Its own call-backs count apart, so that they cannot be crowded
+ * out. With those, one relay stays below the 1,024 connections that the control port takes.
+ */
+const maxDaemonCallsPerRelay = 576
 /** 127.128.0.0/9, which is on the loopback interface, and which no operator is likely to use. */
 const sourcePrefix = 0x7f80_0000
 const sourceMask = 0x7f_fffe
@@ -72,7 +75,8 @@ export class Callee {
     const ofRelay = [...this.#open].filter(({ call }) => call.relay === relay)
     const ofCaller = ofRelay.filter(({ call }) => call.node === node && call.port === port)
     const maxOfCaller = port === 'gossip' ? maxDaemonCalls.gossip : maxDaemonCalls.control
-    return ofRelay.length < maxDaemonCallsPerRelay && ofCaller.length < maxOfCaller
+    const relayed = node === relay ? [] : ofRelay.filter(({ call }) => call.node !== relay)
+    return relayed.length < maxDaemonCallsPerRelay && ofCaller.length < maxOfCaller
   }
 
   /** @param held - The connection to the relay, which is reset if this dial fails. */

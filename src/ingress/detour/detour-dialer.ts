@@ -36,6 +36,7 @@ export interface DetourDialerDeps extends DetourContext {
   readonly channels: Pick<SecureChannels, 'connect'>
   /** Null before the first route table. */
   self(): NodeId | null
+  isDraining(peer: NodeId): boolean
   onRelayClosing(relay: NodeId): void
 }
 
@@ -65,6 +66,11 @@ export class DetourDialer {
       (one) => one.node !== callee && one.isResponsive(),
     )
     return [...new Set(usable.map(({ node }) => node))]
+  }
+
+  /** Whether `way` passes through another node that is drained, and so may be stopped soon. */
+  isDraining(way: Way): boolean {
+    return way !== 'direct' && this.#deps.isDraining(way)
   }
 
   /** Returns the data path address of a relay, or undefined if there is no direct tunnel to it. */

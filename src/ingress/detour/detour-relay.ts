@@ -4,11 +4,12 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
 import type { ByteStream } from '#platform/io/byte-stream.ts'
-import { DownstreamSocket, type SocketCounters } from '#platform/io/socket-stream.ts'
+import type { SocketCounters } from '#platform/io/socket-stream.ts'
 import { decodePreface } from '#wire/detour-preface.ts'
 import type { DetourContext } from './detour-requests.ts'
 import type { DetourEnd, DetourParties, FromBroker } from './broker-message.ts'
 import { decodeSignal, encodeSignal, type DetourRequest, type SignalSink } from './signal.ts'
+import { WatchedSocket } from './watched-socket.ts'
 
 /** Receives the events of an inbound tunnel. */
 interface RelayedTunnel {
@@ -108,6 +109,7 @@ export class DetourRelay {
   join({ id, ends, ...parties }: Extract<FromBroker, { kind: 'join' }>): void {
     const streams = { left: this.#attach(ends[0]), right: this.#attach(ends[1]) }
     const onFinished = (): void => {
+      for (const socket of Object.values(streams)) socket.unwatch()
       this.#joined.delete(copy)
       this.#context.send({ kind: 'closed', id })
     }
@@ -116,6 +118,9 @@ export class DetourRelay {
       parties.port === 'control'
         ? new BidirectionalCopy(streams, { onFinished })
         : new ClosingCopy(streams, onFinished, this.#context.clock)
+    // The other ports have PINGs, by which their ends notice a dead peer.
+    for (const socket of parties.port === 'control' ? Object.values(streams) : [])
+      socket.watch(this.#context.clock, () => copy.reset('timed-out'))
     this.#joined.set(copy, parties)
     copy.start()
   }
@@ -132,10 +137,10 @@ export class DetourRelay {
     for (const { tunnel } of this.#clients) tunnel.sendSignal(encodeSignal({ kind: 'closing' }))
   }
 
-  #attach({ fd, rest }: DetourEnd): DownstreamSocket {
+  #attach({ fd, rest }: DetourEnd): WatchedSocket {
     const { loop } = this.#context
-    let socket: DownstreamSocket | undefined
-    const conn = loop.attach(fd, (id) => (socket = new DownstreamSocket(loop, id, this.#traffic)))
+    let socket: WatchedSocket | undefined
+    const conn = loop.attach(fd, (id) => (socket = new WatchedSocket(loop, id, this.#traffic)))
     assert(socket !== undefined, 'the loop creates the handler at once')
     loop.limitUnsent(conn, maxRelayedUnsentBytes)
     if (rest.length > 0) socket.unshift(rest)

@@ -9,7 +9,7 @@ import type { Way } from './signal.ts'
 export interface PeerWaysDeps {
   readonly clock: Clock
   readonly random: Random
-  readonly detours: Pick<DetourDialer, 'callBack' | 'relaysTo'>
+  readonly detours: Pick<DetourDialer, 'callBack' | 'relaysTo' | 'isDraining'>
 }
 
 type WayHints = Pick<Peer, 'isDead' | 'isOutboundOnly'>
@@ -31,6 +31,7 @@ export class PeerWays {
   #nextRelay = 0
   #probes = 0
   #probeAtMs = 0
+  #wasDraining = false
 
   constructor(node: NodeId, deps: PeerWaysDeps) {
     this.#node = node
@@ -53,20 +54,34 @@ export class PeerWays {
     this.#current = way
     if (isChanged) {
       this.#probes = 0
+      this.#wasDraining = false
       this.#probeAtMs = this.#deps.clock.monotonicMs() + initialProbeMs
     }
     return isChanged
   }
 
-  /** Returns the relays to ask, in order: the current one, this node, and some others. */
+  /** Returns the relays to ask, in order: the current one, this node, and some others. Drained ones come last. */
   relays(): NodeId[] {
     const { detours } = this.#deps
-    const all = detours.relaysTo(this.#node)
-    const start = this.#nextRelay % Math.max(1, all.length)
-    this.#nextRelay = start + relaysPerAttempt
-    const others = [...all.slice(start), ...all.slice(0, start)].slice(0, relaysPerAttempt)
-    const ways = new Set<Way>([this.current, detours.callBack ?? 'direct', ...others])
-    return [...ways].filter((way): way is NodeId => way !== 'direct')
+    const ways = new Set<Way>([this.current, detours.callBack ?? 'direct', ...this.#nextRelays()])
+    return this.#drainedLast([...ways]).filter((way): way is NodeId => way !== 'direct')
+  }
+
+  /** Returns some of the third nodes that are not drained, and some that are. */
+  #nextRelays(): NodeId[] {
+    const { detours } = this.#deps
+    const groups = Map.groupBy(detours.relaysTo(this.#node), (relay) => detours.isDraining(relay))
+    const next = this.#nextRelay
+    this.#nextRelay += relaysPerAttempt
+    return [...groups.values()].flatMap((all) => {
+      const start = next % all.length
+      return [...all.slice(start), ...all.slice(0, start)].slice(0, relaysPerAttempt)
+    })
+  }
+
+  #drainedLast(ways: readonly Way[]): Way[] {
+    const rank = (way: Way): number => Number(this.#deps.detours.isDraining(way))
+    return ways.toSorted((left, right) => rank(left) - rank(right))
   }
 
   /**
@@ -80,17 +95,21 @@ export class PeerWays {
     const skipsDirect = isOutboundOnly === true && this.#current !== 'direct' && !triesAll
     if (skipsDirect) return this.relays()
     if (skipsDetours) return ['direct']
-    return [...new Set<Way>([this.current, 'direct', ...this.relays()])]
+    return this.#drainedLast([...new Set<Way>([this.current, 'direct', ...this.relays()])])
   }
 
-  /** Returns the ways that are shorter than `way`, if it is time to try them again. */
+  /** Returns the ways that are better than `way`, if it is time to try them again, or its relay was just drained. */
   forProbe(way: Way, { isOutboundOnly }: WayHints): Way[] {
     if (way === 'direct') return []
     const { clock, random, detours } = this.#deps
     const nowMs = clock.monotonicMs()
-    if (nowMs < this.#probeAtMs) return []
+    const isDraining = detours.isDraining(this.current)
+    if (isDraining && !this.#wasDraining) this.#probes = 0
+    else if (nowMs < this.#probeAtMs) return []
+    this.#wasDraining = isDraining
     const maxMs = isOutboundOnly === true ? maxOutboundOnlyProbeMs : maxProbeMs
     this.#probeAtMs = nowMs + jitterMs(backoffMs(++this.#probes, initialProbeMs, maxMs), random)
+    if (isDraining) return ['direct', ...this.relays().filter((it) => !detours.isDraining(it))]
     const { callBack } = detours
     return callBack === null || way === callBack ? ['direct'] : ['direct', callBack]
   }

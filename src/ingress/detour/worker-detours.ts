@@ -14,7 +14,7 @@ export interface WorkerDetoursDeps {
   readonly loop: Loop
   readonly clock: Clock
   readonly channels: Pick<SecureChannels, 'connect' | 'dialBack'>
-  readonly routes: Pick<RouteIndex, 'table' | 'isPeer'>
+  readonly routes: Pick<RouteIndex, 'table' | 'isPeer' | 'peer'>
   readonly send: (message: ToBroker) => void
   /** Returns the relays to ask for a detour to `node`, the most promising one first. */
   readonly relaysTo: (node: NodeId) => readonly NodeId[]
@@ -33,7 +33,11 @@ export class WorkerDetours {
     this.#deps = deps
     this.#requests = new DetourRequests(deps.loop, deps.clock)
     const context = { ...deps, requests: this.#requests }
-    this.dialer = new DetourDialer({ ...context, self: () => deps.routes.table?.self ?? null })
+    this.dialer = new DetourDialer({
+      ...context,
+      self: () => deps.routes.table?.self ?? null,
+      isDraining: (node) => deps.routes.peer(node)?.isDraining === true,
+    })
     this.relay = new DetourRelay(context)
     this.#callee = new Callee(deps.loop, deps.channels)
   }

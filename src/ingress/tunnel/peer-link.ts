@@ -32,7 +32,7 @@ export interface PeerLinkDeps {
   readonly random: Random
   readonly detours: Pick<
     DetourDialer,
-    'connect' | 'callBack' | 'relaysTo' | 'addRelay' | 'removeRelay' | 'onSignal'
+    'connect' | 'callBack' | 'relaysTo' | 'isDraining' | 'addRelay' | 'removeRelay' | 'onSignal'
   >
   readonly peers: PeerStatsMap
   readonly windows: WindowPool

@@ -1,6 +1,7 @@
 // Finds nodes that are alive but cannot run tasks or receive traffic, from what the nodes report.
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { explainCutOff, findUnreachableManagers, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { nodeById } from '#model/node.ts'
 import {
   isPresent,
@@ -33,7 +34,7 @@ export function findNodeFaults(view: ClusterView): NodeFaults {
     if (!record.engineReady) faults.set(node, engineFaultOf(record))
     else if (!record.ingressReady)
       faults.set(node, 'its ingress process is not running; see its log')
-    else if (unreachable.has(node)) faults.set(node, describeUnreachable(observed, node, []))
+    else if (unreachable.has(node)) faults.set(node, describeUnreachable(view, node, []))
   }
   return faults
 }
@@ -44,14 +45,21 @@ export function findNodeFaults(view: ClusterView): NodeFaults {
  */
 export function dataPathWarning(view: ClusterView, node: NodeId): string | null {
   const { observed } = view
-  const reporters = [...reportsOf(observed)].filter(([, peers]) => peers.has(node))
+  if (explainCutOff(view, node) !== null) return describeUnreachable(view, node, [])
+  const reporters = [...reportsOf(observed)].filter(
+    ([id, peers]) => peers.has(node) && isEvidence(view, id, node),
+  )
   if (reporters.length === 0) return null
   const atFault = findUnreachable(view)
   const names = reporters
     .filter(([id]) => !atFault.has(id))
     .map(([id]) => observed.members.get(id)?.meta.name ?? id)
-  return names.length === 0 ? null : describeUnreachable(observed, node, names.sort())
+  return names.length === 0 ? null : describeUnreachable(view, node, names.sort())
 }
+
+/** A node that reaches no manager has no relay, so its failure says nothing about an outbound-only peer. */
+const isEvidence = (view: ClusterView, reporter: NodeId, node: NodeId): boolean =>
+  !isOutboundOnly(view, node) || findUnreachableManagers(view, reporter).length === 0
 
 /** For each node whose report is current, the peers that its ingress cannot reach. */
 function reportsOf(observed: Observed): Map<NodeId, ReadonlySet<string>> {
@@ -72,7 +80,8 @@ function reportsOf(observed: Observed): Map<NodeId, ReadonlySet<string>> {
  * node cannot get healthy ones evicted, and neither side of an even split is blamed. The report
  * of one worker alone is never enough, not even in a cluster of two.
  */
-function findUnreachable({ catalog, observed }: ClusterView): Set<NodeId> {
+function findUnreachable(view: ClusterView): Set<NodeId> {
+  const { catalog, observed } = view
   const reports = [...reportsOf(observed)]
   const voters = reports.filter(([node, peersOfNode]) =>
     reports.some(
@@ -84,7 +93,7 @@ function findUnreachable({ catalog, observed }: ClusterView): Set<NodeId> {
   const unreachable = [...observed.nodes.keys()].filter((node) => {
     if (!reported.has(node)) return false
     const others = voters.filter(([voter]) => voter !== node)
-    const reporters = others.filter(([, peers]) => peers.has(node))
+    const reporters = others.filter(([id, peers]) => peers.has(node) && isEvidence(view, id, node))
     const votes = reporters.length
     const isCredible =
       votes > 1 || reporters.some(([id]) => nodeById(catalog, id)?.role === 'manager')
@@ -96,11 +105,17 @@ function findUnreachable({ catalog, observed }: ClusterView): Set<NodeId> {
 /**
  * With an empty `from`, the text is stable while the reporters change, so it can be stored in Raft.
  */
-function describeUnreachable(observed: Observed, node: NodeId, from: readonly string[]): string {
+function describeUnreachable(view: ClusterView, node: NodeId, from: readonly string[]): string {
+  const { observed } = view
+  const cutOff = explainCutOff(view, node)
+  if (cutOff !== null) return `it ${cutOff.problem}: ${cutOff.remedy}`
   const address = observed.members.get(node)?.meta.dataPathAddress ?? ''
   const more = from.length > maxNames ? ` and ${from.length - maxNames} more` : ''
   const others = from.length === 0 ? 'the other nodes' : from.slice(0, maxNames).join(', ') + more
-  const hint = bindError(observed.nodes.get(node), address) ?? 'check firewall and --advertise-addr'
+  const conflict = bindError(observed.nodes.get(node), address)
+  if (conflict === undefined && isOutboundOnly(view, node))
+    return `${others} cannot reach it by a detour: run meshctl doctor`
+  const hint = conflict ?? 'check firewall and --advertise-addr'
   return `${others} cannot reach its data path ${address}/tcp: ${hint}`
 }
 

@@ -105,6 +105,11 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: `its data directory holds the identity of node ${field('node')}, and the token is not for that node's cluster`,
     remedy: 'start without --join to stay in that cluster, or join with an empty --data-dir',
   }),
+  'join/no-path': () => ({
+    error: 'neither this node nor a manager can dial the other, so it could carry no traffic',
+    remedy:
+      'open these TCP ports of the manager, or restart the manager with an --advertise-addr that this machine can reach; then join again',
+  }),
   'join/not-now': () => ({
     error: 'the cluster cannot admit a node right now',
     remedy:

@@ -1,7 +1,7 @@
 // The path that traffic takes between two nodes, from what the dialling node reports about itself.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { listOf } from './report.ts'
-import { nodeById, nodesOf } from '../node.ts'
+import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 
 /** `call-back`: the peer dials instead. `relayed`: both dial the node `relay`, which is a name. */
@@ -27,6 +27,36 @@ export function pathOf(
   if (relay === undefined) return { kind: 'direct' }
   if (relay === from) return { kind: 'call-back' }
   return { kind: 'relayed', relay: nodeById(catalog, relay)?.name ?? 'a removed node' }
+}
+
+/** Returns the live managers if a worker reports that it reaches the data path of none, or else nothing. */
+export function findUnreachableManagers(view: ClusterView, id: NodeId): NodeView[] {
+  if ((view.observed.nodes.get(id)?.unreachablePeers ?? []).length === 0) return []
+  const managers = nodesOf(view.catalog).filter(
+    (node) => node.role === 'manager' && isPresent(presenceOf(view.observed, node.id)),
+  )
+  return managers.every((manager) => pathOf(view, id, manager.id)?.kind === 'none') ? managers : []
+}
+
+/**
+ * Explains an outbound-only node that reaches no manager's data path, and so has no relay. Returns null
+ * for any other node. `problem` lacks its subject, which is that node.
+ */
+export function explainCutOff(
+  view: ClusterView,
+  id: NodeId,
+): { readonly problem: string; readonly remedy: string } | null {
+  const managers = isOutboundOnly(view, id) ? findUnreachableManagers(view, id) : []
+  if (managers.length === 0) return null
+  const ports = listOf(managers.map(({ name, mesh }) => `${name} at ${mesh.DataPathAddress}/tcp`))
+  const names = listOf(managers.map(({ name }) => name))
+  const isStopped = managers.every((it) => view.observed.nodes.get(it.id)?.ingressReady === false)
+  return {
+    problem: `cannot dial ${ports}`,
+    remedy: isStopped
+      ? `read in the log of ${names} why the ingress is not running there`
+      : `open that port, or correct the --advertise-addr of ${names}`,
+  }
 }
 
 /** Whether a path works, but is not direct. */

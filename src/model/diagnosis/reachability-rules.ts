@@ -1,8 +1,16 @@
 // Nodes that do not respond, and cluster ports that are blocked.
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { nodeId } from '#mesh/base/ids.ts'
-import { describePathsTo, formatPath, isDetour, isOutboundOnly, pathOf, pathsTo } from './paths.ts'
-import { nodeById } from '../node.ts'
+import {
+  describePathsTo,
+  explainCutOff,
+  findUnreachableManagers,
+  formatPath,
+  isDetour,
+  isOutboundOnly,
+  pathOf,
+} from './paths.ts'
+import { nodeById, nodesOf } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 import type { DoctorCheck, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
@@ -95,7 +103,10 @@ export function judgeReachability(examination: Examination): Reachability {
     const received = byTarget.get(node.id) ?? []
     const outage = node.result.kind === 'observed' ? null : explainOutage(node, received, view)
     if (outage !== null) down.add(node.id)
-    const isExplained = isLossy(examination.self, node.id)
+    const isExplained =
+      isLossy(examination.self, node.id) ||
+      isCutOff(view, node.id) ||
+      (isCutOff(view, examination.self) && isOutboundOnly(view, node.id))
     const problem = outage ?? (isExplained ? null : explainUnchecked(node, received, examination))
     if (problem !== null) problems.push({ node: node.name, ...problem })
   }
@@ -136,6 +147,7 @@ export function judgeReachability(examination: Examination): Reachability {
     )
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
+      if (kind === 'data-path' && isCutOff(view, id)) continue
       if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
       if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
       failed.push({
@@ -162,7 +174,8 @@ export function judgeReachability(examination: Examination): Reachability {
         failed.filter(({ detour }) => detour === null),
         examination,
       ),
-      ...examination.nodes.flatMap((node) => describeCutOff(node, view)),
+      ...describeCutOff(examination),
+      ...examination.nodes.flatMap((node) => describeMissingDetours(node, view)),
       ...blockedPorts(
         failed.filter(({ detour }) => detour !== null),
         examination,
@@ -302,17 +315,44 @@ function explainUnchecked(
   }
 }
 
+const isCutOff = (view: ClusterView, id: string): boolean =>
+  explainCutOff(view, nodeId(id)) !== null
+
+/** Reports the outbound-only nodes that reach no manager. They all miss the same ports, so it is one finding. */
+function describeCutOff({ nodes, view }: Examination): Finding[] {
+  const cutOff = nodes.filter(({ id }) => isCutOff(view, id))
+  const [first] = cutOff
+  const explanation = first && explainCutOff(view, nodeId(first.id))
+  if (!explanation) return []
+  const names = cutOff.map(({ name }) => name)
+  const managers = findUnreachableManagers(view, nodeId(first.id))
+  return [
+    {
+      Severity: 'error',
+      Nodes: [...managers.map(({ name }) => name), ...names],
+      Problem: `${listOf(names)} ${explanation.problem}; an outbound-only node needs that for logs, exec, ${uses['data-path']}`,
+      Remedy: explanation.remedy,
+    },
+  ]
+}
+
 /** Reports the nodes that have no path to an outbound-only one. Its ports are not probed. */
-function describeCutOff({ id, name }: ExaminedNode, view: ClusterView): Finding[] {
-  const paths = isOutboundOnly(view, id) ? pathsTo(view, nodeId(id)) : []
-  const from = paths.flatMap((each) => (each.path.kind === 'none' ? each.from : []))
+function describeMissingDetours({ id, name }: ExaminedNode, view: ClusterView): Finding[] {
+  if (!isOutboundOnly(view, id) || isCutOff(view, id)) return []
+  const nodes = nodesOf(view.catalog)
+  const from = nodes
+    .filter((it) => pathOf(view, it.id, nodeId(id))?.kind === 'none' && !isCutOff(view, it.id))
+    .map((it) => it.name)
   if (from.length === 0) return []
+  const managers = nodes.filter(({ role }) => role === 'manager')
+  const workers = [name, ...from].filter((each) => !managers.some((it) => it.name === each))
+  const ports = managers.map((it) => `${it.name} at ${it.mesh.DataPathAddress}/tcp`)
   return [
     {
       Severity: 'error',
       Nodes: [name, ...from],
       Problem: `${name} is outbound only, and there is no detour to it from ${listOf(from)}; needed for ${uses['data-path']}`,
-      Remedy: `let ${listOf([name, ...from])} connect to the data path port of the managers, and check that all run the same version`,
+      Remedy: `let ${listOf(workers)} dial ${listOf(ports) || 'the managers'}, and check that all run the same version`,
     },
   ]
 }

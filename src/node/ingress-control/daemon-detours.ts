@@ -49,6 +49,7 @@ export class DaemonDetours implements Detours {
   readonly #ways = new Map<NodeId, PeerWay>()
   readonly #requests = new Map<number, (grant: GrantMessage['grant']) => void>()
   readonly #listeners: Parameters<Detours['onChange']>[0][] = []
+  readonly #staleListeners: ((node: NodeId) => void)[] = []
   #ingress: DetourIngress | null = null
   #lastId = 0
 
@@ -88,11 +89,14 @@ export class DaemonDetours implements Detours {
     if (!isReachable) return
     known.relay = relay
     if (!wasReachable) this.#emit(node, null)
+    // A peer with a new public address returns on the same way.
+    if (!wasReachable && relay !== undefined) this.#emitStale(node)
     if (relay === known.announced) return
     const movedAtMs = this.#clock.nowMs()
     known.cancelAnnouncement = this.#clock.after(settleMs, () => {
       known.announced = relay
       this.#emit(node, movedAtMs)
+      this.#emitStale(node)
     })
   }
 
@@ -145,6 +149,18 @@ export class DaemonDetours implements Detours {
 
   onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void {
     this.#listeners.push(listener)
+  }
+
+  reportConnection(node: NodeId): void {
+    this.#emitStale(node)
+  }
+
+  onStale(listener: (node: NodeId) => void): void {
+    this.#staleListeners.push(listener)
+  }
+
+  #emitStale(node: NodeId): void {
+    for (const listener of this.#staleListeners) listener(node)
   }
 
   #emit(node: NodeId, movedAtMs: number | null): void {

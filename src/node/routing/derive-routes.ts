@@ -361,6 +361,7 @@ function derivePeers(input: RouteInput): Peer[] {
         address,
         ...(isDead && { isDead }),
         ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
+        ...(node.availability === 'drain' && { isDraining: true }),
         ...(health === 'lost' && { isLost: true }),
         ...(replacedTasks.length > 0 && { replacedTasks }),
       }

@@ -94,6 +94,8 @@ export function isMarkPrivileged(kernel: string = release()): boolean {
 export interface CongestionState {
   readonly windowBytes: number
   readonly rttMs: number
+  /** Segments that were sent and are not acknowledged (`tcpi_unacked`). A closed window has none. */
+  readonly unackedSegments: number
 }
 
 /** A descriptor, or the errno name of the failure. */
@@ -294,7 +296,8 @@ export class Sockets {
     const mss = (this.#info[tcpInfo.mss] ?? 0n) & low32Bits
     const segments = (this.#info[tcpInfo.cwnd] ?? 0n) & low32Bits
     const rttUs = (this.#info[tcpInfo.rtt] ?? 0n) >> 32n
-    return { windowBytes: Number(mss * segments), rttMs: Number(rttUs) / 1000 }
+    const unackedSegments = Number((this.#info[tcpInfo.unacked] ?? 0n) & low32Bits)
+    return { windowBytes: Number(mss * segments), rttMs: Number(rttUs) / 1000, unackedSegments }
   }
 
   /**

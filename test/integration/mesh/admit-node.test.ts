@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import { test } from 'node:test'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import { createCertificateRequest } from '#mesh/identity/certificate-request.ts'
 import { caDigest, formatJoinToken } from '#mesh/identity/join-token.ts'
 import { generateNodeKeys } from '#mesh/identity/keys.ts'
+import { joinCluster } from '#mesh/node/pki/join-cluster.ts'
 import { startReachabilityResponder } from '#mesh/transport/control/reachability.ts'
 import { requestJoin, type JoinOptions } from '#mesh/transport/control/join-client.ts'
 import { explainFault } from '#meshd/lifecycle/explain-fault.ts'
@@ -11,6 +14,7 @@ import type { Node } from '#model/docker.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { nodeView } from '#model/node.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import { silentLog } from '#mesh/base/log.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
@@ -31,12 +35,16 @@ async function requestOf(host: string): Promise<Request> {
   }
 }
 
-async function joinClient(cluster: RealNodes, role: 'manager' | 'worker' = 'worker') {
+function targetOf(cluster: RealNodes, role: 'manager' | 'worker') {
   const ca = meshPolicy.clusterCa(cluster.get(1).view)
   assert.ok(ca !== null)
   const digest = caDigest(ca.caCertificatePem)
   const token = formatJoinToken({ caDigest: digest, secret: ca.joinSecrets[role] })
-  const to = { token, host: cluster.hostOf(1), port: 2377, timeoutMs: 10_000 }
+  return { token, host: cluster.hostOf(1), port: 2377, timeoutMs: 10_000 }
+}
+
+async function joinClient(cluster: RealNodes, role: 'manager' | 'worker' = 'worker') {
+  const to = targetOf(cluster, role)
   return (request: unknown, clock = systemClock) =>
     requestJoin({ ...to, clock, request: request as Request })
 }
@@ -112,6 +120,22 @@ test('admits a worker with closed ports as outbound only, and blocked UDP with a
   const manager = (await joinAsManager(await requestOf(cluster.hostOf(3)))).accepted
   assert.match(manager.warning ?? '', /cannot reach [^,]*:7946\/udp [^,]*; the node has joined/)
   assert.equal(markOf(manager.nodeId), undefined)
+})
+
+test('a worker that cannot be dialled joins only if it can dial the data path of a manager', async () => {
+  await using cluster = new RealNodes('127.0.53')
+  await cluster.bootstrap()
+  const request = await requestOf(cluster.hostOf(2))
+  const join = () =>
+    joinCluster(targetOf(cluster, 'worker'), request, { clock: systemClock, log: silentLog })
+  await assert.rejects(join(), (error) => {
+    assert.match(explainFault(error), /cannot dial n1 at 127.0.53.1:4789\/tcp .*--advertise-addr/s)
+    return true
+  })
+  assert.equal(cluster.get(1).view.list('node').length, 1)
+  await using dataPath = createServer((socket) => socket.destroy()).listen(4789, cluster.hostOf(1))
+  await once(dataPath, 'listening')
+  assert.equal((await join()).identity.role, 'worker')
 })
 
 test('without a quorum, the refusal names the unreachable managers and allows a retry', async () => {

@@ -174,6 +174,24 @@ test('detours leave a relay that stops, and it waits for their connections', asy
   await eventually(() => assert.equal(hasFinished(), true))
 })
 
+test('detours leave a drained relay for another one, and use it if there is no other', async () => {
+  const a = await open()
+  const b = await open()
+  const first = await open()
+  const second = await open()
+  const routeOver = (...relays: Peer[]): void => {
+    const ends = [a.peer, b.peer]
+    route(a, b, [[closed(b), ...relays], [closed(a), ...relays], ends, ends])
+  }
+  routeOver({ ...first.peer, isDraining: true })
+  await waitForWay(a, b, first.id)
+  const client = tasks.client(a.address, port)
+  await exchange(client, 'before')
+  routeOver({ ...first.peer, isDraining: true }, second.peer)
+  await waitForWay(a, b, second.id)
+  await exchange(client, 'after')
+})
+
 test('a relay ends the detours of a node that has left the cluster', async () => {
   const [a, b, relay] = await openTriangle()
   const client = tasks.client(a.address, port)

@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import type { CongestionState } from '#platform/io/loop.ts'
 import { WriteBudget } from '#ingress/tls/write-budget.ts'
 
-function budgetOn(...states: readonly (CongestionState | null)[]) {
-  const remaining = [...states]
+function budgetOn(...states: readonly Omit<CongestionState, 'unackedSegments'>[]) {
+  const remaining = states.map((state) => ({ ...state, unackedSegments: 0 }))
   const limits: number[] = []
   const budget = new WriteBudget({
     congestionState: () => remaining.shift() ?? null,
@@ -35,6 +35,6 @@ test('measures again only after a full budget was written', () => {
 })
 
 test('sets no limit without the figures of the kernel', () => {
-  const { budget, limits } = budgetOn(null)
+  const { budget, limits } = budgetOn()
   assert.deepEqual([budget.bytes, limits], [512 * 1024, []])
 })

@@ -76,6 +76,7 @@ class FakeChannels {
   isResponsive = true
 
   relaysTo = (): never[] => []
+  isDraining = (): boolean => false
 
   addRelay(): void {}
 

@@ -188,6 +188,34 @@ for (const [name, nodes, links, expected] of partitions) {
   })
 }
 
+/** A manager, and three outbound-only workers. */
+function createHomes(): FakeCluster {
+  const cluster = createCluster(4)
+  for (const name of ['n2', 'n3', 'n4'])
+    cluster.patchNode(name, (node) => ({ ...node, Mesh: { ...node.Mesh, OutboundOnly: true } }))
+  return cluster
+}
+
+test('a fault of the only relay does not make a worker in another home Down', () => {
+  const cluster = createHomes()
+  report(cluster, 'n1', { ingressReady: false })
+  block(cluster, { n2: ['n1', 'n4'], n3: ['n1', 'n4'], n4: ['n1', 'n2', 'n3'] })
+  run(cluster, 30_000)
+  assert.deepEqual(down(cluster), ['n1'])
+  assert.match(dataPathWarning(cluster.view, idOf('n4')) ?? '', /log of n1 why the ingress/)
+})
+
+test("an outbound-only worker that alone reaches no manager is Down, with the manager's address", () => {
+  const cluster = createHomes()
+  block(cluster, { n1: ['n4'], n2: ['n4'], n3: ['n4'], n4: ['n1', 'n2', 'n3'] })
+  const reason = /^it cannot dial n1 at [\d.]+:4789\/tcp: open that port/
+  assert.match(dataPathWarning(cluster.view, idOf('n4')) ?? '', reason)
+  assert.equal(dataPathWarning(cluster.view, idOf('n2')), null)
+  run(cluster, 30_000)
+  assert.deepEqual(down(cluster), ['n4'])
+  assert.match(nodeById(cluster.catalog, idOf('n4'))?.message ?? '', reason)
+})
+
 test('a broken link that is blamed on no node is still shown', () => {
   const cluster = createCluster(3)
   block(cluster, { n1: ['n2'] })

@@ -18,7 +18,7 @@ const names = ['n1', 'n2', 'n3']
 function createCluster(outboundOnly: readonly string[], ...paths: string[]): FakeCluster {
   const cluster = new FakeCluster()
   for (const name of names) {
-    const id = cluster.addNode(name)
+    const id = cluster.addNode(name, name === 'n1' ? { role: 'manager' } : {})
     const own = paths.map((path) => path.split(' ').map(idOf)).filter(([from]) => from === id)
     cluster.nodeRecords.set(id, {
       ...(cluster.nodeRecords.get(id) as NodeRecord),
@@ -121,4 +121,12 @@ test('a node that gossips is not called off, although none of its ports answers'
   assert.equal(report().down.size, 0)
   cluster.setMember('n2', 'dead')
   assert.match(report().text, /the machine is off/)
+})
+
+test('an outbound-only node that reaches no manager is one finding, which names the address', () => {
+  const cluster = createCluster(['n2', 'n3'], 'n1 n2 n1', 'n1 n3', 'n2 n3', 'n3 n1', 'n3 n2')
+  for (const report of [examine(cluster, [], ['n3']), examine(cluster, [])]) {
+    assert.match(report.text, /^error: n3 cannot dial n1 at [\d.]+:4789\/tcp; .*$/)
+    assert.match(report.pathFindings[0]?.Remedy ?? '', /--advertise-addr of n1$/)
+  }
 })

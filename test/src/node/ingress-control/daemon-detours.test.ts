@@ -88,3 +88,18 @@ test('one blocked port takes a detour until a probe finds it open', async () => 
     assert.equal(detours.isNeeded(target), false)
   })
 })
+
+test('idle connections are stale after a detour returns, and after a new gossip connection', async () => {
+  detours.setWay(peer, true, self)
+  detours.setWay(relay, true, undefined)
+  await clock.run(5000)
+  const stale: NodeId[] = []
+  detours.onStale((node) => stale.push(node))
+  for (const isReachable of [false, true]) {
+    detours.setWay(peer, isReachable, self)
+    detours.setWay(relay, isReachable, undefined)
+  }
+  assert.deepEqual(stale, [peer], 'a late PONG on a direct way changes nothing')
+  detours.reportConnection(relay)
+  assert.deepEqual(stale, [peer, relay])
+})
