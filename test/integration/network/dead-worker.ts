@@ -6,7 +6,7 @@ import { execSync } from 'node:child_process'
 import { WorkerThreads } from '#ingress/process/worker-threads.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import { tapDevice } from '#model/network.ts'
-import { eventually } from '#test/support/eventually.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
 import { networkOf, testNodes } from '#test/support/overlay/frames.ts'
 
 const network = networkOf('dead', '10.62.0', {})
@@ -24,9 +24,13 @@ const waitForQueues = (count: number): Promise<void> =>
 execSync(`ip tuntap add ${device} mode tap multi_queue vnet_hdr && ip link set ${device} up`)
 const options = { listenAddress: '127.0.0.1', dataPathPort: 4789, isShared: false, maxFlows: 1 }
 const threads = new WorkerThreads(1, process.argv[2] as Engine, options)
-const worker = threads.spawn({ onMessage: () => {}, onExit: () => {} })
+let reports = 0
+const worker = threads.spawn({ onMessage: () => void reports++, onExit: () => {} })
 worker.post({ kind: 'networks', table: { version: 1, self: testNodes.self, networks: [network] } })
 await waitForQueues(1)
+// The kernel shows the queue before the event loop owns it. A later report shows that this turn has ended.
+reports = 0
+await waitFor('the worker reports again', () => reports > 2)
 worker.terminate()
 await waitForQueues(0)
 execSync(`ip link del ${device}`)

@@ -89,12 +89,13 @@ test('a shrunken backup is an error and is not verified, until a person accepts 
   assert.equal(cluster.report('data').Status, 'ok')
 })
 
+const expired = ({ Backups: [added = assert.fail(), ...earlier] }: BackupRepository) =>
+  expiredBackups(added, earlier, { last: 1 }).map(({ ID }) => ID)
+
 test('the last large backup is spared until a person accepts, also after the size has recovered', () => {
   const { cluster, backUp } = afterLargeBackup()
   backUp('small', 20)
   backUp('grown', 5 * MB)
-  const expired = ({ Backups: [added = assert.fail(), ...earlier] }: BackupRepository) =>
-    expiredBackups(added, earlier, { last: 1 }).map(({ ID }) => ID)
   const body = cluster.repository('data')
   assert.deepEqual([cluster.report('data').Status, expired(body)], ['ok', ['small']])
   assert.deepEqual(expired(withAcceptedSize(body)), ['small', 'large'])
