@@ -346,11 +346,11 @@ export class Membership {
     if (this.#broadcasts.length === 0) return
     if (nowMs < this.#nextGossipMs && !this.#broadcasts.hasUnsent) return
     this.#nextGossipMs = nowMs + this.#options.gossipPeriodMs
-    this.#gossip([])
+    this.#gossip([], this.#options.gossipFanout)
   }
 
-  #gossip(priority: readonly MemberUpdate[]): void {
-    const peers = this.#table.pickRandom(this.#options.gossipFanout, [this.#self], this.#random)
+  #gossip(priority: readonly MemberUpdate[], fanout: number): void {
+    const peers = this.#table.pickRandom(fanout, [this.#self], this.#random)
     for (const peer of peers) this.#effects.send(byBestPath(peer), { kind: 'gossip' }, priority)
   }
 
@@ -387,7 +387,8 @@ export class Membership {
   #leave(nowMs: number): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
-    this.#gossip([this.#merge.leave(nowMs)])
+    // Gossip to random members alone misses one of ten members in about every twentieth leave.
+    this.#gossip([this.#merge.leave(nowMs)], this.#table.activeCount)
   }
 
   #remove(node: NodeId, nowMs: number): void {

@@ -57,7 +57,7 @@ export interface MembershipDriverOptions {
 /** Ticks happen when due, but the minimum interval batches updates that arrive close together. */
 const minTickMs = 25
 const samplePeriodMs = 1000
-/** Three gossip rounds, each to three peers. */
+/** Three gossip rounds, for the members whose own notice of the leave was lost. */
 const leaveDelayMs = 300
 
 /**

@@ -269,11 +269,11 @@ test('pings dead members periodically, and revives one that has a higher incarna
   assert.equal(a.state('b'), 'alive')
 })
 
-test('leaving notifies three peers, and the node refutes nothing afterwards', () => {
+test('leaving notifies every member, and the node refutes nothing afterwards', () => {
   const a = new MembershipHarness()
   a.join('b', 'c', 'd', 'e')
   const messages = sentIn(a.step({ kind: 'leave' }))
-  assert.equal(messages.length, 3)
+  assert.equal(messages.length, 4)
   const left = statementOf('a', { kind: 'left', incarnation: 100 })
   for (const { updates } of messages) assert.deepEqual(updates[0], left)
   a.receive('b', gossip, [{ kind: 'dead', node: idOf('a'), incarnation: 100, by: idOf('b') }])
