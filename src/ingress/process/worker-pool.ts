@@ -275,12 +275,20 @@ export class WorkerPool {
     if (this.#isGrowthPaused || this.#isFinishing) return
     const added = this.#workers.filter(({ isListening }) => !isListening)
     if (added.length === 0 || added.some(({ watchdog }) => watchdog === null)) return
+    if (added.some((worker) => this.#lacksDetour(worker))) return
     const earlier = this.#workers.filter(({ isListening }) => isListening)
     for (const worker of added) this.#listen(worker)
     this.#options.log.info({ workers: this.#workers.length }, 'added ingress workers for the load')
     this.#options.clock.after(rebalanceDelayMs, () => {
       if (!this.#isFinishing) for (const { handle } of earlier) handle.post({ kind: 'rebalance' })
     })
+  }
+
+  /** A new worker dials each peer directly first. Until it has found a detour, it would reset that peer's clients. */
+  #lacksDetour({ peerStatus }: PoolWorker): boolean {
+    return [...this.#peerStatus].some(
+      ([node, way]) => way !== null && way !== 'direct' && !peerStatus.get(node),
+    )
   }
 
   #listen(worker: PoolWorker): void {
@@ -388,7 +396,8 @@ export class WorkerPool {
           message.node,
           message.isReachable ? (message.relay ?? 'direct') : null,
         )
-        return this.#reportPeerStatus(message.node)
+        this.#reportPeerStatus(message.node)
+        return this.#completeGrowth()
       case 'detour':
         return this.#broker.receive(worker, message.message)
       case 'open-connections':

@@ -152,6 +152,17 @@ test('no socket is added while the process may be replaced, or after it has reti
   assert.equal(workers.length, 2)
 })
 
+test('an added worker listens only once it has found the detours that the others take', () => {
+  startSmallPool()
+  const status = { kind: 'peer-status', node: self, isReachable: true, relay: self } as const
+  worker(0).emit(status)
+  reportLoad(0.9)
+  load(1)
+  assert.deepEqual(worker(1).kinds(), [])
+  worker(1).emit(status)
+  assert.deepEqual(worker(1).kinds(), ['ports'])
+})
+
 test('a UDP port starts all workers', () => {
   startSmallPool()
   pool.setRoutes(buildTable(self, { port: 53, protocol: 'udp' }))
