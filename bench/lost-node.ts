@@ -1,7 +1,7 @@
 import { DaemonCluster, waitUntilUp, sleep, type Daemon } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
-import { runningTasks } from '#test/support/meshctl.ts'
+import { ok, runningTasks } from '#test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
 
 const rounds = 20
@@ -52,15 +52,17 @@ async function measureNodeFailure({
   await using cluster = new DaemonCluster()
   const manager = await cluster.startNode('manager')
   const workers = [await cluster.startNode('worker'), await cluster.startNode('worker')]
-  await createWeb(manager, '--mode', 'global')
   const samples: number[] = []
   while (samples.length < rounds) {
+    // Tasks that are killed again and again would wait up to a minute for their restart.
+    await createWeb(manager, '--mode', 'global')
     await waitForAllTasks(manager)
     const victim = workers[samples.length % 2] as Daemon
     const others = cluster.daemons.filter((daemon) => daemon !== victim)
     const requests = await sendRequestsAfter(others, maxMs + 1000, () => inject(victim))
     samples.push(lastLateMs(requests))
     await restore(victim)
+    await ok(manager, 'service', 'rm', 'web')
   }
   const result = { name: `${name} stays in the routes, worst`, value: Math.max(...samples) }
   return [{ ...result, unit: 'ms', target: { atMost: maxMs }, spread: formatSpread(samples) }]
