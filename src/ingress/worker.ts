@@ -10,6 +10,7 @@ import { createWorkerLoop } from '#platform/io/engine.ts'
 import { ConnectionHandoff } from '#platform/io/node/node-listeners.ts'
 import { readDescriptorLimit } from '#platform/io/resource-exhaustion.ts'
 import { readTcpMemory } from '#platform/io/tcp-memory.ts'
+import { spoolVariable } from '#platform/kernel/confinement.ts'
 import { trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
@@ -51,6 +52,7 @@ const machine = {
   memoryBytes: Math.min(totalmem(), process.constrainedMemory() || Infinity),
   threads: shared.limiterMemories.length,
 }
+const spoolDirectory = process.env[spoolVariable]
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
@@ -63,6 +65,7 @@ const worker = new IngressWorker(options, {
   counts: new SharedCounts(shared.limiterMemories, index, shared.limiterSeed),
   capacity: capacityOf(machine),
   buckets: new BucketTable(shared.rateMemory),
+  spool: spoolDirectory === undefined ? undefined : { directory: spoolDirectory },
   readTcpMemory,
   send,
 })

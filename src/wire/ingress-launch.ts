@@ -6,7 +6,7 @@ export interface LaunchPlan {
   readonly user: { readonly uid: number; readonly gid: number }
   /** An absolute path. */
   readonly dataDir: string
-  /** A folder of that user for Node's compile cache. Null: the ingress can write no file at all. */
+  /** A folder of that user for Node's compile cache. Null: it has none. */
   readonly cacheDir: string | null
   /** A folder with the daemon's copies of the files for name lookups. */
   readonly nameCopiesDir?: string | null

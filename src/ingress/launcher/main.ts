@@ -31,6 +31,8 @@ import {
   confinementVariable,
   nameCopiesVariable,
   nameFiles,
+  spoolVariable,
+  unnamedFileFlags,
   type Confinement,
   type PreparedRings,
 } from '#platform/kernel/confinement.ts'
@@ -76,6 +78,7 @@ const neededPaths = [
 keepAcrossExec(descriptorChannelFd)
 const cache = passFolder(plan.cacheDir)
 const nameCopies = passFolder(plan.nameCopiesDir ?? null)
+const spool = passFolder(process.env[spoolVariable] ?? null)
 const error = becomeUser(plan.user)
 if (error === null) {
   const kept = Object.entries(process.env).filter(([name]) => keptVariables.has(name))
@@ -83,6 +86,7 @@ if (error === null) {
     ...Object.fromEntries(kept),
     ...(cache !== null && { NODE_COMPILE_CACHE: cache }),
     ...(nameCopies !== null && { [nameCopiesVariable]: nameCopies }),
+    ...(spool !== null && { [spoolVariable]: spool }),
   })
 } else execute({ landlock: 0, hasFilter: false, error }, process.env)
 
@@ -160,8 +164,8 @@ function exposeFiles(user: UserIds): string | null {
   })
 }
 
-function canOpen(path: string, flags: 'r' | 'r+'): boolean {
-  return orNull(() => closeSync(openSync(path, flags))) !== null
+function canOpen(path: string, flags: 'r' | 'r+' | number): boolean {
+  return orNull(() => closeSync(openSync(path, flags, 0o600))) !== null
 }
 
 /** Creates the only rings that the ingress will have. */
@@ -185,12 +189,15 @@ function confine(): Confinement {
   const resolverFolder = dirname(orNull(() => realpathSync('/etc/resolv.conf')) ?? '/')
   const isOwnFolder = /^\/(?:run|etc)\/./.test(resolverFolder)
   const lookupPaths = [nameFiles, nameCopies ?? [], isOwnFolder ? resolverFolder : []].flat()
+  // Without `O_TMPFILE`, a file has a name until it is open.
+  const needsNames = spool !== null && !canOpen(spool, unnamedFileFlags)
   const landlock = restrictPaths({
     read: [...systemPaths, ...etcPaths, ...procPaths, ...lookupPaths, productRoot, ...neededPaths],
     execute: programFiles,
     // The device may appear later, with its module.
     device: ['/dev/null', '/dev/urandom', existsSync('/dev/net') ? '/dev/net' : '/dev'],
-    write: cache === null ? [] : [cache],
+    unnamed: spool === null ? [] : [spool],
+    write: [cache ?? [], needsNames ? spool : []].flat(),
   })
   return { landlock, hasFilter: filterSyscalls(['io_uring_setup']), rings }
 }

@@ -16,6 +16,8 @@ export const countTables = {
   stalls: 5,
   /** Not zero for a source that is throttled. */
   throttled: 6,
+  /** The MiB that the buffered bodies of each source take on the disk. */
+  spooled: 7,
 } as const
 
 /** One of `countTables`. */
@@ -28,6 +30,8 @@ export const totalCells = {
   stalls: 2,
   heaviestStalls: 3,
   throttled: 4,
+  bufferedKib: 5,
+  spooledMib: 6,
 } as const
 
 const firstPortCell = 16

@@ -1,8 +1,7 @@
 import type { Transform } from 'node:stream'
 import { constants, createBrotliCompress, createGzip, createZstdCompress } from 'node:zlib'
 import type { Loop, Slab } from '#platform/io/loop.ts'
-import { ascii } from '../http/message/char-classes.ts'
-import type { BodyData, BodyFormat } from '../http/message/message.ts'
+import { asChunk, lastChunk, type BodyData, type BodyFormat } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 
 /** Each write is flushed, so that a streamed response is not held back. Windows are kept small. */
@@ -25,8 +24,6 @@ const maxBacklogBytes = 64 * 1024
 /** An encoder holds up to 1 MiB. Further responses of the thread are sent uncompressed. */
 const maxEncoders = 256
 let activeEncoders = 0
-const lineEnd = ascii('\r\n')
-const lastChunk = ascii('0\r\n\r\n')
 
 /** Where a `BodyCompressor` sends its output. */
 export interface CompressorDeps {
@@ -101,8 +98,7 @@ export class BodyCompressor {
   #sendChunk(bytes: Buffer): void {
     if (this.#encoder.destroyed || bytes.length === 0) return
     this.#sentBytes += bytes.length
-    const sizeLine = ascii(`${bytes.length.toString(16)}\r\n`)
-    this.#send(this.#isChunked ? Buffer.concat([sizeLine, bytes, lineEnd]) : bytes, false)
+    this.#send(this.#isChunked ? asChunk(bytes) : bytes, false)
     this.#deps.downstream.restartTimeout()
   }
 

@@ -1,6 +1,10 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
-import type { ForwardAuthMiddleware, Middleware } from '#model/edge/middleware.ts'
+import type {
+  BufferingMiddleware,
+  ForwardAuthMiddleware,
+  Middleware,
+} from '#model/edge/middleware.ts'
 import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
 import { basicAuth } from './basic-auth.ts'
 import { compress } from './compress.ts'
@@ -86,7 +90,7 @@ export class MiddlewareCompiler {
       case 'encoded-characters':
         return refuseEscapes(config.refused)
       case 'body-limit':
-        return limitBody(config.maxRequestBytes)
+        return bufferBodies(config)
       default:
         return unreachable(config)
     }
@@ -116,11 +120,15 @@ function refuseEscapes(escapes: readonly string[]): MiddlewareStep {
   }
 }
 
-/** The exchange enforces the limit while the body streams. 0 is no limit, as in Traefik. */
-function limitBody(maxBytes: number): MiddlewareStep {
+/** Traefik's `buffering`. The exchange acts on it after all steps, so a refused body is never stored. */
+function bufferBodies({ maxRequestBytes: max, buffering }: BufferingMiddleware): MiddlewareStep {
   return {
     onRequest(request) {
-      if (maxBytes > 0) request.maxBodyBytes = Math.min(maxBytes, request.maxBodyBytes ?? maxBytes)
+      if (max > 0) request.maxBodyBytes = Math.min(max, request.maxBodyBytes ?? max)
+      // Of several such steps, the one with the lowest limit for the response applies.
+      const limit = request.buffering?.maxResponseBytes || Infinity
+      if (buffering && (buffering.maxResponseBytes || Infinity) <= limit)
+        request.buffering = buffering
       return null
     },
   }

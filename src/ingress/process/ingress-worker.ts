@@ -17,6 +17,7 @@ import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { WorkerDetours } from '../detour/worker-detours.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
+import type { SpoolOptions } from '../http/buffering/spool.ts'
 import { AccessLog } from '../http/exchange/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { GatewayError } from '../http/exchange/http-context.ts'
@@ -70,6 +71,7 @@ export interface IngressWorkerDeps {
   readonly counts: SharedCounts
   readonly capacity: IngressCapacity
   readonly buckets: BucketTable
+  readonly spool?: SpoolOptions | undefined
   /** Without it, the node never has pressure on its TCP memory. */
   readonly readTcpMemory?: () => TcpMemory | null
   /** Sends a message to the main thread. */
@@ -188,6 +190,7 @@ export class IngressWorker {
       load: this.load,
       onGatewayError: (error) => this.#warnGatewayError(error),
       buckets: deps.buckets,
+      spool: deps.spool,
       keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
       onRouteError: (route, error) => this.#warnRouteError(route, error),
     })

@@ -6,7 +6,13 @@ import { EdgeRequest } from '../http/message/edge-request.ts'
 import { EdgeResponse } from '../http/message/edge-response.ts'
 import type { ForwardingInfo } from '../http/message/forwarding.ts'
 import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
-import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
+import {
+  plainBody,
+  type BodyData,
+  type BodyFormat,
+  type RequestHead,
+  type ResponseHead,
+} from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 import type { Permit } from '../limits/permit.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
@@ -40,8 +46,6 @@ const requests = new ObjectPool(() => new EdgeRequest(), 512)
 /** The thread's only one. A response head is encoded before the next one arrives. */
 const response = new EdgeResponse()
 const noSteps: readonly MiddlewareStep[] = []
-/** A body without its chunk framing and trailers. */
-export const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
 
 /**
  * The edge's part of one exchange. It finds the request's route and runs its middlewares, and it

@@ -11,6 +11,7 @@ export type Middleware =
   | CompressMiddleware
   | ErrorPageMiddleware
   | IpAllowListMiddleware
+  | BufferingMiddleware
   | {
       readonly kind: 'redirect-scheme'
       readonly scheme: string
@@ -29,8 +30,21 @@ export type Middleware =
   | { readonly kind: 'replace-path-regex'; readonly pattern: string; readonly replacement: string }
   /** Refuses a path that has one of these escapes, such as `%2F`. */
   | { readonly kind: 'encoded-characters'; readonly refused: readonly string[] }
-  /** Traefik's `buffering`. Bodies are limited, and still streamed. */
-  | { readonly kind: 'body-limit'; readonly maxRequestBytes: number }
+
+/** Traefik's `buffering`. A limit of 0 is none. */
+export interface BufferingMiddleware {
+  readonly kind: 'body-limit'
+  readonly maxRequestBytes: number
+  /** Absent in a table of version 0.6, which streams the bodies. */
+  readonly buffering?: BufferingPolicy
+}
+
+/** How the bodies of a route are buffered. Beyond its memory, a body goes to a file. */
+export interface BufferingPolicy {
+  readonly requestMemoryBytes: number
+  readonly responseMemoryBytes: number
+  readonly maxResponseBytes: number
+}
 
 /** A field name and its value. An empty value removes the field. */
 export type HeaderEdit = readonly [name: string, value: string]

@@ -9,7 +9,7 @@ import {
   watch,
   writeFileSync,
 } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, join, resolve } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { nameFiles } from '#platform/kernel/confinement.ts'
@@ -42,6 +42,16 @@ export const copyNameFiles = (dataDir: string): string | null =>
     mkdirSync(folder, { recursive: true, mode: 0o700 })
     chmodSync(folder, 0o755)
     for (const path of nameFiles) orNull(() => copyIfChanged(path, join(folder, basename(path))))
+    return folder
+  })
+
+/** Creates the folder for the unnamed files of buffered bodies. Returns null if that fails. */
+export const createSpoolDir = (dataDir: string): string | null =>
+  orNull(() => {
+    // Only a descriptor leads through the closed folder above it, so any user of an ingress may write.
+    const folder = resolve(dataDir, 'ingress-spool/files')
+    mkdirSync(folder, { recursive: true, mode: 0o700 })
+    chmodSync(folder, 0o733)
     return folder
   })
 

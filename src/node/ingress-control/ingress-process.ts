@@ -4,9 +4,11 @@
 import { spawn } from 'node:child_process'
 import { chownSync, mkdirSync } from 'node:fs'
 import type { Socket } from 'node:net'
+import { availableParallelism } from 'node:os'
 import { join, resolve } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
+import { spoolVariable } from '#platform/kernel/confinement.ts'
 import type { UserIds } from '#platform/kernel/sandbox/credentials.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { encodeActivation } from '#wire/ingress-handover.ts'
@@ -14,7 +16,7 @@ import { descriptorChannelFd, type LaunchPlan } from '#wire/ingress-launch.ts'
 import { controlSocketName } from '#wire/ingress-message.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { passSockets, type InheritedAddress } from './activation.ts'
-import { copyNameFiles } from './ingress-files.ts'
+import { copyNameFiles, createSpoolDir } from './ingress-files.ts'
 
 /** Everything that is passed to an ingress process on its command line. */
 export interface IngressSettings extends StartupSettings {
@@ -76,7 +78,13 @@ export function spawnIngress(
   const args = [...launcher, ...ingressArguments(settings, scripts.ingressMain)]
   const child = spawn(process.execPath, args, {
     stdio: ['pipe', 'pipe', 'inherit', 'pipe'],
-    env: { NODE_COMPILE_CACHE: join(dataDir, 'compiled'), ...process.env },
+    env: {
+      NODE_COMPILE_CACHE: join(dataDir, 'compiled'),
+      // A hanging disk holds one thread for each worker. Compression and name lookups need the others.
+      UV_THREADPOOL_SIZE: String(4 + (settings.workers ?? availableParallelism())),
+      ...process.env,
+      [spoolVariable]: createSpoolDir(dataDir) ?? undefined,
+    },
   })
   const stdin = child.stdin as Socket
   const stdout = child.stdout as Socket

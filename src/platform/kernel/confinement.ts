@@ -1,5 +1,7 @@
 // What the launcher of the ingress tells the process that it has confined.
 
+import { constants } from 'node:fs'
+
 /** The protections that `/proc` does not show. All field names are wire names. */
 export interface Confinement {
   /** The version of Landlock's ABI. 0: the kernel has none. */
@@ -29,6 +31,13 @@ export const nameFiles: readonly string[] = ['/etc/hosts', '/etc/resolv.conf']
 
 /** The environment variable that names a folder with current copies of `nameFiles`. */
 export const nameCopiesVariable = 'MESH_NAME_COPIES'
+
+/** The environment variable that names the folder for the unnamed files of buffered bodies. */
+export const spoolVariable = 'MESH_SPOOL'
+
+/** `O_TMPFILE`, with `O_EXCL` so that the file can never get a name; see open(2). */
+export const unnamedFileFlags: number =
+  0o20_000_000 | constants.O_DIRECTORY | constants.O_RDWR | constants.O_EXCL
 
 /** Returns the confinement of this process, or null if no launcher has started it. */
 export function ownConfinement(): Confinement | null {

@@ -8,6 +8,7 @@ import type { Loop } from '#platform/io/loop.ts'
 import type { TcpMemory } from '#platform/io/tcp-memory.ts'
 import type { DetourGrant } from '#ingress/detour/broker-message.ts'
 import { DetourBroker } from '#ingress/detour/broker.ts'
+import type { SpoolOptions } from '#ingress/http/buffering/spool.ts'
 import { bindKey, type BindAddress } from '#ingress/listener/bind-address.ts'
 import { BucketTable } from '#ingress/middleware/bucket-table.ts'
 import { IngressWorker } from '#ingress/process/ingress-worker.ts'
@@ -63,6 +64,7 @@ export class TestNode {
       readonly port: number
       readonly engine?: Engine
       readonly handshakeLimits?: AdmissionLimits
+      readonly spool?: SpoolOptions | undefined
     },
     clock: Clock = systemClock,
   ) {
@@ -93,6 +95,7 @@ export class TestNode {
         counts: testCounts(),
         capacity: testCapacity,
         buckets: new BucketTable(BucketTable.allocateMemory(64)),
+        spool: at.spool,
         readTcpMemory: () => this.readTcpMemory(),
         send: (message) => {
           if (message.kind === 'detour') this.broker.receive(this, message.message)

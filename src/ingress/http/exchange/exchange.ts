@@ -1,4 +1,5 @@
 import { assert } from '#mesh/base/assert.ts'
+import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
@@ -7,7 +8,7 @@ import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
-import { EdgeFilter, plainBody, type EdgeFilterHandler } from '../../router/edge-filter.ts'
+import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { isIgnoredPath } from '../../router/ignored-paths.ts'
 import {
   Connector,
@@ -17,6 +18,12 @@ import {
 } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import { resolveRoute, type Listener, type Route } from '../../upstream/route-index.ts'
+import {
+  BufferedRequest,
+  hasBufferedBody,
+  type BufferingDeps,
+} from '../buffering/buffered-request.ts'
+import { BufferedResponse, type BufferedResponseHandler } from '../buffering/buffered-response.ts'
 import { hasConnectionAuth } from '../message/client-affinity.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
 import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
@@ -31,17 +38,17 @@ import {
   type DirectResponse,
   type LocalReply,
 } from '../message/local-reply.ts'
-import type {
-  BodyData,
-  BodyFormat,
-  BufferSlice,
-  RequestHead,
-  ResponseHead,
+import {
+  plainBody,
+  type BodyData,
+  type BodyFormat,
+  type BufferSlice,
+  type RequestHead,
+  type ResponseHead,
 } from '../message/message.ts'
 import type {
   DownstreamStream,
   EncodedHead,
-  ResponseHandler,
   StreamResetReason,
   UpstreamStream,
 } from '../message/streams.ts'
@@ -65,7 +72,7 @@ const maxAttempts = 3
  * A downstream stream reuses its exchange for each request, so that a request does not allocate.
  */
 export class Exchange
-  implements ResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
+  implements BufferedResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
 {
   readonly isRequest = true
   readonly permit: Permit
@@ -87,6 +94,10 @@ export class Exchange
   #stream: UpstreamStream | null = null
   /** Null unless a request is in flight. */
   #head: EncodedHead | null = null
+  /** These three are null unless the route has `buffering`. */
+  #buffering: BufferingDeps | null = null
+  #upload: BufferedRequest | null = null
+  #download: BufferedResponse | null = null
   #clientAddress = ''
   #isIdempotent = false
   /** The client authenticates its connections to the upstream, so it has private ones to one task. */
@@ -124,9 +135,10 @@ export class Exchange
 
   // Called by the downstream codec.
 
-  /** Whether an upstream stream is ready for the request body. */
+  /** Whether an upstream stream or a buffer is ready for the request body. */
   get isConnected(): boolean {
-    return this.#stream !== null
+    const upload = this.#upload
+    return upload === null || upload.isSent ? this.#stream !== null : upload.isCollecting
   }
 
   /** Starts a request. `head` is not used after the call returns. */
@@ -143,7 +155,8 @@ export class Exchange
   }
 
   /** Sends a request to the upstream of its route, unless it must be rejected. */
-  #forward(head: RequestHead, maxBodyBytes: number | null): void {
+  #forward(head: RequestHead, request: EdgeRequest | null): void {
+    const maxBodyBytes = request?.maxBodyBytes ?? null
     const { maxBodyBytes: max, maxRequests } = this.#route.options
     this.#maxBodyBytes = max === null ? maxBodyBytes : Math.min(max, maxBodyBytes ?? max)
     const rejection =
@@ -155,6 +168,25 @@ export class Exchange
     this.#connector.isTraffic = !control?.sleep || !isIgnoredPath(head, control.sleep)
     if (control?.sleep?.isAsleep && !this.#connector.isTraffic)
       return this.#sendLocalReply(asleepReply)
+    if (request?.buffering) this.#buffer(request, request.buffering)
+    else this.#send(head)
+  }
+
+  #buffer(request: EdgeRequest, policy: BufferingPolicy): void {
+    const { spool, deps } = this.#context
+    const { sourceKey } = this.permit
+    const onFailed = (reply: LocalReply, detail: string): void => {
+      this.#logGatewayError(reply, detail)
+      this.fail(reply)
+    }
+    const downstream = this.#downstream
+    this.#buffering = { policy, loop: deps.loop, spool, downstream, sourceKey, onFailed }
+    if (!hasBufferedBody(request)) return this.#send(request)
+    this.#upload = new BufferedRequest(request, this.#buffering, () => this.#send(request))
+    this.#upload.start()
+  }
+
+  #send(head: RequestHead): void {
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     const boundTask = this.#downstream.peer.affinity.taskOf(this.#upstream.key)
@@ -162,7 +194,9 @@ export class Exchange
     this.#isBound = boundTask !== null || hasConnectionAuth(head.fields, 'request')
     this.#awaitsContinue = head.expectsContinue
     this.#mayBeCall = head.acceptsTrailers && head.framing === 'chunked'
-    this.#retryBuffer.begin(head.isIdempotent || this.#upstreamScheme !== 'http')
+    // A body that is buffered only in part cannot be sent twice.
+    const isRepeatable = this.#upload === null || this.#downstream.requestBody.isDone
+    this.#retryBuffer.begin(isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http'))
     this.#attempts = 1
     this.#dialFailure = null
     this.#connect()
@@ -177,7 +211,6 @@ export class Exchange
 
   /** Forwards a part of the request body, and takes ownership of the slab. Requires `isConnected`. */
   onRequestData(slab: Slab, body: BodyData): void {
-    assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
     const { loop } = this.#context.deps
     // Checked first, because this part may complete the request, and the task would then process it.
     const isTooLarge = this.#maxBodyBytes !== null && body.dataBytes > this.#maxBodyBytes
@@ -185,12 +218,14 @@ export class Exchange
       loop.release(slab)
       return this.fail(isTooLarge ? localReplies.bodyTooLarge : localReplies.bodyTimeout)
     }
+    if (this.#upload?.isCollecting === true) return this.#upload.append(slab, body)
+    assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
     this.#retryBuffer.append(loop.bytesOf(slab), body)
     if (!this.#stream.sendData(slab, body)) this.#pauseRequest()
   }
 
   onDownstreamDrained(): void {
-    if (this.#edge?.isBacklogged !== true) this.#stream?.resume()
+    if (this.#edge?.isBacklogged !== true) (this.#download ?? this.#stream)?.resume()
   }
 
   /** Call this once when the downstream stream has ended, after `abort` if that was a failure. */
@@ -210,7 +245,7 @@ export class Exchange
   /** Cancels the upstream side of a request in flight, and counts the failure. */
   abort(kind: FailureKind): void {
     this.#edge?.cancel()
-    if (this.#head === null) return
+    if (this.#head === null && this.#upload === null) return
     this.#stream?.reset()
     this.#host?.outlierDetector.recordCancel()
     if (kind === 'answer-timeout' && this.#host !== null) this.#recordLoss(this.#host)
@@ -266,7 +301,7 @@ export class Exchange
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {
     this.#setRoute(route)
     this.#connector.stickyTask = stickyTask
-    this.#forward(request, request.maxBodyBytes)
+    this.#forward(request, request)
   }
 
   onDirectResponse(response: DirectResponse): void {
@@ -290,6 +325,7 @@ export class Exchange
     this.#host = null
     this.#pool = null
     this.#stream = null
+    this.#upload?.sendTo(null)
   }
 
   dial(
@@ -320,7 +356,10 @@ export class Exchange
     this.#record.host.counters.requests += 1
     const authority = this.#connector.endpoint?.server?.authority
     if (authority !== undefined) this.#head.setHost(authority)
-    stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this)
+    if (this.#buffering !== null)
+      this.#download = new BufferedResponse(stream, this.#buffering, this)
+    stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this.#download ?? this)
+    this.#upload?.sendTo(stream)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
     // This forwards buffered body data together with the head. It may also end the request.
     this.#downstream.resume()
@@ -368,8 +407,15 @@ export class Exchange
 
   onResponseData(slab: Slab, body: BodyData): void {
     this.#record.responseBytes = body.dataBytes
-    if (!(this.#edge ?? this.#downstream).sendData(slab, body)) this.#stream?.pause()
+    if (!(this.#edge ?? this.#downstream).sendData(slab, body))
+      (this.#download ?? this.#stream)?.pause()
     this.#downstream.restartTimeout()
+  }
+
+  onResponseBuffered(): void {
+    if (this.#stream) this.#releaseStream(this.#stream)
+    this.#stream = null
+    this.#upload?.sendTo(null)
   }
 
   onResponseEnd(): void {
@@ -389,6 +435,7 @@ export class Exchange
   }
 
   onUpstreamDrained(): void {
+    this.#upload?.onUpstreamDrained()
     if (!this.#isUpstreamBlocked) return
     this.#isUpstreamBlocked = false
     this.#downstream.resume()
@@ -467,7 +514,8 @@ export class Exchange
   /** Pools the connection of a finished request, or closes it. A private one is kept only for a login. */
   #releaseStream(stream: UpstreamStream): void {
     const pool = this.#requirePool()
-    const isReusable = stream.isReusable && this.#downstream.requestBody.isDone
+    const isSent = this.#downstream.requestBody.isDone && this.#upload?.isSent !== false
+    const isReusable = stream.isReusable && isSent
     const isDraining = this.#context.isDraining || this.#requireHost().isDraining
     if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate))
       pool.release(stream, this.#context.nowMs())
@@ -507,8 +555,9 @@ export class Exchange
 
   get #waitState(): WaitState {
     const { isSendBlocked, isHalfClosed, requestBody } = this.#downstream
-    if (this.#stream === null) return 'connect'
-    if (isSendBlocked) return 'downstream-drain'
+    if (this.#upload?.isCollecting === true) return 'request-body'
+    if (this.#stream === null && !(this.#download !== null && this.#hasResponded)) return 'connect'
+    if (isSendBlocked || this.#stream === null) return 'downstream-drain'
     if (this.#isUpstreamBlocked) return 'upstream-drain'
     // The client of a streaming gRPC call may be silent for as long as that of a WebSocket.
     const isCall = this.#mayBeCall && this.#stream.isMultiplexed
@@ -578,6 +627,7 @@ export class Exchange
 
   /** Releases what a request in flight holds. It does nothing if there is none. */
   #finish(): void {
+    if (this.#buffering !== null) this.#closeBuffers()
     if (this.#head === null) return
     this.#head.release()
     this.#head = null
@@ -585,6 +635,14 @@ export class Exchange
     this.#upstream.counters.inFlight -= 1
     this.#connector.close()
     this.#retryBuffer.clear()
+  }
+
+  #closeBuffers(): void {
+    this.#upload?.close()
+    this.#download?.close()
+    this.#buffering = null
+    this.#upload = null
+    this.#download = null
   }
 
   // Statistics and logs.

@@ -1,3 +1,4 @@
+import { tmpdir } from 'node:os'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
@@ -6,6 +7,7 @@ import type { NodeLoad } from '../../limits/node-load.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
+import { Spool, type SpoolOptions } from '../buffering/spool.ts'
 import { ascii } from '../message/char-classes.ts'
 import type { UpstreamCodec } from '../message/streams.ts'
 import type { AccessLog } from './access-log.ts'
@@ -20,6 +22,8 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly random: Random
   readonly accessLog: AccessLog
   readonly load: NodeLoad
+  /** Default: the system's folder for temporary files. */
+  readonly spool?: SpoolOptions | undefined
   /** Whether the tunnels to a node have stopped responding. Without it, no node is silent. */
   readonly isSilent?: (node: NodeId) => boolean
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
@@ -44,6 +48,7 @@ export class HttpContext {
   readonly deps: HttpDeps
   readonly upstreamCodec: UpstreamCodec
   readonly edge: EdgeRouter
+  readonly spool: Spool
   /** By upstream key. */
   readonly upstreams = new Map<string, HttpUpstream>()
   /** Random, so that request ids differ between workers and nodes. */
@@ -63,6 +68,7 @@ export class HttpContext {
     this.deps = deps
     this.upstreamCodec = upstreamCodec
     this.edge = edge
+    this.spool = new Spool(deps.spool ?? { directory: tmpdir() }, deps.load.counts, deps.clock)
     const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
     this.requestIdPrefix = ascii(`${digits.join('')}-`)
   }

@@ -126,6 +126,8 @@ class SubrequestStream implements DownstreamStream {
 
   sendInterim(): void {}
 
+  omitChunks(): void {}
+
   pause(): void {}
 
   resume(): void {}

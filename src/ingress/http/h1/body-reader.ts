@@ -1,6 +1,12 @@
 import { cr, hexValue, isTextByte, lf, semicolon } from '../message/char-classes.ts'
 import { field } from '../message/known-headers.ts'
-import { clearList, type BodyData, type BodyFormat, type Framing } from '../message/message.ts'
+import {
+  clearList,
+  plainBody,
+  type BodyData,
+  type BodyFormat,
+  type Framing,
+} from '../message/message.ts'
 import { HeadParser } from './head-parser.ts'
 
 /**
@@ -51,6 +57,11 @@ export class BodyReader implements BodyData {
     if (framing === 'chunked') this.#beginSize()
     else if (framing === 'until-close') this.#state = 'until-close'
     else this.#beginFixedLength(framing === 'none' ? 0 : framing)
+  }
+
+  /** Selects only the data of the body that has just begun. */
+  omitChunks(): void {
+    this.#format = plainBody
   }
 
   get isDone(): boolean {

@@ -246,6 +246,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.restartTimeout()
   }
 
+  omitChunks(): void {
+    this.requestBody.omitChunks()
+  }
+
   pause(): void {
     this.#isBodyPaused = true
   }

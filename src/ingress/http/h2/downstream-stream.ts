@@ -224,6 +224,10 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     assert(false, 'an HTTP/2 request cannot ask for an upgrade')
   }
 
+  omitChunks(): void {
+    this.body.omitChunks()
+  }
+
   override resume(): void {
     if (this.#state !== 'exchange') return
     super.resume()

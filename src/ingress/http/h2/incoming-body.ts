@@ -43,6 +43,11 @@ export class IncomingBody implements BodyData {
     this.#keepsTrailers = format.keepsTrailers && (this.#isChunked || !format.keepsChunks)
   }
 
+  /** Adds no chunk framing to the body that has just begun. */
+  omitChunks(): void {
+    this.#isChunked = false
+  }
+
   get queuedBytes(): number {
     return this.#queue.length
   }

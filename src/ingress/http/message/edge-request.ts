@@ -1,4 +1,5 @@
 import { hostname } from 'node:os'
+import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { Permit } from '../../limits/permit.ts'
 import { ascii, colon, comma, slash, space } from './char-classes.ts'
 import { ClientAffinity } from './client-affinity.ts'
@@ -61,6 +62,8 @@ export class EdgeRequest implements RequestHead {
   affinity = new ClientAffinity()
   /** The limit that middlewares have set for the body. */
   maxBodyBytes: number | null = null
+  /** Set by a middleware if both bodies are to be buffered. */
+  buffering: BufferingPolicy | null = null
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
   /** What the request holds until its response has ended. Null for a subrequest. */
@@ -211,6 +214,7 @@ export class EdgeRequest implements RequestHead {
     this.isTls = peer.isTls
     this.affinity = peer.affinity
     this.maxBodyBytes = null
+    this.buffering = null
     this.authCookies = noCookies
     this.#hiddenTo = 0
   }

@@ -54,6 +54,8 @@ export const localReplies = {
   noTask: reply(503, 'no-task', 'no task of this service is ready'),
   connectFailed: reply(502, 'connect', 'no task accepts a connection'),
   exhausted: reply(503, 'exhausted', 'this node is out of descriptors, local ports or memory'),
+  noBufferSpace: reply(507, 'exhausted', 'this node has no space to buffer the body'),
+  responseTooLarge: reply(500, 'broken-answer', 'the response exceeds the limit of this route'),
   upstreamReset: reply(502, 'broken-answer', 'the task closed the connection without a response'),
   malformedResponse: reply(502, 'broken-answer', 'the task sent an invalid response'),
 }

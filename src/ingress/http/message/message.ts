@@ -1,6 +1,7 @@
 // HTTP messages as the proxy logic sees them, independent of the protocol version. Heads and bodies
 // are positions in received buffers, so that forwarding a request creates no strings or objects.
 import type { Slab } from '#platform/io/loop.ts'
+import { ascii } from './char-classes.ts'
 
 /** A range of a slab. The holder of the slice owns the slab. */
 export interface BufferSlice {
@@ -88,6 +89,16 @@ export interface BodyFormat {
   /** If true, trailer fields are forwarded, except those that the proxy interprets. */
   readonly keepsTrailers: boolean
 }
+
+/** A body without its chunk framing and trailers. */
+export const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
+
+/** Ends a chunked body that has no trailers. */
+export const lastChunk: Uint8Array = ascii('0\r\n\r\n')
+
+/** Returns a copy of data, which must not be empty, with the framing of one chunk. */
+export const asChunk = (data: Uint8Array): Uint8Array =>
+  Buffer.concat([ascii(`${data.length.toString(16)}\r\n`), data, ascii('\r\n')])
 
 /** The progress of a body, and the part of it that was read last. */
 export interface BodyData {

@@ -60,6 +60,8 @@ export interface DownstreamStream {
   sendLocalReply(reply: DirectResponse, requestId: string): void
   /** Sends a 101 response and `rest`, then copies bytes in both directions until both sides close. */
   upgrade(head: ResponseHead, upstream: ByteStream, rest: BufferSlice | null): void
+  /** Delivers the request body without chunk framing. Call it before any of the body is read. */
+  omitChunks(): void
   /** Stops reading the request body. */
   pause(): void
   /** Reads the request body. Data may be delivered before the call returns. */

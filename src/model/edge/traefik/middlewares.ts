@@ -34,17 +34,13 @@ const escapeOptions = {
   allowencodedhash: '%23',
 }
 
+const retryRule =
+  'is ignored: a request is retried if no task has accepted it, or if it is safe to repeat and has no response'
+
 const httpReaders: Readonly<Record<string, Reader>> = {
   addprefix: (options) => [{ kind: 'add-prefix', path: readPath(options, 'prefix') }],
   basicauth: readBasicAuth,
-  buffering: (options) => {
-    const maxRequestBytes = options.integer('maxrequestbodybytes')
-    options.skip('memrequestbodybytes', 'memresponsebodybytes', 'retryexpression')
-    if (options.integer('maxresponsebodybytes')) {
-      options.warn('maxresponsebodybytes', 'is not supported, and ignored')
-    }
-    return maxRequestBytes ? [{ kind: 'body-limit', maxRequestBytes }] : []
-  },
+  buffering: readBuffering,
   compress: readCompress,
   encodedcharacters: (options) => {
     const refused = Object.entries(escapeOptions).filter(([option]) => !options.flag(option))
@@ -153,6 +149,17 @@ const readReplacement = (options: OptionReader): { pattern: string; replacement:
   pattern: options.checkPattern('regex', options.required('regex')),
   replacement: options.text('replacement'),
 })
+
+function readBuffering(options: OptionReader): Middleware[] {
+  if (options.text('retryexpression') !== '') options.warn('retryexpression', retryRule)
+  const buffering = {
+    requestMemoryBytes: options.integer('memrequestbodybytes') || 1024 * 1024,
+    responseMemoryBytes: options.integer('memresponsebodybytes') || 1024 * 1024,
+    maxResponseBytes: options.integer('maxresponsebodybytes') ?? 0,
+  }
+  const maxRequestBytes = options.integer('maxrequestbodybytes') ?? 0
+  return [{ kind: 'body-limit', maxRequestBytes, buffering }]
+}
 
 /** The formats of htpasswd that Traefik verifies: MD5, SHA-1, and bcrypt up to its cost of 17. */
 const hashPattern =

@@ -32,6 +32,8 @@ const rightsByUse = {
   read,
   execute: read | rights.execute,
   device: read | rights.writeFile | rights.ioctlDevice,
+  /** In an empty folder, this allows only `O_TMPFILE`. */
+  unnamed: rights.readFile | rights.writeFile,
   write: read | rights.writeFile | rights.removeFile | rights.makeDir | rights.makeRegular,
   /** Every right up to `TRUNCATE` but `EXECUTE`: each type of file, and `REFER` for links and renames. */
   tree: 2n * rights.truncate - 1n - rights.execute,
@@ -61,7 +63,7 @@ function enforce(allowed: AllowedPaths): number {
   const handled = (1n << BigInt(countRights(abi))) - 1n
   const attributes = BigUint64Array.of(handled, 0n, abi >= 6 ? scopes : 0n)
   const ruleset = rawSyscall('landlock_create_ruleset', attributes, attributes.byteLength, 0)
-  for (const use of ['read', 'execute', 'device', 'write', 'tree'] as const) {
+  for (const use of ['read', 'execute', 'device', 'unnamed', 'write', 'tree'] as const) {
     for (const path of allowed[use] ?? []) addRule(ruleset, path, rightsByUse[use] & handled)
   }
   rawSyscall('landlock_restrict_self', ruleset, 0)

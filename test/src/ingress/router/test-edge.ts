@@ -4,6 +4,7 @@ import type { IncomingHttpHeaders, IncomingMessage, RequestListener, Server } fr
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { after } from 'node:test'
+import type { SpoolOptions } from '#ingress/http/buffering/spool.ts'
 import type { Middleware } from '#model/edge/middleware.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -50,9 +51,9 @@ export class TestEdge {
   }
 
   /** Starts the worker on a loopback address. It is stopped after the file's last test. */
-  static async open(address: string): Promise<TestEdge> {
+  static async open(address: string, spool?: SpoolOptions): Promise<TestEdge> {
     const identity = await new TestCluster().member()
-    const node = new TestNode(identity, { address, port: await freePort() })
+    const node = new TestNode(identity, { address, port: await freePort(), spool })
     const edge = new TestEdge(node, await freePort())
     after(() => edge.#close())
     edge.app = await edge.echo('app')
