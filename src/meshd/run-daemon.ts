@@ -316,7 +316,6 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   tables.start()
-  scope.use(finishRestoring({ node, store, clock }))
   const backups = startBackups({ ...parts, docker, agent })
   scope.use(shutdown.withDeadline('backups', backups))
   scope.use(
@@ -349,6 +348,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     logTail: daemon.tail,
   })
   scope.use(shutdown.withDeadline('api', api))
+  scope.use(finishRestoring({ node, store, clock }))
 
   // Saved last, so that a flag that prevents the start is not inherited by the next one.
   await saveSettings(disk, { ...startup, nodeId: node.self }, log)

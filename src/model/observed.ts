@@ -36,6 +36,8 @@ export interface Observed {
   /** The progress of transfers by their destination, then by transfer id. */
   readonly transfers?: ReadonlyMap<NodeId, ReadonlyMap<string, TransferRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
+  /** The nodes whose daemon has not finished its restart. No revision lists them. */
+  readonly restoring?: ReadonlySet<NodeId>
   /** Whether this node's ingress reaches each peer's data path. Absent if it has not tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
   /** Results of the managers' probes. A node without a problem has no entry. */

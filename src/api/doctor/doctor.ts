@@ -10,6 +10,8 @@ import {
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
+import { transitionOf } from '#model/diagnosis/transition.ts'
+import { nodesOf } from '#model/node.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
@@ -20,6 +22,7 @@ import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { networksOf } from '#model/network.ts'
+import { isPresent, presenceOf } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
@@ -76,6 +79,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   cleanupError: text.optional(),
   snapshotError: text.optional(),
   pausedMs: figureSchema.optional(),
+  unmeasured: z.array(text).max(32).exactOptional(),
   failing: z.array(text).max(32).optional(),
   backupProblems: z.array(text).max(16).optional(),
   programProblems: programProblemsSchema.optional(),
@@ -121,6 +125,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     .exactOptional(),
   programs: z
     .object({ hasFilter: z.boolean(), hasLandlock: z.boolean(), hasMounts: z.boolean() })
+    .or(z.literal('unknown'))
     .nullable()
     .exactOptional(),
   exposedTokenFile: text.exactOptional(),
@@ -204,6 +209,10 @@ async function examine(context: ApiContext): Promise<Examination> {
   // The catalog goes on changing while the nodes are examined.
   const appliedIndex = catalog.index
   const contacts = new Map(observed.contacts)
+  const beganAtMs = context.deps.clock.nowMs()
+  const transitions = new Map(
+    nodesOf(catalog).map(({ id }) => [id, transitionOf(observed, id, beganAtMs)]),
+  )
   const { isManager } = context
   const outcomes = context.fanOut.queryAll({
     ...slowQueryLimits,
@@ -220,7 +229,10 @@ async function examine(context: ApiContext): Promise<Examination> {
     const diskFault = diskFaultOf(observed, id)
     const refusedName = refusedNameOf({ catalog, observed }, id)
     const diskPressure = diskPressureOf(observed, id)
-    return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, result }
+    const transition =
+      transitionOf(observed, id, context.deps.clock.nowMs()) ??
+      (isPresent(presenceOf(observed, id)) ? transitions.get(id) : undefined)
+    return { id, name, role, isFollowing, diskFault, diskPressure, refusedName, transition, result }
   })
   const nowMs = context.deps.clock.nowMs()
   const cluster = clusterOf(catalog)?.body

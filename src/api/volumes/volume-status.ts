@@ -1,7 +1,7 @@
 // The volumes as operators see them, with the reasons that only the scheduler's rules know.
 import { findVolumeProblem } from '#manager/homes/locate.ts'
-import type { DoctorCheck } from '#model/diagnosis/check.ts'
-import { countOf } from '#model/diagnosis/report.ts'
+import { gapOf, type DoctorCheck } from '#model/diagnosis/check.ts'
+import { countOf, namesOf } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
@@ -20,9 +20,19 @@ export const volumesCheck: DoctorCheck = {
   needsManager: true,
   findings({ view, nowMs }) {
     const kept = keptVolumes(view)
-    return [...kept.flatMap(({ Problems }) => Problems), ...checkTransfers(kept, nowMs)]
+    return [...kept.flatMap(({ Problems }) => Problems), ...checkTransfers(kept, nowMs)].map(
+      (finding) => ({ ...finding, followsOutage: finding.Severity === 'error' }),
+    )
   },
-  summary: ({ view }) => countOf(keptVolumes(view).length, 'kept volume'),
+  gaps({ view, nodes }) {
+    const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
+    const away = keptVolumes(view).flatMap(({ Name, Home }) => (silent.includes(Home) ? Name : []))
+    return gapOf('', away, 'its home does not respond')
+  },
+  summary({ view }) {
+    const { length } = keptVolumes(view)
+    return length > 0 ? countOf(length, 'kept volume') : { skipped: 'there is no kept volume' }
+  },
 }
 
 /** Returns the metrics of the state and the size of each kept volume. */

@@ -39,6 +39,7 @@ export const trafficCheck: DoctorCheck = {
     const uneven = listOf(findUnevenServices(view, services))
     const note =
       uneven && `; the tasks of ${uneven} are spread unevenly: run \`meshctl service rebalance\``
+    if (count === 0) return { skipped: `no service is under traffic control${note}` }
     return `${countOf(count, 'service')} under traffic control${note}`
   },
 }

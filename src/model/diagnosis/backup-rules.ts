@@ -2,12 +2,12 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupOverviewOf } from '../backup/planning/status.ts'
+import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { relevantProblems } from '../backup/programs.ts'
 import { maxMissingDays } from '../backup/run-record.ts'
 import { backupTargetsOf, missingRemedy } from '../backup/target.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
-import type { CheckSummary, DoctorCheck } from './check.ts'
+import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
 import { countOf, listOf, type Finding } from './report.ts'
 
@@ -30,6 +30,12 @@ export const backupsCheck: DoctorCheck = {
     ...checkBackups(backupOverviewOf(view.catalog, nowMs)),
     ...checkNodes(view.catalog, nodes),
   ],
+  needsNodes: true,
+  gaps({ view, nowMs }) {
+    const pending = backupReportsOf(view.catalog, nowMs).filter((it) => it.Status === 'pending')
+    const names = pending.map(({ Volume }) => Volume?.Name ?? 'the state')
+    return gapOf('', names, 'no backup has been taken yet; run `meshctl backup run`')
+  },
   summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
 }
 
@@ -123,7 +129,8 @@ export function checkBackup(report: BackupReport): Finding[] {
   const subject = Volume ? `volume ${name}` : "the cluster's state"
   const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}: ${reason}`
   const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``
-  return [{ Severity: 'error', Nodes: Node === undefined ? [] : [Node], Problem, Remedy }]
+  const Nodes = Node === undefined ? [] : [Node]
+  return [{ Severity: 'error', Nodes, Problem, Remedy, followsOutage: Status === 'overdue' }]
 }
 
 const countVolumes = (some: BackupReport[]): number =>

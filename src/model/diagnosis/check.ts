@@ -1,6 +1,6 @@
 // What each check of the doctor declares.
 import type { ClusterPortKind, Examination } from './observations.ts'
-import type { Finding, NodeProblem } from './report.ts'
+import { listOf, type Finding, type NodeProblem } from './report.ts'
 
 /** One row of the doctor's report. */
 export interface DoctorCheck {
@@ -8,11 +8,28 @@ export interface DoctorCheck {
   readonly name: string
   /** Whether a worker skips the check, because its catalog has only parts of the objects. */
   readonly needsManager?: boolean
+  /** Whether it judges the nodes' observations, so that a node without one is a gap. */
+  readonly needsNodes?: boolean
   /** Returns the problems, without those that `reachability` explains. */
   findings(examination: Examination, reachability: Reachability): readonly Finding[]
   /** Names what was checked, or why nothing was. */
   summary(examination: Examination): CheckSummary
+  /** Lists what it has no evidence of. A check with a gap is never `ok`. */
+  gaps?(examination: Examination, findings: readonly Finding[]): readonly Gap[]
 }
+
+/** A part of a check that was not checked. It is printed as `what (why)`. */
+export interface Gap {
+  readonly what: string
+  readonly why: string
+}
+
+/** Returns one gap for all of `names`, or none if there are none. */
+export const gapOf = (prefix: string, names: readonly string[], why: string): Gap[] =>
+  names.length === 0 ? [] : [{ what: `${prefix} ${listOf(names)}`.trim(), why }]
+
+/** The reason of a gap whose probes have failed for a cause that another check reports. */
+export const explainedElsewhere = 'another finding explains it'
 
 /** A check that is skipped has the status `skipped`, unless it has findings. */
 export type CheckSummary = string | { readonly skipped: string }
@@ -26,7 +43,7 @@ export interface Reachability {
   readonly nodeProblems: readonly NodeProblem[]
   /** The cluster ports that are blocked, and the paths that lose large packets. */
   readonly pathFindings: readonly Finding[]
-  /** The ids of nodes that are off, stopped or hung. */
+  /** The ids of nodes that are off, stopped, starting or hung. */
   readonly down: ReadonlySet<string>
   /** Whether a finding covers this port between two nodes, in either direction. */
   isBlocked(kind: ClusterPortKind, one: string, other: string): boolean

@@ -1,10 +1,12 @@
 // The rules for Raft and for certificates.
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
-import { skippedOnWorker, type DoctorCheck, type Reachability } from './check.ts'
+import { explainedElsewhere, gapOf, skippedOnWorker } from './check.ts'
+import type { DoctorCheck, Reachability } from './check.ts'
 import { isOwnDiskFull } from './node-rules.ts'
 import {
   countObserved,
+  nodesWhere,
   observedNodes,
   type Examination,
   type NodeObservation,
@@ -24,7 +26,12 @@ const quorumOf = (managers: number): number => (managers >> 1) + 1
 /** Checks the quorum, and that every node keeps up with the leader. */
 export const raftCheck: DoctorCheck = {
   name: 'raft',
+  needsNodes: true,
   findings: checkRaft,
+  gaps(examination, findings) {
+    const behind = nodesWhere(examination, (_, node) => lagOf(node, examination))
+    return gapOf('the log of', findings.length > 0 ? [] : behind, explainedElsewhere)
+  },
   summary(examination) {
     // A worker reports a quorum that it does not reach, but cannot confirm one.
     if (examination.hasQuorum === null) return skippedOnWorker
@@ -41,7 +48,7 @@ const leaderOf = (examination: Examination): ObservedNode | undefined =>
   )
 
 function checkRaft(examination: Examination, reachability: Reachability): Finding[] {
-  const { nodes, self, hasQuorum, appliedIndex } = examination
+  const { nodes, self, hasQuorum } = examination
   const observed = observedNodes(examination)
   const managers = nodes.filter(({ role }) => role === 'manager')
   const missing = managers.filter(({ id }) => reachability.down.has(id))
@@ -55,19 +62,14 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
     if (present >= needed && present - faulty.length < needed) return [stalled(namesOf(faulty))]
     return [noQuorum(managers.length, namesOf(missing), hasQuorum === null)]
   }
-  const isExplained = ({ id, diskFault, observation }: ObservedNode): boolean =>
+  const isExplained = ({ id, diskFault, transition, observation }: ObservedNode): boolean =>
+    (transition !== undefined && id !== self) ||
     diskFault !== undefined ||
     observation.disks.some(isOwnDiskFull) ||
     managers.some((manager) => reachability.isBlocked('gossip-tcp', id, manager.id))
-  const lagOf = (node: ObservedNode): string | null => {
-    const lag = appliedIndex - node.observation.raft.appliedIndex
-    if (node.role === 'manager' && lag > 0) return `its Raft log lags the leader's by ${lag}`
-    const isCutOff = node.id === self ? hasQuorum === false : !node.isFollowing
-    return isCutOff ? 'it gets no updates from the leader' : null
-  }
   return mergeProblems(
     observed.flatMap((node): NodeProblem[] => {
-      const lag = isExplained(node) ? null : lagOf(node)
+      const lag = isExplained(node) ? null : lagOf(node, examination)
       if (lag === null) return []
       const Problem = `${lag}, so it misses changes to services and tasks`
       const Remedy =
@@ -75,6 +77,13 @@ function checkRaft(examination: Examination, reachability: Reachability): Findin
       return [{ node: node.name, Severity: 'error', Problem, Remedy }]
     }),
   )
+}
+
+function lagOf(node: ObservedNode, { self, hasQuorum, appliedIndex }: Examination): string | null {
+  const lag = appliedIndex - node.observation.raft.appliedIndex
+  if (node.role === 'manager' && lag > 0) return `its Raft log lags the leader's by ${lag}`
+  const isCutOff = node.id === self ? hasQuorum === false : !node.isFollowing
+  return isCutOff ? 'it gets no updates from the leader' : null
 }
 
 const stalled = (Nodes: readonly string[]): Finding => ({
@@ -103,7 +112,10 @@ export function noQuorum(total: number, missing: readonly string[], isWorker: bo
 /** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
 export const certificatesCheck: DoctorCheck = {
   name: 'certificates',
+  needsNodes: true,
   findings: checkCertificates,
+  gaps: ({ hasQuorum }) =>
+    hasQuorum === null ? [{ what: 'users and the edge', why: 'needs a manager' }] : [],
   summary(examination) {
     const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
     return `the CA, ${countObserved(examination)}${edge > 0 ? `, ${edge} of the edge` : ''}`

@@ -1,7 +1,7 @@
 // The rules for the privileges of each node's ingress process, and of its programs for volumes.
 import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
-import type { CheckSummary, DoctorCheck } from './check.ts'
-import { observedNodes } from './observations.ts'
+import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
+import { nodesWhere, observedNodes } from './observations.ts'
 import type { Examination, IngressPrivileges, NodeObservation } from './observations.ts'
 import { listOf, mergeProblems, namesOf, type Finding } from './report.ts'
 
@@ -19,6 +19,19 @@ export const confinementCheck: DoctorCheck = {
     ...checkTokens(examination),
   ],
   summary: summarize,
+  needsNodes: true,
+  gaps: (examination) => [
+    ...gapOf(
+      'the ingress of',
+      nodesWhere(examination, ({ ingress }) => ingress === undefined),
+      'it is not running',
+    ),
+    ...gapOf(
+      'the programs of',
+      nodesWhere(examination, ({ programs = 'unknown' }) => programs === 'unknown'),
+      'no result',
+    ),
+  ],
 }
 
 function checkConfinement(examination: Examination): Finding[] {

@@ -1,7 +1,7 @@
 // The check `images`: whether the managers have the blobs of the pushed images.
 import { imageTitle, type ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
-import type { DoctorCheck } from './check.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
 import { countOf, listOf, type Finding } from './report.ts'
 
@@ -13,6 +13,12 @@ export const imagesCheck: DoctorCheck = {
   name: 'images',
   needsManager: true,
   findings: checkImages,
+  gaps: ({ images }) =>
+    gapOf(
+      'the copies of',
+      images?.managers.flatMap(({ name, inventory }) => (inventory === null ? name : [])) ?? [],
+      'no response',
+    ),
   summary({ images }) {
     if (images === undefined) return { skipped: 'none was pushed' }
     const count = new Set(images.images.map(({ Digest }) => Digest)).size

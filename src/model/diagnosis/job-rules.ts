@@ -19,7 +19,10 @@ export const jobsCheck: DoctorCheck = {
     jobsOf(examination).flatMap(({ name, problems }) =>
       Object.values(checkJob(name, problems)).flatMap((it) => it ?? []),
     ),
-  summary: (examination) => countOf(jobsOf(examination).length, 'job'),
+  summary(examination) {
+    const { length } = jobsOf(examination)
+    return length > 0 ? countOf(length, 'job') : { skipped: 'there is no job' }
+  },
 }
 
 /** Words each problem of one job. */

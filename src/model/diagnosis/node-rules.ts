@@ -3,10 +3,14 @@ import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultRemedy } from '../cluster/disk-fault.ts'
 import { describeRefusedName } from '../cluster/node-names.ts'
 import { describeDiskPressure, diskPressureRemedy } from '../disk/pressure.ts'
-import type { DoctorCheck } from './check.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import { nodeStoppingMessage } from '../observed.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
 import {
   countObserved,
   hasBrokenEngine,
+  nodesWhere,
+  nodesWithout,
   observedNodes,
   type DiskObservation,
   type EngineDefect,
@@ -14,14 +18,7 @@ import {
   type ExaminedNode,
   type ObservedNode,
 } from './observations.ts'
-import {
-  listOf,
-  mergeProblems,
-  namesOf,
-  rootlessEngine,
-  type Finding,
-  type NodeProblem,
-} from './report.ts'
+import { listOf, mergeProblems, rootlessEngine, type Finding, type NodeProblem } from './report.ts'
 
 const mebibyte = 2 ** 20
 /** Twice the reserve below which a manager rejects changes. */
@@ -48,6 +45,7 @@ export const failingController = (name: string): Problem => ({
 /** Reports the nodes that do not respond, that have the name of another, or whose daemon keeps failing. */
 export const nodesCheck: DoctorCheck = {
   name: 'nodes',
+  needsNodes: true,
   findings: (examination, { nodeProblems }) =>
     mergeProblems([
       ...nodeProblems,
@@ -63,15 +61,24 @@ export const nodesCheck: DoctorCheck = {
     const versions = `meshd ${listOf(observed.map(({ observation }) => observation.version))}`
     if (hasQuorum === null)
       return `only this worker, ${versions}; run the command on a manager to check all nodes`
-    const unchecked = listOf(namesOf(nodes.filter(({ result }) => result.kind !== 'observed')))
-    return `${observed.length} of ${nodes.length} checked, ${versions}${unchecked && `; not checked: ${unchecked}`}`
+    return `${observed.length} of ${nodes.length} checked, ${versions}`
   },
 }
 
 /** Checks the container engine of every node. */
 export const engineCheck: DoctorCheck = {
   name: 'engine',
-  findings: (examination) => mergeProblems(ofEachNode(examination, engineProblems)),
+  needsNodes: true,
+  findings: (examination) =>
+    mergeProblems(ofEachNode(examination, (node) => engineProblems(node, examination))),
+  gaps: (examination) => [
+    ...gapOf('its firewall rules on', nodesWithout(examination, 'engine-rules'), 'not readable'),
+    ...gapOf(
+      'its firewall rules and the processes of its containers on',
+      nodesWithout(examination, 'engine-processes'),
+      'meshd is not in its PID namespace',
+    ),
+  ],
   summary(examination) {
     const engines = enginesOf(examination)
     const versions = listOf(engines.flatMap(({ version }) => version || []))
@@ -82,6 +89,9 @@ export const engineCheck: DoctorCheck = {
 /** Checks that the kernel of every node has what containers need. */
 export const kernelCheck: DoctorCheck = {
   name: 'kernel',
+  needsNodes: true,
+  gaps: (examination) =>
+    gapOf('forwarding and conntrack on', nodesWithout(examination, 'sysctls'), 'not readable'),
   findings: (examination) =>
     mergeProblems(
       ofEachNode(examination, (node) => kernelProblems(node, examination.networks.length > 0)),
@@ -93,6 +103,16 @@ export const kernelCheck: DoctorCheck = {
 /** Checks the disks of every node, and the background work on them. */
 export const diskCheck: DoctorCheck = {
   name: 'disk',
+  needsNodes: true,
+  gaps: (examination) => [
+    ...gapOf('the data directory on', nodesWithout(examination, 'meshd-disk'), unreadableDisk),
+    ...gapOf("the engine's disk on", nodesWithout(examination, 'engine-disk'), unreadableDisk),
+    ...gapOf(
+      "the engine's disk on",
+      nodesWhere(examination, ({ engine }) => engine?.error),
+      'the engine does not respond',
+    ),
+  ],
   findings: (examination) =>
     mergeProblems([
       ...examination.nodes.flatMap(reportedDiskProblems),
@@ -108,6 +128,16 @@ export const diskCheck: DoctorCheck = {
 /** Checks that the clocks of the nodes agree. */
 export const clocksCheck: DoctorCheck = {
   name: 'clocks',
+  needsNodes: true,
+  gaps: (examination) =>
+    gapOf(
+      'the clock of',
+      nodesWhere(
+        examination,
+        (_, { result }) => result.kind === 'observed' && result.clock.uncertaintyMs > warnSkewMs,
+      ),
+      'the response was too slow for a comparison',
+    ),
   findings: checkClocks,
   summary: (examination) =>
     observedNodes(examination).length < 2
@@ -115,6 +145,7 @@ export const clocksCheck: DoctorCheck = {
       : countObserved(examination),
 }
 
+const unreadableDisk = 'it is hidden from meshd, or does not respond'
 const noEngine = { skipped: 'the process runtime needs none' }
 
 const enginesOf = (examination: Examination) =>
@@ -196,9 +227,17 @@ const defectProblems: Readonly<Record<EngineDefect, Problem>> = {
   },
 }
 
-function* engineProblems({ observation: { engine } }: ObservedNode): Generator<Problem> {
-  if (engine?.defect !== undefined) yield defectProblems[engine.defect]
-  if (engine === null || engine.error === null) return
+function* engineProblems(node: ObservedNode, { view }: Examination): Generator<Problem> {
+  const { engine } = node.observation
+  if (engine === null) return
+  if (engine.defect !== undefined) yield defectProblems[engine.defect]
+  if (engine.error === null) {
+    // The agent's own health check can fail although the doctor's request has succeeded.
+    const { engineReady, message = '' } = view.observed.nodes.get(nodeId(node.id)) ?? {}
+    if (engineReady !== false || node.transition || message === nodeStoppingMessage) return
+    const Remedy = 'read `journalctl -u docker -u containerd` there'
+    return yield { Severity: 'error', Problem: `it takes no tasks, because ${message}`, Remedy }
+  }
   const [reason, Remedy] = splitRemedy(
     engine.error,
     'read `journalctl -u docker` there, and run `systemctl restart docker`',

@@ -1,11 +1,13 @@
 // The rules for the receivers of notifications.
 import { reportReceivers, type ReceiverReport } from '../notify/report.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import type { DoctorCheck } from './check.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
 import { countOf, type Finding } from './report.ts'
 
 /** A receiver that fails for this long is not merely restarting. */
 const maxOutageMs = 10 * 60_000
+/** A URL can be revoked, and only a message shows that. */
+const maxSilenceDays = 30
 
 /** Checks every receiver. A cluster without one is not unhealthy, so it has no finding. */
 export const notificationsCheck: DoctorCheck = {
@@ -13,6 +15,16 @@ export const notificationsCheck: DoctorCheck = {
   needsManager: true,
   findings: ({ view, clusterId, nowMs }) =>
     reportReceivers(view.catalog, clusterId).flatMap((it) => checkReceiver(it, nowMs)),
+  gaps({ view, clusterId, nowMs }) {
+    const silent = reportReceivers(view.catalog, clusterId).filter(
+      ({ Status, SentAtMs = 0 }) =>
+        Status === 'untested' ||
+        (Status === 'ok' && nowMs - SentAtMs > maxSilenceDays * 86_400_000),
+    )
+    const why = `no message in the last ${maxSilenceDays} days; run \`meshctl notify test\``
+    const names = silent.map(({ Name }) => Name)
+    return gapOf('delivery to', names, why)
+  },
   summary({ view, clusterId }) {
     const { length } = reportReceivers(view.catalog, clusterId)
     return length > 0

@@ -8,7 +8,10 @@ import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
 import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
-import { countOf } from './report.ts'
+import { nodeById } from '../node.ts'
+import { servicesOf } from '../service.ts'
+import { tasksOfService } from '../task.ts'
+import { countOf, namesOf } from './report.ts'
 
 /** The `error` of a probe that timed out. */
 export const noResponse = 'no response'
@@ -145,10 +148,27 @@ export interface IngressPrivileges {
   readonly error: string | null
 }
 
+/**
+ * The measurements that a node can fail to take.
+ *
+ * - `engine-rules`: whether the engine's firewall rules exist. `engine-processes`: it is in another PID namespace.
+ * - `meshd-disk`, `engine-disk`: the free space. `sysctls`: IP forwarding, and the use of conntrack.
+ * - `ports`: it has more TCP ports than it probes.
+ */
+export type Measurement =
+  | 'engine-rules'
+  | 'engine-processes'
+  | 'meshd-disk'
+  | 'engine-disk'
+  | 'sysctls'
+  | 'ports'
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   /** The longest pause of the daemon during the probes or just before them. Absent before 0.7. */
   readonly pausedMs?: number | undefined
+  /** Each is a `Measurement`, unless the node is newer. Absent before 0.7. */
+  readonly unmeasured?: readonly string[]
   readonly version: string
   /** Null with the `process` runtime. */
   readonly engine: {
@@ -218,6 +238,9 @@ export type NodeResult =
   /** The coordinator is a worker, which may not call other nodes. */
   | { readonly kind: 'skipped' }
 
+/** `stuck`: it has been starting for minutes. */
+export type DaemonTransition = 'starting' | 'stuck' | 'stopping'
+
 /** A member of the cluster, and what is known of it. */
 export interface ExaminedNode {
   readonly id: string
@@ -230,6 +253,8 @@ export interface ExaminedNode {
   readonly diskPressure?: DiskPressure | undefined
   /** The name of another node, which it reports as its own. */
   readonly refusedName?: string | undefined
+  /** Its daemon gossips, but was starting or stopping during the probes, so its ports may have been closed. */
+  readonly transition?: DaemonTransition | undefined
   readonly result: NodeResult
 }
 
@@ -291,9 +316,32 @@ export const observedNodes = ({ nodes }: Examination): ObservedNode[] =>
     node.result.kind === 'observed' ? { ...node, observation: node.result.observation } : [],
   )
 
+/** Names the nodes whose observation matches. */
+export const nodesWhere = (
+  examination: Examination,
+  matches: (observation: NodeObservation, node: ObservedNode) => unknown,
+): string[] => namesOf(observedNodes(examination).filter((it) => matches(it.observation, it)))
+
+/** Names the nodes that could not take a measurement. */
+export const nodesWithout = (examination: Examination, measurement: Measurement): string[] =>
+  nodesWhere(examination, ({ unmeasured }) => unmeasured?.includes(measurement))
+
 /** Returns the number of nodes that responded, as `3 nodes`. */
 export const countObserved = (examination: Examination): string =>
   countOf(observedNodes(examination).length, 'node')
+
+/** Names the nodes with a task of these services that has not ended. Empty unless each service has one. */
+export function nodesOfServices({ view }: Examination, names: readonly string[]): string[] {
+  const { catalog } = view
+  const byService = servicesOf(catalog)
+    .filter(({ name }) => names.includes(name))
+    .map(({ id }) =>
+      tasksOfService(catalog, id).flatMap(({ hasEnded, node }) =>
+        hasEnded ? [] : (nodeById(catalog, node ?? '')?.name ?? []),
+      ),
+    )
+  return byService.some(({ length }) => length === 0) ? [] : [...new Set(byService.flat())]
+}
 
 /** Whether a defect of the engine explains why a node's containers cannot be reached. */
 export const hasBrokenEngine = ({ engine }: NodeObservation): boolean =>

@@ -12,14 +12,16 @@ import {
 } from './paths.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
-import type { DoctorCheck, Reachability } from './check.ts'
+import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 import {
   clusterAddressOf,
   countObserved,
+  nodesWhere,
   observedNodes,
   type ClusterPortKind,
+  type DaemonTransition,
   type Examination,
   type ExaminedNode,
   type ObservedNode,
@@ -62,6 +64,20 @@ const minPauseMs = 2000
 /** Reports the cluster ports that are blocked, and the paths that lose large packets. */
 export const clusterPortsCheck: DoctorCheck = {
   name: 'cluster-ports',
+  needsNodes: true,
+  gaps(examination, findings) {
+    const closed = new Set(
+      observedNodes(examination).flatMap(({ observation }) =>
+        observation.peers.flatMap(({ node, error }) => (error === null ? [] : node)),
+      ),
+    )
+    const silent = (isStarting: boolean): string[] =>
+      nodesWhere(examination, (_, it) => closed.has(it.id) && !!it.transition === isStarting)
+    return [
+      ...gapOf('the ports of', silent(true), 'meshd was starting or stopping'),
+      ...gapOf('the ports of', findings.length > 0 ? [] : silent(false), explainedElsewhere),
+    ]
+  },
   findings: (_examination, { pathFindings }) => pathFindings,
   summary(examination) {
     const probes = observedNodes(examination).reduce(
@@ -125,7 +141,8 @@ export function judgeReachability(examination: Examination): Reachability {
       result.kind === 'silent' && result.isSlow ? [id] : [],
     ),
   )
-  const paused = pausedNodesOf(observed)
+  const changing = new Set(observed.flatMap(({ id, transition }) => (transition ? id : [])))
+  const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
   for (const { name: node, observation } of paused.values()) {
     const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
     const Problem = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
@@ -146,7 +163,8 @@ export function judgeReachability(examination: Examination): Reachability {
       Map.groupBy(blocking, ({ node }) => node),
     )
     for (const { node, kind, port, error } of own) {
-      if (down.has(node) || (kind === 'data-path' && withoutIngress.has(node))) continue
+      if (down.has(node) || changing.has(node)) continue
+      if (kind === 'data-path' && withoutIngress.has(node)) continue
       if (kind === 'data-path' && isCutOff(view, id)) continue
       if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
       if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
@@ -251,9 +269,23 @@ const outageOf = (Problem: string, Remedy: string): Explanation => {
 }
 
 const stoppedDaemon = outageOf(
-  'the machine responds, but meshd does not: it is stopped, locked or in no cluster',
+  'the machine responds, but meshd does not: it is stopped, only just starting, locked or in no cluster',
   'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
 )
+
+const transitions: Readonly<Record<DaemonTransition, Explanation>> = {
+  starting: {
+    Severity: 'warning',
+    Problem: 'meshd is starting, and has not opened all its ports yet',
+    Remedy: 'run `meshctl doctor` again in a minute',
+  },
+  stopping: {
+    Severity: 'warning',
+    Problem: 'meshd is stopping or restarting, and has closed its ports',
+    Remedy: 'run `meshctl doctor` again in a minute',
+  },
+  stuck: outageOf('meshd is starting, but has not finished after five minutes', readLog),
+}
 
 /** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
 function explainOutage(
@@ -261,6 +293,7 @@ function explainOutage(
   received: readonly ReceivedProbe[],
   view: ClusterView,
 ): Explanation | null {
+  if (node.transition && node.result.kind === 'silent') return transitions[node.transition]
   // Only a running daemon gossips, whatever its ports say.
   if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
   if (isOutboundOnly(view, node.id)) {
@@ -383,8 +416,18 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
   })
   // One firewall often blocks several ports between the same nodes.
   const byNodes = Map.groupBy(groups, ({ from, to }) => `${from.join()} ${to.join()}`)
-  return [...byNodes.values()].map((same) => {
+  // It may also block the same ports in both directions.
+  const byFirewall = Map.groupBy(byNodes.values(), (same) => {
+    const sides = [same[0]?.from, same[0]?.to].map(String).sort()
+    return [...sides, ...same.map(({ kind }) => kind).sort()].join(' ')
+  })
+  return [...byFirewall.values()].map(([same = [], reverse]) => {
     const { from = [], to = [] } = same[0] ?? {}
+    const all = [...new Set([...to, ...from])]
+    const isMutual = reverse !== undefined || from.join() === to.join()
+    const ways = isMutual
+      ? `into and out of ${listOf(all)}`
+      : `into ${listOf(to)} and out of ${listOf(from)}`
     const ports = [...new Set(same.flatMap((group) => group.ports))]
     const errors = listOf(same.flatMap((group) => group.errors))
     const purposes = same.map(({ kind }) => uses[kind]).join('; ')
@@ -396,15 +439,29 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
       : detours && `traffic takes a detour, ${detours}`
     return {
       Severity: instead === '' ? 'error' : 'warning',
-      Nodes: [...new Set([...to, ...from])],
-      Problem: `${listOf(ports)} ${verb} blocked from ${listOf(from)} to ${listOf(to)} (${errors}); ${instead || `needed for ${purposes}`}`,
+      Nodes: all,
+      Problem: `${listOf(ports)} ${verb} blocked ${describeDirection(from, to)}${reverse ? ' and back' : ''} (${errors}); ${instead || `needed for ${purposes}`}`,
       Remedy: [
-        `allow ${listOf(ports)} into ${listOf(to)} and out of ${listOf(from)}, in the firewalls of the machines and of your provider`,
+        `allow ${listOf(ports)} ${ways}, in the firewalls of the machines and of your provider`,
         ...clusterPortRemedies(
-          nodes.filter(({ name }) => to.includes(name)),
+          nodes.filter(({ name }) => (isMutual ? all : to).includes(name)),
           ports,
         ),
       ].join('; '),
     }
   })
+}
+
+/** Words a direction so that no node is on both sides of a `from … to …`. */
+function describeDirection(from: readonly string[], to: readonly string[]): string {
+  const both = from.filter((name) => to.includes(name))
+  if (both.length === 0) return `from ${listOf(from)} to ${listOf(to)}`
+  const [senders = '', receivers = ''] = [from, to].map((side) =>
+    listOf(side.filter((name) => !both.includes(name))),
+  )
+  return [
+    `between ${listOf(both)}`,
+    ...(senders ? [`to them from ${senders}`] : []),
+    ...(receivers ? [`from them to ${receivers}`] : []),
+  ].join(', and ')
 }

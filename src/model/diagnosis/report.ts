@@ -7,19 +7,34 @@ export interface Finding {
   readonly Nodes: readonly string[]
   readonly Problem: string
   readonly Remedy: string
+  /** It follows from an outage of `Nodes`, if they have one, and then becomes part of that finding. */
+  readonly followsOutage?: boolean
 }
 
 /** A finding in the report, with the name of its check. */
-export interface ReportedFinding extends Finding {
+export interface ReportedFinding extends Omit<Finding, 'followsOutage'> {
   readonly Check: string
 }
 
 /** The outcome of one check. `Summary` names what was checked, or why nothing was. */
 export interface CheckResult {
   readonly Name: string
+  /** `ok` needs evidence of every part. `skipped`: no problem was found, but some or all of that is missing. */
   readonly Status: 'ok' | 'skipped' | Finding['Severity']
   readonly Summary: string
+  /** The check is `skipped` only in part. */
+  readonly IsPartial?: true
 }
+
+/** Returns the status of a check as a person reads it. */
+export function describeStatus({ Status, IsPartial }: CheckResult): string {
+  if (Status !== 'skipped') return Status
+  return IsPartial ? 'partly checked' : 'not checked'
+}
+
+/** Returns the last line of a report without findings. */
+export const describeCleanReport = (checks: readonly CheckResult[]): string =>
+  `No problems found${checks.some(({ IsPartial }) => IsPartial) ? ' in what was checked' : ''}.`
 
 export interface DoctorReport {
   /** The most severe finding. */

@@ -16,12 +16,13 @@ export const routesCheck: DoctorCheck = {
   name: 'routes',
   findings: checkRoutes,
   summary({ routes, hasQuorum, nodes, self }) {
-    if (!routes) return 'the edge is disabled'
+    if (!routes) return { skipped: 'the edge is disabled' }
     const edgeNodes = namesOf(routes.selection?.nodes ?? [])
     const isOnEdge = nodes.some(({ id, name }) => id === self && edgeNodes.includes(name))
     // A worker outside the edge gets neither the labels of routes nor the dynamic file.
     if (hasQuorum === null && routes.selection !== undefined && !isOnEdge)
       return { skipped: 'needs a manager, or a node that serves the edge' }
+    if (routes.count === 0) return { skipped: 'the edge has no route' }
     return `${countOf(routes.count, 'route')}${edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''}`
   },
 }

@@ -1,13 +1,16 @@
 // The rules for published ports and overlay networks.
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '../network.ts'
-import type { DoctorCheck, Reachability } from './check.ts'
+import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
 import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
 import {
   countObserved,
   hasBrokenEngine,
+  nodesOfServices,
+  nodesWhere,
+  nodesWithout,
   observedNodes,
   type Examination,
   type ObservedNode,
@@ -19,6 +22,14 @@ import { routingProblem } from './routing-rules.ts'
 /** Checks every published port, and the load of the ingress, on every node. */
 export const publishedPortsCheck: DoctorCheck = {
   name: 'published-ports',
+  needsNodes: true,
+  gaps(examination, findings) {
+    const failing = nodesWhere(examination, ({ ports }) => ports?.some((it) => it.taskError))
+    return [
+      ...gapOf('further ports of', nodesWithout(examination, 'ports'), 'too many to probe'),
+      ...gapOf('the tasks on', findings.length > 0 ? [] : failing, explainedElsewhere),
+    ]
+  },
   findings: (examination, reachability) => [
     ...checkPublishedPorts(examination, reachability),
     ...checkLoad(examination),
@@ -26,8 +37,9 @@ export const publishedPortsCheck: DoctorCheck = {
   summary(examination) {
     const ports = observedNodes(examination).flatMap(({ observation }) => observation.ports ?? [])
     const count = distinct(ports, 'port').length
-    if (count === 0) return { skipped: 'none' }
-    return `${countOf(count, 'port')} on ${countObserved(examination)}`
+    if (count === 0) return { skipped: 'no port is published' }
+    const hasUdp = ports.some(({ port }) => port.endsWith('/udp'))
+    return `${countOf(count, 'port')} on ${countObserved(examination)}${hasUdp ? '; of UDP ports, only the socket and the tasks' : ''}`
   },
 }
 
@@ -126,7 +138,9 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
         ? 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1'
         : `${hasOutage ? 'bring the missing nodes back, or ' : ''}see why in \`meshctl service ps --no-trunc ${ports[0]?.service}\``
       const Problem = `nothing serves ${listOf(ports.map(({ port }) => port))}: ${cause}`
-      return { Severity: 'error', Nodes: [], Problem, Remedy }
+      const names = ports.map(({ service }) => service)
+      const Nodes = isListenerMissing ? [] : nodesOfServices(examination, names)
+      return { Severity: 'error', Nodes, Problem, Remedy, followsOutage: true }
     },
   )
 }
@@ -134,19 +148,39 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
 /** Checks the overlay networks, and the MTU of each node's own bridge. */
 export const networksCheck: DoctorCheck = {
   name: 'networks',
+  needsNodes: true,
+  gaps(examination, findings) {
+    const probed = probedNetworks(examination)
+    const idle = examination.networks.filter((name) => !probed.has(name))
+    const failing = nodesWhere(examination, ({ overlays }) =>
+      overlays.some(
+        (it) => it.skipped ?? it.dnsError ?? it.vipError ?? it.paths.some(({ error }) => error),
+      ),
+    )
+    return [
+      ...gapOf('', idle, 'no container to probe from'),
+      ...gapOf('the traffic of', findings.length > 0 ? [] : failing, explainedElsewhere),
+    ]
+  },
   findings: (examination, reachability) => [
     ...checkBridgeMtu(examination),
     ...checkNetworks(examination, reachability),
   ],
   summary(examination) {
-    const overlays = observedNodes(examination).flatMap(({ observation }) => observation.overlays)
-    const probed = new Set(overlays.flatMap((it) => (it.skipped === null ? it.network : [])))
-    const idle = examination.networks.filter((name) => !probed.has(name))
-    const notes = idle.length > 0 ? [`no container to probe from on ${listOf(idle)}`] : []
-    if (probed.size === 0) return { skipped: notes[0] ?? 'none' }
-    return [`traffic and DNS on ${countOf(probed.size, 'network')}`, ...notes].join('; ')
+    const { networks } = examination
+    const { size } = probedNetworks(examination)
+    if (size > 0) return `traffic and DNS on ${countOf(size, 'network')}`
+    if (networks.length === 0) return { skipped: 'there is no overlay network' }
+    return { skipped: `no container to probe from on ${listOf(networks)}` }
   },
 }
+
+const probedNetworks = (examination: Examination): Set<string> =>
+  new Set(
+    observedNodes(examination).flatMap(({ observation }) =>
+      observation.overlays.flatMap((it) => (it.skipped === null ? it.network : [])),
+    ),
+  )
 
 /** Checks traffic and DNS on the overlay networks, where no other finding explains a failure. */
 function checkNetworks(examination: Examination, reachability: Reachability): Finding[] {

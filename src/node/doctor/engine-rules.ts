@@ -1,6 +1,9 @@
 // Whether the engine's firewall rules exist. It adds them when it starts, and does not restore them.
 import { readFile } from 'node:fs/promises'
-import type { RunCommand } from '../network/host-command.ts'
+import { isIPv4 } from 'node:net'
+import type { ContainerInfo } from 'dockerode'
+import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { runCommand, type RunCommand } from '../network/host-command.ts'
 
 /** What decides how many rules an engine with a bridge network has. */
 export interface EngineRuleNeeds {
@@ -10,6 +13,7 @@ export interface EngineRuleNeeds {
   readonly hostPortCount: number
 }
 
+const recheckMs = 500
 const jump = /(?:jump|-j) DOCKER/g
 /** iptables gives every rule on nftables a counter. */
 const anyRule = /^-A |\scounter /gm
@@ -33,14 +37,17 @@ const readLegacyTables = (): Promise<string> =>
 /**
  * Returns true only if the rules are certainly missing in all three places where an engine may keep
  * them: iptables on nftables, legacy iptables, and the native nftables backend of Engine 29.
+ *
+ * @returns Null if `nft` cannot list the tables.
  */
 export async function lacksEngineRules(
   run: RunCommand,
   needs: EngineRuleNeeds,
   legacyTables: () => Promise<string> = readLegacyTables,
-): Promise<boolean> {
+): Promise<boolean | null> {
   const tables = await run('nft', ['list', 'tables'])
-  if (tables.error !== null || /^table ip docker-bridges$/m.test(tables.output)) return false
+  if (tables.error !== null) return null
+  if (/^table ip docker-bridges$/m.test(tables.output)) return false
   // Listing a legacy table that does not exist would create it.
   const legacy = (await legacyTables()).split('\n')
   for (const [table, chain, pattern, count] of expectedRules(needs)) {
@@ -60,4 +67,32 @@ export async function lacksEngineRules(
     if (isMissing) return true
   }
   return false
+}
+
+/** The requests to an engine that decide which rules it needs. */
+export interface EngineLists {
+  readonly version: string
+  networks(): Promise<readonly { readonly Driver: string; readonly Internal?: boolean }[]>
+  containers(): Promise<readonly ContainerInfo[]>
+}
+
+/**
+ * Whether an engine that manages firewall rules has lost them. Null if that cannot be seen.
+ *
+ * @throws The error of a request to the engine.
+ */
+export async function hasLostRules(engine: EngineLists, clock: Clock): Promise<boolean | null> {
+  const networks = await engine.networks()
+  if (!networks.some(({ Driver, Internal }) => Driver === 'bridge' && !Internal)) return false
+  const majorVersion = Number.parseInt(engine.version, 10)
+  const lacksRules = async (): Promise<boolean | null> => {
+    const ports = (await engine.containers()).flatMap(({ Ports }) => Ports ?? [])
+    const hostPortCount = ports.filter(({ IP, PublicPort }) => isIPv4(IP) && PublicPort > 0).length
+    return lacksEngineRules(runCommand, { majorVersion, hostPortCount })
+  }
+  const isMissing = await lacksRules()
+  if (isMissing !== true) return isMissing
+  // A container that stops loses its rules before it leaves the listing.
+  await sleep(clock, recheckMs)
+  return lacksRules()
 }

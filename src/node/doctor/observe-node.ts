@@ -1,12 +1,11 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile, stat, statfs } from 'node:fs/promises'
-import { isIPv4 } from 'node:net'
-import type { ContainerInfo } from 'dockerode'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type {
   DiskObservation,
   EngineDefect,
+  Measurement,
   NodeObservation,
 } from '#model/diagnosis/observations.ts'
 import { probeProtections } from '#platform/runtime/run-program.ts'
@@ -14,20 +13,24 @@ import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
 import { isRootless } from '../containers/dockerd-settings.ts'
 import { dataRootOf } from '../containers/docker/docker-client.ts'
-import { runCommand } from '../network/host-command.ts'
-import { lacksEngineRules } from './engine-rules.ts'
+import { hasLostRules, type EngineLists } from './engine-rules.ts'
 import { probeHostPorts } from './host-port-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
 import { observeIngress } from './observe-ingress.ts'
 import { probeOverlays } from './overlay-probes.ts'
-import { probeOwnPorts, probePeerPorts, probePeers, probePublishedPorts } from './port-probes.ts'
+import {
+  maxProbedPorts,
+  probeOwnPorts,
+  probePeerPorts,
+  probePeers,
+  probePublishedPorts,
+} from './port-probes.ts'
 import { probeRouting } from './routing-probes.ts'
 
 const diskTimeoutMs = 2000
-const defectTimeoutMs = 4000
-const recheckRulesMs = 500
+const rulesTimeoutMs = 4000
 const firewallTimeoutMs = 7000
 const catchUpTimeoutMs = 5000
 const catchUpPollMs = 100
@@ -38,6 +41,7 @@ const catchUpPollMs = 100
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
   const programs = probeProtections()
+  const unmeasured: Measurement[] = []
   const [
     machine,
     kernel,
@@ -49,8 +53,8 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     mtu,
     firewall,
   ] = await Promise.all([
-    observeEngineAndDisks(parts),
-    observeKernel(parts),
+    observeEngineAndDisks(parts, unmeasured),
+    observeKernel(parts, unmeasured),
     Promise.all([probePeers(parts), probeOwnPorts(parts)]),
     probePublishedPorts(parts),
     probeHostPorts(parts),
@@ -70,8 +74,11 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   const routingFaults = await probeRouting(parts)
   const ingress = await observeIngress(parts)
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
+  const tcpPorts = ingressPorts?.filter(({ port }) => port.endsWith('/tcp')) ?? []
+  if (tcpPorts.length > maxProbedPorts) unmeasured.push('ports')
   return {
     version,
+    unmeasured,
     ...machine,
     kernel,
     certificate,
@@ -92,18 +99,14 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
 
 async function observeEngineAndDisks(
   parts: ObservedParts,
+  unmeasured: Measurement[],
 ): Promise<Pick<NodeObservation, 'engine' | 'disks'>> {
   const paths: [DiskObservation['use'], string][] = [['meshd', parts.dataDir]]
   let engine: NodeObservation['engine'] = null
   try {
     const info = await parts.readEngine?.('/info')
     if (info !== undefined) {
-      const defect = await withTimeout(
-        parts.clock,
-        defectTimeoutMs,
-        findDefect(parts, info),
-        () => null,
-      ).catch(() => null)
+      const defect = await findDefect(parts, info, unmeasured)
       engine = { version: String(info['ServerVersion']), error: null, ...(defect && { defect }) }
       paths.push(['engine', dataRootOf(info)])
     }
@@ -116,37 +119,35 @@ async function observeEngineAndDisks(
       withTimeout(parts.clock, diskTimeoutMs, observeDisk(use, path), () => null).catch(() => null),
     ),
   )
+  if (own === null) unmeasured.push('meshd-disk')
+  if (other === null && paths.length > 1) unmeasured.push('engine-disk')
   const distinct = own?.device === other?.device ? [own] : [own, other]
   return { engine, disks: distinct.flatMap((each) => each?.disk ?? []) }
 }
 
+/** Adds to `unmeasured` what it cannot see. */
 async function findDefect(
   { readDockerd, readEngine, networks, clock }: ObservedParts,
   info: Readonly<Record<string, unknown>>,
+  unmeasured: Measurement[],
 ): Promise<EngineDefect | null> {
   if (isRootless(info)) return 'rootless'
   const dockerd = await readDockerd()
-  if (dockerd === null) return countLocalContainers(networks()) > 0 ? 'settings-hidden' : null
-  if (!dockerd.hasFirewallRules) return null
-  const listed: unknown = await readEngine?.('/networks')
-  const hasBridge = (listed as readonly { Driver: string; Internal: boolean }[]).some(
-    ({ Driver, Internal }) => Driver === 'bridge' && !Internal,
-  )
-  const majorVersion = Number.parseInt(String(info['ServerVersion']), 10)
-  const lacksRules = async (): Promise<boolean> => {
-    const hostPortCount = countHostPorts(await readEngine?.('/containers/json'))
-    return lacksEngineRules(runCommand, { majorVersion, hostPortCount })
+  if (dockerd === null) {
+    unmeasured.push('engine-processes')
+    return countLocalContainers(networks()) > 0 ? 'settings-hidden' : null
   }
-  if (!hasBridge || !(await lacksRules())) return null
-  // A container that stops loses its rules before it leaves the listing.
-  await sleep(clock, recheckRulesMs)
-  return (await lacksRules()) ? 'rules-flushed' : null
-}
-
-/** @param containers - The response of `GET /containers/json`. */
-function countHostPorts(containers: unknown): number {
-  const ports = (containers as readonly ContainerInfo[]).flatMap(({ Ports }) => Ports ?? [])
-  return ports.filter(({ IP, PublicPort }) => isIPv4(IP) && PublicPort > 0).length
+  if (!dockerd.hasFirewallRules) return null
+  const list = async <Item>(path: string) => (await readEngine?.(path)) as unknown as Item[]
+  const engine: EngineLists = {
+    version: String(info['ServerVersion']),
+    networks: () => list('/networks'),
+    containers: () => list('/containers/json'),
+  }
+  const checking = hasLostRules(engine, clock).catch(() => null)
+  const isLost = await withTimeout(clock, rulesTimeoutMs, checking, () => null)
+  if (isLost === null) unmeasured.push('engine-rules')
+  return isLost ? 'rules-flushed' : null
 }
 
 async function observeDisk(use: DiskObservation['use'], path: string) {
@@ -160,7 +161,10 @@ async function observeDisk(use: DiskObservation['use'], path: string) {
 const readSysctl = (name: string): Promise<number> =>
   readFile(`/proc/sys/net/${name}`, 'latin1').then(Number, () => Number.NaN)
 
-async function observeKernel(parts: ObservedParts): Promise<NodeObservation['kernel']> {
+async function observeKernel(
+  parts: ObservedParts,
+  unmeasured: Measurement[],
+): Promise<NodeObservation['kernel']> {
   if (parts.readEngine === null) {
     return { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 }
   }
@@ -171,6 +175,7 @@ async function observeKernel(parts: ObservedParts): Promise<NodeObservation['ker
     readSysctl('netfilter/nf_conntrack_count'),
     readSysctl('netfilter/nf_conntrack_max'),
   ])
+  if ([forwarding, tracked, maxTracked].some(Number.isNaN)) unmeasured.push('sysctls')
   return {
     overlayError: missing ?? record?.networkError ?? null,
     // The agent can check its directory for secrets only through the engine.

@@ -23,7 +23,7 @@ import type { ObservedParts } from './node-parts.ts'
 /** Up to this size every pair of nodes is probed. Beyond it, each node probes its successors. */
 const maxPeers = 128
 /** Further ports are judged by their bind state alone. */
-const maxProbedPorts = 256
+export const maxProbedPorts = 256
 /** Spreads the connections, so that they stay below the limits for unauthenticated peers. */
 const peerIntervalMs = 20
 const portIntervalMs = 5

@@ -3,6 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { Revision } from '#mesh/base/revision.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
+import { restoringKey } from '#mesh/discovery/limits.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -50,6 +51,7 @@ export class ClusterStore implements Disposable {
   readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly #transfers = new Map<NodeId, Map<string, TransferRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
+  readonly #restoring = new Set<NodeId>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, NodeContact>()
   /** The epoch of the daemon that published each task record. */
@@ -88,6 +90,7 @@ export class ClusterStore implements Disposable {
         volumes: this.#volumes,
         transfers: this.#transfers,
         nodes: this.#nodes,
+        restoring: this.#restoring,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
         isProofValid,
@@ -142,6 +145,7 @@ export class ClusterStore implements Disposable {
   #applyRecord(record: DiscoveryRecord): ObservedKey | null {
     const { node, key } = record
     if (key === 'node/status') return this.#applyNodeRecord(record)
+    if (key === restoringKey) this.#restoring[record.value === null ? 'delete' : 'add'](node)
     if (key.startsWith(taskPrefix)) {
       const decode = (json: Json): TaskRecord | null => {
         const decoded = decodeTaskRecord(json)

@@ -27,7 +27,10 @@ export function hasUnreportedTasks({ catalog, observed }: ClusterView, node: Nod
   )
 }
 
-/** Deletes this node's `restoringKey` once the agent has reported its tasks. Call it at its start. */
+/**
+ * Deletes this node's `restoringKey` once the agent has reported its tasks. Call it when all ports are
+ * open, because the doctor takes that record as the reason for a closed one.
+ */
 export function finishRestoring({ node, store, clock }: RestoringDeps): Disposable {
   const stop = (): void => {
     unsubscribe()

@@ -42,18 +42,10 @@ export const doctorScenarios: readonly Scenario[] = [
         ])
       }
       const { Checks } = await expectFindings(daemon, [])
-      assert.deepEqual(
-        Checks.filter(({ Status }) => Status === 'skipped'),
-        [
-          { Name: 'images', Status: 'skipped', Summary: 'none was pushed' },
-          { Name: 'backups', Status: 'skipped', Summary: 'no target' },
-          {
-            Name: 'notifications',
-            Status: 'skipped',
-            Summary: 'no receiver, see `meshctl notify add`',
-          },
-        ],
-      )
+      const passed = Checks.filter(({ Status }) => Status === 'ok').map(({ Name }) => Name)
+      for (const name of ['nodes', 'engine', 'kernel', 'cluster-ports', 'raft', 'published-ports'])
+        assert.ok(passed.includes(name), JSON.stringify(Checks))
+      for (const name of ['images', 'backups', 'notifications']) assert.ok(!passed.includes(name))
       assert.match(
         Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '',
         /^the ingress has its own user, 2 capabilities, no_new_privs, seccomp.*; rsync, restic and rclone have no_new_privs, seccomp/,

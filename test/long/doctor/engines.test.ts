@@ -41,7 +41,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
       for (const { daemon } of [...fixture.machines, ...fixture.machines]) {
         const { code, stdout } = await daemon.meshctl('doctor')
         assert.equal(code, 0, stdout)
-        assert.match(stdout, /traffic and DNS on 2 networks; no container to probe from on empty/)
+        assert.match(stdout, /traffic and DNS on 2 networks; not checked: empty \(no container/)
         if (daemon === n3.daemon) t.diagnostic(stdout)
       }
     })

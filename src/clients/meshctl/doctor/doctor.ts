@@ -1,5 +1,6 @@
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
-import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
+import { countOf, describeCleanReport, describeStatus } from '#model/diagnosis/report.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { formatTable } from '../output/format.ts'
 import type { Session } from '../session/session.ts'
@@ -53,11 +54,11 @@ export const printable = (text: string): string => text.replace(/\p{Cc}/gu, ' ')
 
 /** Formats the checks as a table, and each finding with its remedy below. */
 export function formatReport({ Checks, Findings }: DoctorReport): string {
-  const rows = Checks.map(({ Name, Status, Summary }) => [Name, Status, printable(Summary)])
+  const rows = Checks.map((check) => [check.Name, describeStatus(check), printable(check.Summary)])
   const findings = Findings.map(
     ({ Severity, Problem, Remedy }) =>
       `\n${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
   )
   const table = formatTable([['CHECK', 'STATUS', 'SCOPE'], ...rows])
-  return table + (findings.join('') || '\nNo problems found.\n')
+  return table + (findings.join('') || `\n${describeCleanReport(Checks)}\n`)
 }

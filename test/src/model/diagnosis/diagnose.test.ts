@@ -1,12 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import type { Member } from '#mesh/membership/types.ts'
+import { describeStatus, type Finding } from '#model/diagnosis/report.ts'
+import { transitionOf } from '#model/diagnosis/transition.ts'
 import { doctorChecks } from '#api/doctor/checks.ts'
 import type { DoctorCheck } from '#model/diagnosis/check.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
   type ClusterPortKind,
+  type DaemonTransition,
   type Examination,
+  type Measurement,
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
@@ -34,12 +40,13 @@ interface Faults extends Partial<Examination> {
   readonly aheadMs?: Readonly<Record<string, number>>
   readonly uncertaintyMs?: number
   readonly uncertainNode?: string
+  readonly transitions?: Readonly<Record<string, DaemonTransition>>
 }
 
 const errorIf = (isFailed = false) => (isFailed ? 'no response' : null)
 
 /** Diagnoses the nodes n1, n2 and so on, of which the first three are managers. */
-function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
+function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, checks = doctorChecks) {
   const names = Array.from({ length: size }, (_, at) => `n${at + 1}`)
   const observe = (self: string): NodeObservation => {
     const others = names.filter((name) => name !== self)
@@ -76,11 +83,12 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults) {
       ? ({ level: 'high', resource: 'space', path: '/d' } as const)
       : undefined
     const role = at < 3 ? 'manager' : 'worker'
-    return { id: name, name, role, isFollowing: true, diskFault, diskPressure, result } as const
+    const state = { diskFault, diskPressure, transition: faults.transitions?.[name] }
+    return { id: name, name, role, isFollowing: true, ...state, result } as const
   })
   const caNotAfterMs = nowMs + 999 * dayMs
   const fields = { nowMs, nodes, caNotAfterMs, networks: ['net'], ...faults }
-  return diagnose(doctorChecks, examinationOf(fields))
+  return diagnose(checks, examinationOf(fields))
 }
 
 const findingsOf = (faults: Faults): string[] =>
@@ -103,6 +111,7 @@ test('the protections of each ingress are listed, and only an unwanted root is a
     'n2: the ingress has its own user, 2 capabilities, no_new_privs, seccomp (the kernel has no Landlock)',
     'n3: the ingress is root',
     'n4: the ingress is root, as --ingress-user allows',
+    'not checked: the programs of n1, n2, n3 and n4 (no result)',
   ])
   assert.deepEqual(
     Findings.map(({ Severity, Nodes }) => [Severity, Nodes]),
@@ -281,7 +290,7 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'one port between all of 100 nodes': [
     { size: 100, isBlocked: (_from, _to, kind) => kind === 'gossip-udp' },
-    /^cluster-ports warning: 7946\/udp is blocked from .* 95 more to .* 95 more /,
+    /^cluster-ports warning: 7946\/udp is blocked between n1, .* and 95 more \(/,
   ],
   'two ports out of one node': [
     { isBlocked: (from, _, kind) => from === 'n2' && kind.startsWith('gossip') },
@@ -289,7 +298,26 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'one port into several nodes': [
     { size: 20, isBlocked: (_, to, kind) => /^n[4-8]$/.test(to) && kind === 'gossip-udp' },
-    /^cluster-ports warning: 7946\/udp is blocked from .* to n4, n5, n6, n7 and n8 /,
+    /^cluster-ports warning: 7946\/udp is blocked between n4, n5, n6, n7 and n8, and to them from n1, /,
+  ],
+  'one port between two nodes, in both directions': [
+    { isBlocked: (from, to, kind) => from !== 'n1' && to !== 'n1' && kind === 'control' },
+    /^cluster-ports error: 2377\/tcp is blocked between n2 and n3 \(/,
+  ],
+  'one port into and out of one node': [
+    { size: 5, isBlocked: (from, to, kind) => [from, to].includes('n2') && kind === 'control' },
+    /^cluster-ports error: 2377\/tcp is blocked from n1, n3, n4 and n5 to n2 and back /,
+  ],
+  'a daemon that is starting, and not the firewall': [
+    {
+      results: { n3: silent },
+      transitions: { n3: 'starting' },
+      isBlocked: (_, to, kind) => to === 'n3' && ['control', 'data-path'].includes(kind),
+    },
+    /^nodes warning: n3: meshd is starting/,
+  ],
+  'a daemon that opened its ports during the probes': [
+    { transitions: { n3: 'starting' }, isBlocked: (_, to) => to === 'n3' },
   ],
   'the control port of a node that therefore is not checked': [
     { results: { n3: silent }, isBlocked: (_, to, kind) => to === 'n3' && kind === 'control' },
@@ -451,7 +479,7 @@ test('reports that no running node serves the edge', () => {
 function checkWithEdgeOn(name: string, hasQuorum: boolean | null): string | undefined {
   const selection = { constraints: ['node.labels.edge==true'], nodes: [{ name, isDown: false }] }
   const lists = { broken: [], conflicts: [], trust: [], failingServers: [] }
-  const routes = { ...lists, count: 0, labelledContainers: [], selection }
+  const routes = { ...lists, count: 1, labelledContainers: [], selection }
   return reportOf({ hasQuorum, routes }).Checks.find(({ Name }) => Name === 'routes')?.Status
 }
 
@@ -537,4 +565,76 @@ test('an overloaded node is named as such, and no firewall or clock is blamed', 
     )
     assert.match(findings[0]?.Remedy ?? '', /^check the CPU load/)
   }
+})
+
+const rowsOf = (faults: Faults): Record<string, string> =>
+  Object.fromEntries(
+    reportOf(faults).Checks.map((it) => [it.Name, `${describeStatus(it)}: ${it.Summary}`]),
+  )
+
+test('no check of the nodes is ok while one of them is not checked', () => {
+  const rows = rowsOf({ results: { n3: silent }, isBlocked: (_, to) => to === 'n3' })
+  assert.deepEqual(
+    Object.values(rows).filter((row) => row.startsWith('ok')),
+    [],
+  )
+  assert.equal(rows['disk'], 'partly checked: 2 nodes; not checked: n3 (no response)')
+})
+
+test('a check with nothing to check is not ok', () => {
+  const rows = rowsOf({})
+  for (const name of ['routes', 'volumes', 'images', 'jobs', 'traffic', 'backups'])
+    assert.match(rows[name] ?? '', /^not checked: /, name)
+  for (const name of ['nodes', 'engine', 'kernel', 'cluster-ports', 'clocks', 'disk', 'networks'])
+    assert.match(rows[name] ?? '', /^ok: /, name)
+})
+
+const without = (measurement: Measurement): Faults => ({
+  observations: { n2: { unmeasured: [measurement] } },
+})
+
+test('a measurement that failed, or whose failure another check explains, is not ok', () => {
+  const gaps: [string, Faults][] = [
+    ['engine', without('engine-rules')],
+    ['engine', without('engine-processes')],
+    ['kernel', without('sysctls')],
+    ['disk', without('meshd-disk')],
+    ['disk', without('engine-disk')],
+    ['clocks', { uncertainNode: 'n2' }],
+    ['raft', { hanging: ['n2'], observations: { n2: lagging } }],
+    ['networks', { isBlocked: (_, to, kind) => to === 'n2' && kind === 'data-path' }],
+    ['cluster-ports', { transitions: { n2: 'starting' }, isBlocked: (_, to) => to === 'n2' }],
+  ]
+  for (const [name, faults] of gaps)
+    assert.match(rowsOf(faults)[name] ?? '', /^partly checked: .*; not checked: .*n[12]/, name)
+})
+
+const waits = (node: string): Finding => {
+  const Problem = `a task waits for ${node}`
+  return { Severity: 'error', Nodes: [node], Problem, Remedy: 'move it', followsOutage: true }
+}
+
+test('what follows from the outage of a node is part of its finding', () => {
+  const checks = [...doctorChecks, checkOf('a', [], { findings: () => [waits('n3'), waits('n2')] })]
+  const faults: Faults = { results: { n3: silent }, isBlocked: (_, to) => to === 'n3' }
+  const { Findings, Checks } = reportOf(faults, checks)
+  assert.equal(Findings.length, 2)
+  assert.match(Findings[0]?.Problem ?? '', /^n3: no response .*; meanwhile, a task waits for n3$/)
+  assert.match(Findings[0]?.Remedy ?? '', /; or else, move it$/)
+  const { followsOutage: _, ...separate } = waits('n2')
+  assert.deepEqual(Findings[1], { Check: 'a', ...separate })
+  assert.equal(Checks.at(-1)?.Status, 'error')
+})
+
+test('a daemon counts as starting only by its own word, and only while it gossips', () => {
+  const id = nodeId('n2')
+  const of = (ageMs: number, isRestoring: boolean, state = 'alive') => {
+    const members = new Map([[id, { state, incarnation: nowMs - ageMs } as Member]])
+    const restoring = new Set(isRestoring ? [id] : [])
+    return transitionOf({ ...examinationOf().view.observed, members, restoring }, id, nowMs)
+  }
+  assert.deepEqual(
+    [of(1000, false), of(20_000, false), of(20_000, true), of(dayMs, true), of(1000, true, 'dead')],
+    ['starting', undefined, 'starting', 'stuck', undefined],
+  )
 })

@@ -9,7 +9,7 @@ function lacksRules(
   nft: Tables,
   legacy: Tables = {},
   needs = { majorVersion: 20, hostPortCount: 0 },
-): Promise<boolean> {
+): Promise<boolean | null> {
   const names = Object.keys(nft).map((name) => `table ip ${name}\n`)
   return lacksEngineRules(
     async (program, args) => {

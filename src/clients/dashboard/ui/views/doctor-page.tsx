@@ -1,6 +1,7 @@
 // The findings of `meshctl doctor`. Every node runs probes for them, so the page does not poll.
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { describeCleanReport } from '#model/diagnosis/report.ts'
 import type { CheckResult, DoctorReport, ReportedFinding } from '#model/diagnosis/report.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { getText } from '../api.ts'
@@ -26,10 +27,11 @@ const findingsPerPage = 20
 
 const labels: Readonly<Record<CheckResult['Status'], HealthLabel>> = {
   ok: { tone: 'good', text: 'OK' },
-  skipped: { tone: 'idle', text: 'Skipped' },
+  skipped: { tone: 'idle', text: 'Not checked' },
   warning: { tone: 'warn', text: 'Warning' },
   error: { tone: 'bad', text: 'Error' },
 }
+const partial: HealthLabel = { tone: 'idle', text: 'Partly checked' }
 
 export function DoctorPage(): JSX.Element {
   const [result, setResult] = useState<Polled<DoctorReport> & { atMs?: number }>({})
@@ -69,6 +71,7 @@ export function DoctorPage(): JSX.Element {
       <Loaded from={result} what="the report">
         {({ Findings, Checks }) => (
           <>
+            {Findings.length === 0 && <Notice tone="good" title={describeCleanReport(Checks)} />}
             <FindingList findings={Findings} />
             <Panel title="Checks">
               <Table
@@ -89,13 +92,12 @@ export function DoctorPage(): JSX.Element {
 
 const columns: TableColumn<CheckResult>[] = [
   { title: 'Check', cell: ({ Name }) => <b>{Name}</b> },
-  { title: 'Result', cell: ({ Status }) => <Health of={labels[Status]} /> },
+  { title: 'Result', cell: (it) => <Health of={it.IsPartial ? partial : labels[it.Status]} /> },
   { title: 'Scope', class: 'wrap', cell: ({ Summary }) => <span class="note">{Summary}</span> },
 ]
 
 function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JSX.Element {
   const [limit, setLimit] = useState(findingsPerPage)
-  if (findings.length === 0) return <Notice tone="good" title="No problems found." />
   return (
     <>
       {findings.slice(0, limit).map(({ Check, Severity, Problem, Remedy }) => (

@@ -1,0 +1,25 @@
+// Tells a daemon that is starting or stopping from one whose ports are blocked.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { isPresent, nodeStoppingMessage, presenceOf, type Observed } from '../observed.ts'
+import type { DaemonTransition } from './observations.ts'
+
+/** The first records of a new daemon reach the other nodes within this time. */
+const announceMs = 5000
+/** The start timeout of the systemd unit. */
+const maxStartMs = 5 * 60_000
+
+/**
+ * Returns the transition that a node's daemon is in, by its own word. It gossips from early in its
+ * start, but opens its control port last. Its SWIM incarnation begins at its wall clock.
+ */
+export function transitionOf(
+  observed: Observed,
+  node: NodeId,
+  nowMs: number,
+): DaemonTransition | undefined {
+  if (!isPresent(presenceOf(observed, node))) return undefined
+  const ageMs = Math.abs(nowMs - (observed.members.get(node)?.incarnation ?? 0))
+  if (observed.restoring?.has(node)) return ageMs < maxStartMs ? 'starting' : 'stuck'
+  if (ageMs < announceMs) return 'starting'
+  return observed.nodes.get(node)?.message === nodeStoppingMessage ? 'stopping' : undefined
+}
