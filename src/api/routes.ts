@@ -82,6 +82,7 @@ import {
   promoteCanary,
   rebalanceService,
   reportTraffic,
+  wakeOnRequest,
   wakeService,
 } from './traffic/handlers.ts'
 import { adoptVolume } from './volumes/adopt-volume.ts'
@@ -127,6 +128,7 @@ const table: readonly Row[] = [
   ['GET', '/services/{}/traffic', readerOr('deployer'), 'no-audit', inspectTraffic],
   ['POST', '/services/{}/promote', 'deployer', 'audit', promoteCanary],
   ['POST', '/services/{}/preview', 'deployer', 'audit', createPreview],
+  ['POST', '/services/{}/wake', 'deployer', 'audit', wakeOnRequest],
   ['POST', '/services/{}/rebalance', 'deployer', 'audit', rebalanceService],
   ['GET', '/services/{}/logs', readerOr('deployer'), 'no-audit', serviceLogs],
   ...dataKinds.flatMap(dataRoutes),

@@ -172,6 +172,7 @@ export type StopCause =
   | 'disk-fault'
   | 'disk-hang'
   | 'rebalanced'
+  | 'vacated'
 
 /** Body of a catalog object of kind `task`. */
 export interface Task {
@@ -218,6 +219,11 @@ export interface Task {
    * runs. The mark is removed if the node returns first.
    */
   readonly IsLost?: true
+  /**
+   * Extension: a sleep or the autoscaler has given up its slot. It stays in the history with its logs,
+   * and has no effect on the next task of that slot.
+   */
+  readonly IsVacated?: true
   /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
   /** Extension: where its image has anonymous volumes that its spec lacks, as its node first reported. */

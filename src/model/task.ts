@@ -206,3 +206,7 @@ export const seenFromSlot = (task: TaskView): TaskView =>
   task.isRunnable && task.body.IsLost === true
     ? { ...task, isRunnable: false, desired: 'shutdown', stopCause: 'node-lost' }
     : task
+
+/** Whether a task, running or not, still occupies its slot. */
+export const holdsSlot = ({ desired, body }: TaskView): boolean =>
+  desired !== 'remove' && body.IsVacated !== true

@@ -172,6 +172,8 @@ const control = z.object({
       isAsleep: z.boolean(),
       timeoutMs: z.number().positive(),
       ignoredPaths: z.array(z.string()),
+      monitors: z.array(z.string()).exactOptional(),
+      crawlers: z.array(z.string()).exactOptional(),
     })
     .exactOptional(),
 })

@@ -10,7 +10,7 @@ import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
-import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
+import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
@@ -87,7 +87,7 @@ function withSameTarget(
 
 /** Whether the service should have tasks, but the leader has created none yet. */
 function awaitsFirstTasks(catalog: CatalogReader, service: ServiceView): boolean {
-  if (tasksOfService(catalog, service.id).some(({ desired }) => desired !== 'remove')) return false
+  if (tasksOfService(catalog, service.id).some(holdsSlot)) return false
   if (service.mode.kind === 'replicated') return service.mode.replicas > 0
   return nodesOf(catalog).some((node) => checkEligibility(node, service) === null)
 }

@@ -26,6 +26,7 @@ export async function findRunningTask(context: ApiContext, request: RequestConte
   const rank = ({ node, desired }: TaskView): number =>
     (node !== null && isPresent(presenceOf(view.observed, node)) ? 0 : 2) + +(desired !== 'running')
   const [task] = tasksFor(view, reference, context.deps.node.self)
+    .filter(({ body }) => body.IsVacated !== true)
     .filter(
       (each) => !each.hasEnded && (taskRecordOf(view.observed, each) ?? each).state === 'running',
     )

@@ -20,6 +20,7 @@ import { findMoveObstacle } from '#model/traffic/conflicts.ts'
 import type { TrafficReport } from '#model/traffic/figures.ts'
 import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { previewName } from '#wire/tables/route-table.ts'
+import { planWake } from '#model/traffic/sleep.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
@@ -69,6 +70,26 @@ export async function wakeService(context: ApiContext, request: RequestContext):
     caller.kind === 'peer' ? caller.node : context.deps.node.self,
   )
   sendJson<EmptyResult>(request, 200, {})
+}
+
+/**
+ * `POST /services/{id}/wake`: wakes a service and those that it needs. It does nothing if they are awake.
+ *
+ * @throws ApiError 409 if the service is stopped.
+ */
+export async function wakeOnRequest(context: ApiContext, request: RequestContext): Promise<void> {
+  await retryOnContention(context, async (view) => {
+    const service = findServiceView(view, request.reference)
+    const { name, mode, mesh } = service
+    if (mode.kind === 'replicated' && mode.replicas === 0) {
+      const command = mesh.isStopped ? `start ${name}` : `scale ${name}=1`
+      const why = `it is ${mesh.isStopped ? 'stopped' : 'scaled to 0'}, and not asleep`
+      throw conflict(`service ${name} cannot wake`, why, `run \`meshctl service ${command}\``)
+    }
+    const changes = planWake(view.catalog, service, 'for an operator', context.deps.clock.nowMs())
+    if (changes.length > 0) await context.write(changes)
+  })
+  sendJson<WriteResult>(request, 200, { Warnings: null })
 }
 
 /** `POST /services/{id}/rebalance`: the leader then moves tasks until they are spread evenly. */

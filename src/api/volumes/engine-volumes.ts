@@ -12,6 +12,7 @@ import { isMountPoint, readMountTable } from '#node/volumes/mount-table.ts'
 import { classifyFolder, partialCopyPath } from '#node/volumes/set-aside.ts'
 import { isRealFolder, volumePaths } from '#node/volumes/volume-files.ts'
 import { hasData } from '#node/volumes/volume-folder.ts'
+import { volumesOfSleepers } from '#model/traffic/sleep.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict, unavailable } from '../server/api-error.ts'
 import { formatFilters, matchesLabelFilter, parseFilters } from '../server/filters.ts'
@@ -157,7 +158,8 @@ async function releaseVolume(
 
 /**
  * `POST /volumes/prune`. The engine cannot exclude a name, so if the request covers named volumes,
- * this applies the engine's rule itself, and spares every copy of a kept volume.
+ * this applies the engine's rule itself, and spares every copy of a kept volume, and the volumes of
+ * sleeping services.
  */
 export async function pruneVolumes(
   context: ApiContext,
@@ -167,14 +169,16 @@ export async function pruneVolumes(
   const { req, res, query } = request
   // A follower may not have applied a new home yet. Without a quorum, there is no new one.
   if (context.isManager) await context.linearizableView().catch(() => {})
+  const ofSleepers = volumesOfSleepers(context.localView().catalog, context.deps.node.self)
   const isKept = (name: string): boolean => {
     const view = context.localView()
+    if (ofSleepers.has(name)) return true
     const record = view.observed.volumes.get(context.deps.node.self)?.get(name)
     return volumesNamed(view.catalog, name).length > 0 || record?.marker !== undefined
   }
   const { catalog, observed } = context.localView()
   const names = [...(observed.volumes.get(context.deps.node.self)?.keys() ?? [])]
-  const hasKept = volumesOf(catalog).length > 0 || names.some(isKept)
+  const hasKept = volumesOf(catalog).length > 0 || ofSleepers.size > 0 || names.some(isKept)
   if (!hasKept || !(await engine.prunesNamedVolumes(req.url ?? '/')))
     return engine.forward(req, res)
   const filters = parseFilters(query, ['label', 'label!', 'all'])

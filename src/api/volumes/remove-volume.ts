@@ -21,6 +21,7 @@ import {
   volumesOf,
   type VolumeView,
 } from '#model/volumes/volume.ts'
+import { volumesOfSleepers } from '#model/traffic/sleep.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -59,6 +60,8 @@ export async function removeVolume(context: ApiContext, request: RequestContext)
   } else if (volume === undefined && copies.length === 0) {
     throw notFound('volume', request.reference)
   } else {
+    if (node !== null && volumesNamed(view.catalog, name).length === 0)
+      requireNoSleeper(view, name, node)
     if (node === null) requireUnused(name, usesOf(view, name, volume))
     else if (!isForced) requireNoRisk(view, name, ({ NodeID }) => NodeID === node)
     const filled = copies.filter(({ record }) => hasCopy(record) && !record.isShared)
@@ -126,6 +129,7 @@ export async function removeDockerVolume(
   const exists = view.observed.volumes.get(self)?.get(name)?.exists === true
   const isLocal = ({ NodeID }: VolumeCopy): boolean => NodeID === self
   if (named.every(({ home }) => home === null)) {
+    requireNoSleeper(view, name, self)
     if (fresh === null || !exists || named.length === 0) return engine.forward(req, res)
     requireNoRisk(view, name, isLocal)
     await removeCopies(context, view, name, [self])
@@ -166,6 +170,14 @@ function requireUnused(name: string, uses: readonly VolumeUse[]): void {
     `it is mounted by ${listOf(services)}`,
     `remove or stop the services first; \`meshctl volume restore ${name} --empty\` restarts them without the data`,
   )
+}
+
+/** Protects a volume without a home, as the running task of an awake service does. */
+function requireNoSleeper({ catalog }: ClusterView, name: string, node: NodeId): void {
+  const service = volumesOfSleepers(catalog, node).get(name)
+  if (service === undefined) return
+  const why = `it is mounted by ${service}, which is asleep`
+  throw conflict(`volume ${name} is in use`, why, 'remove or stop the service first')
 }
 
 /** A restore with `--as` reads the copy of a volume of another name. */

@@ -26,6 +26,11 @@ export class TrafficClient {
     return this.#http.call({ method: 'POST', path: `/services/${id}/rebalance` })
   }
 
+  /** Wakes the service if it sleeps. It returns before the tasks run. */
+  wake(id: string): Promise<WriteResult> {
+    return this.#http.call({ method: 'POST', path: `/services/${id}/wake` })
+  }
+
   /** Creates a token that selects the new version of a canary. */
   preview(id: string): Promise<ApiPreview> {
     return this.#http.call({ method: 'POST', path: `/services/${id}/preview` })

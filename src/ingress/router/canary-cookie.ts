@@ -7,6 +7,7 @@ import { EdgeResponse } from '../http/message/edge-response.ts'
 import { FieldName } from '../http/message/editable-fields.ts'
 import type { RequestHead, ResponseHead } from '../http/message/message.ts'
 import { previewBucket } from '../upstream/load-balancer.ts'
+import { valueOf } from './field-value.ts'
 
 const bucketCookie = 'mesh-canary'
 const bucketPattern = new RegExp(`(?:^|;)\\s*${bucketCookie}=(\\d{1,2})\\s*(?:;|$)`)
@@ -41,19 +42,4 @@ export function withBucketCookie(head: ResponseHead, bucket: number): ResponseHe
   const cookie = `${bucketCookie}=${bucket}; Path=/; HttpOnly; SameSite=Lax`
   response.fields.add(setCookieName, ascii(cookie))
   return response
-}
-
-/** Joins the values of all fields of one name with semicolons. */
-function valueOf(head: RequestHead | ResponseHead, name: Uint8Array): string {
-  const { fields } = head
-  const { buffer, byteOffset } = fields.bytes
-  const values: string[] = []
-  for (let index = 0; index < fields.fieldCount; index++) {
-    const isNamed = fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)
-    if (!isNamed || head.isHopByHop(index)) continue
-    const from = fields.valueFrom(index)
-    const to = fields.valueTo(index)
-    values.push(Buffer.from(buffer, byteOffset + from, to - from).toString('latin1'))
-  }
-  return values.join(';')
 }

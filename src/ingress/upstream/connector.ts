@@ -86,7 +86,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   stickyTask: string | null = null
   /** Selects the version during a canary. If it is null, `connect` picks one. */
   bucket: number | null = null
-  /** False for a path of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
+  /** False for a request of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
   isTraffic = true
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps

@@ -10,6 +10,7 @@ import { nodeById, nodesOf } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import {
+  holdsSlot,
   hasEndedByItself,
   interruptedErr,
   newestFirst,
@@ -69,9 +70,7 @@ export function* serviceConditions(facts: ServiceFacts): Generator<AlertConditio
   for (const service of servicesOf(catalog)) {
     if (service.mode.kind === 'replicated' && service.mode.replicas === 0) continue
     const problems = problemsOfJob(catalog, service, nowMs)
-    const tasks = tasksOfService(catalog, service.id)
-      .filter(({ desired }) => desired !== 'remove')
-      .map(seenFromSlot)
+    const tasks = tasksOfService(catalog, service.id).filter(holdsSlot).map(seenFromSlot)
     yield problems === null
       ? [
           ...failedUpdate(service),

@@ -3,7 +3,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { holdsSlot, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
@@ -52,7 +52,7 @@ export function keptMountsOf(
 export function homeSlotOf(store: HomeStore, service: ServiceView): number | null {
   const mounts = localMountsOf(store, service).filter(({ isPerSlot }) => !isPerSlot)
   if (mounts.length === 0) return null
-  const tasks = store.tasksOf(service.id).filter(({ desired }) => desired !== 'remove')
+  const tasks = store.tasksOf(service.id).filter(holdsSlot)
   const recorded = mounts
     .map((mount) => ownVolumeOf(store, service, mount)?.body.Slots?.[service.id])
     .find((slot) => tasks.some((task) => task.slot === slot))

@@ -4,7 +4,13 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { rollBack } from '#model/rollback.ts'
 import { serviceView, type ServiceView } from '#model/service.ts'
-import { hasEndedByItself, interruptedErr, taskName, type TaskView } from '#model/task.ts'
+import {
+  holdsSlot,
+  hasEndedByItself,
+  interruptedErr,
+  taskName,
+  type TaskView,
+} from '#model/task.ts'
 import {
   canaryOnTrial,
   isCanaryTask,
@@ -87,7 +93,7 @@ function findTaskFailure(
   canary: CanaryState,
 ): string | null {
   for (const task of tasksOfCanary(changeSet, service, canary)) {
-    if (task.desired === 'remove') continue
+    if (!holdsSlot(task)) continue
     const err = changeSet.recordOf(task)?.err || task.body.Status.Err || task.state
     const name = `task ${task.id} (${taskName(task)}) of the canary`
     if (hasEndedByItself(task) && task.body.Status.Err !== interruptedErr)

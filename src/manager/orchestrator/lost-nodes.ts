@@ -4,7 +4,7 @@ import type { AddressCursors } from '../allocator/allocator.ts'
 import { clusterOf, lostAfterMs } from '#model/cluster/cluster.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type Observed } from '#model/observed.ts'
-import { tasksOfNode, type IsTaskLost, type TaskView } from '#model/task.ts'
+import { holdsSlot, tasksOfNode, type IsTaskLost, type TaskView } from '#model/task.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
 import { isAtHome } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -61,8 +61,8 @@ export function findLostTasks(
     const deadline = task.node === null ? undefined : deadlines.get(task.node)
     if (deadline === undefined) return Infinity
     const waitMs = rescheduleAfterMs(changeSet, task)
-    // An operator has removed the task, so nothing is gained by waiting for its node.
-    if (task.desired === 'remove') return Math.min(deadline(null), deadline(waitMs))
+    // The task has no slot to return to, so nothing is gained by waiting for its node.
+    if (!holdsSlot(task)) return Math.min(deadline(null), deadline(waitMs))
     return task.body.IsLost === true && waitMs !== Infinity ? nowMs : deadline(waitMs)
   }
   const isLostAt = (task: TaskView, atMs: number): boolean =>

@@ -1,14 +1,26 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceView } from '#model/service.ts'
-import { seenFromSlot, type TaskView } from '#model/task.ts'
-import { canaryOnTrial, isCanaryTask, replicasOf, type CanaryState } from '#model/traffic/state.ts'
+import { holdsSlot, seenFromSlot, type TaskView } from '#model/task.ts'
+import {
+  isAsleep,
+  canaryOnTrial,
+  isCanaryTask,
+  replicasOf,
+  type CanaryState,
+} from '#model/traffic/state.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { pickSlotsByData } from '../homes/kept-mounts.ts'
 import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
-import { createTask, removeTask, stopTask, type NewTaskOptions } from './task-lifecycle.ts'
+import {
+  vacateTask,
+  createTask,
+  removeTask,
+  stopTask,
+  type NewTaskOptions,
+} from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { isUpdating, slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
@@ -18,18 +30,14 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   const replicas = replicasOf(changeSet.trafficOf(stored.id), stored)
   const service = advanceCanary(changeSet, stored, replicas)
   if (service.specVersion !== stored.specVersion) return reconcileReplicated(changeSet, service)
-  // Terminated tasks hold their slot too, until they are marked for removal.
+  // Terminated tasks hold their slot too, until it is released.
   const occupied = Map.groupBy(
-    changeSet
-      .tasksOf(service.id)
-      .filter((task) => task.desired !== 'remove')
-      .map(seenFromSlot),
+    changeSet.tasksOf(service.id).filter(holdsSlot).map(seenFromSlot),
     (task) => task.slot,
   )
-  for (const slot of pickSlotsToRemove(changeSet, service, occupied, occupied.size - replicas)) {
-    for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
-    occupied.delete(slot)
-  }
+  const surplus = pickSlotsToRemove(changeSet, service, occupied, occupied.size - replicas)
+  releaseSlots(changeSet, service, new Set(surplus))
+  for (const slot of surplus) occupied.delete(slot)
   const canary = canaryOnTrial(changeSet.trafficOf(service.id), service)
   if (canary !== null) return reconcileBothVersions(changeSet, service, canary, occupied, replicas)
   const slots = slotsOf(changeSet, service, advanceMove(changeSet, service, occupied))
@@ -46,6 +54,26 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
     if (changeSet.isFull) break
     const extras = wakeExtras(changeSet, after, slot)
     createTask(changeSet, after, { slot, start: { kind: 'now' }, isUpdate, extras })
+  }
+}
+
+/**
+ * Stops the tasks of slots. If a person asked for that, their history is removed, as in Swarm. A sleep
+ * and the autoscaler keep it, because an operator may need the logs later.
+ */
+function releaseSlots(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  slots: ReadonlySet<number>,
+): void {
+  const { id, mode, mesh } = service
+  const isStopped = mode.kind === 'replicated' && mode.replicas === 0
+  if (slots.size === 0 && !isStopped) return
+  const isAutomatic =
+    !isStopped && (mesh.traffic.scale !== null || isAsleep(changeSet.trafficOf(id), service))
+  for (const task of changeSet.tasksOf(id)) {
+    if (slots.has(task.slot) && isAutomatic) vacateTask(changeSet, task)
+    else if (slots.has(task.slot) || (isStopped && task.body.IsVacated)) removeTask(changeSet, task)
   }
 }
 

@@ -13,7 +13,7 @@ import { dataById, isTemplate } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { ServiceView } from '#model/service.ts'
 import { portRangesOf, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
-import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { holdsSlot, newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import type { TaskStart } from './restart.ts'
 import { hostPortsOf } from './task-dirty.ts'
@@ -173,4 +173,12 @@ export function stopTask(changeSet: ChangeSet, task: TaskView, cause: StopCause)
 export function removeTask(changeSet: ChangeSet, task: TaskView): void {
   if (task.node === null) changeSet.deleteTask(task)
   else if (task.desired !== 'remove') changeSet.patchTask(task, { DesiredState: 'remove' })
+}
+
+/** Frees the slot of a task, and keeps the task in the history. See `Task.IsVacated`. */
+export function vacateTask(changeSet: ChangeSet, task: TaskView): void {
+  if (task.node === null) return changeSet.deleteTask(task)
+  if (!holdsSlot(task)) return
+  const stop = { DesiredState: 'shutdown', StopCause: 'vacated' } as const
+  changeSet.patchTask(task, { IsVacated: true, ...(task.isRunnable && stop) })
 }

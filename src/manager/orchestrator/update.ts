@@ -3,7 +3,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { UpdateStatus } from '#model/docker.ts'
 import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
-import { taskName } from '#model/task.ts'
+import { holdsSlot, taskName } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
 
@@ -40,7 +40,7 @@ export function advanceUpdate(
 export const isUpdateSuspended = (changeSet: ChangeSet, { id, body }: ServiceView): boolean =>
   body.UpdateStatus?.State === 'updating' &&
   body.Amendment !== undefined &&
-  changeSet.tasksOf(id).every(({ desired }) => desired === 'remove')
+  !changeSet.tasksOf(id).some(holdsSlot)
 
 const rolledBackPrefix = 'update rolled back'
 

@@ -26,6 +26,8 @@ import type { ControlRound } from './cluster-figures.ts'
 interface IdleTimer {
   readonly sinceMs: number
   readonly specVersion: number
+  /** `SleepState.At`. A service may sleep and wake between two rounds. */
+  readonly wokeAt: string | undefined
 }
 
 /** Keeps the idle timers of one Raft term. A new leader waits for the whole period again. */
@@ -49,12 +51,14 @@ export class Sleeper {
     const busy = [] as ServiceView[]
     for (const service of services) {
       const { id, specVersion, mesh } = service
-      if (mesh.traffic.sleep === null || replicasOf(trafficStateOf(catalog, id), service) === 0)
-        continue
+      const state = trafficStateOf(catalog, id)
+      if (mesh.traffic.sleep === null || replicasOf(state, service) === 0) continue
+      const wokeAt = state.Sleep?.At
       const before = this.#timers.get(id)
-      const knownMs = before?.specVersion === specVersion ? before.sinceMs : round.monotonicMs
+      const isSamePeriod = before?.specVersion === specVersion && before.wokeAt === wokeAt
+      const knownMs = isSamePeriod ? before.sinceMs : round.monotonicMs
       const sinceMs = Math.max(knownMs, round.monotonicMs - idleMsOf(round, service))
-      timers.set(id, { sinceMs, specVersion })
+      timers.set(id, { sinceMs, specVersion, wokeAt })
       if (round.monotonicMs - sinceMs >= mesh.traffic.sleep.idleMs) idle.add(id)
       else busy.push(service)
     }

@@ -20,15 +20,22 @@ export interface CanarySettings {
 }
 
 /** What `mesh.sleep` and its options select. */
-export interface SleepSettings {
+export interface SleepSettings extends IgnoredRequests {
   /** The time without traffic after which the tasks are removed. */
   readonly idleMs: number
   /** How long a client is held while there is no task. */
   readonly timeoutMs: number
   /** Names of services, with or without the prefix of this service's stack. */
   readonly needs: readonly string[]
+}
+
+/** What `mesh.sleep.ignore` selects. */
+export interface IgnoredRequests {
   /** A path that ends in `*` is a prefix. */
   readonly ignoredPaths: readonly string[]
+  /** Parts of the `User-Agent` of uptime monitors and of crawlers, in lower case. Absent if there are none. */
+  readonly monitors?: readonly string[]
+  readonly crawlers?: readonly string[]
 }
 
 /** The kinds of load that a service can scale on. */
@@ -97,7 +104,7 @@ const rows = {
   [sleepLabel]: {
     section,
     description:
-      'Removes the tasks after this time without traffic, such as 15m. The next client wakes the service.',
+      'Stops the tasks after this time without traffic, such as 15m. The next client wakes the service.',
     ...period,
   },
   [sleepNeedsLabel]: {
@@ -110,9 +117,10 @@ const rows = {
   [sleepIgnoreLabel]: {
     section,
     description:
-      'Paths that are not traffic; a final * matches any rest. While the service sleeps, they get 200.',
-    values: 'paths separated by commas, such as /health,/status/*',
-    parse: (text) => parseList(text, /^\/[!-~]*$/, maxListItems),
+      'Requests that are not traffic: paths, where a final * matches any rest, and monitor:TEXT or crawler:TEXT for a User-Agent that contains the text. While the service sleeps, a crawler gets 503 and the others 200.',
+    values:
+      'paths and user agents separated by commas, such as /health,/status/*,monitor:Uptime-Kuma,crawler:bot',
+    parse: parseIgnored,
     parent: sleepLabel,
   },
   [sleepTimeoutLabel]: {
@@ -176,7 +184,7 @@ export function trafficSettingsOf(labels: LabelValues): TrafficSettings {
             idleMs,
             timeoutMs: read(labels, sleepTimeoutLabel) ?? defaultHoldMs,
             needs: read(labels, sleepNeedsLabel) ?? [],
-            ignoredPaths: read(labels, sleepIgnoreLabel) ?? [],
+            ...(read(labels, sleepIgnoreLabel) ?? { ignoredPaths: [] }),
           },
     scale: range && { ...range, ...scaleTargetsOf(labels) },
     rebalances: read(labels, rebalanceLabel),
@@ -211,6 +219,22 @@ function parseSteps(value: string): CanaryStep[] | null {
     if (steps.push({ percent, durationMs }) > maxSteps) return null
   }
   return steps
+}
+
+function parseIgnored(value: string): IgnoredRequests | null {
+  const items = parseList(value, /^(?:\/[!-~]*|(?:monitor|crawler):[ -~]+)$/, maxListItems)
+  if (items === null) return null
+  const agentsOf = (prefix: string): string[] =>
+    items.flatMap((it) =>
+      it.startsWith(prefix) ? it.slice(prefix.length).trim().toLowerCase() : [],
+    )
+  const monitors = agentsOf('monitor:')
+  const crawlers = agentsOf('crawler:')
+  return {
+    ignoredPaths: items.filter((item) => item.startsWith('/')),
+    ...(monitors.length > 0 && { monitors }),
+    ...(crawlers.length > 0 && { crawlers }),
+  }
 }
 
 function parseChecks(value: string): CanarySettings['checks'] | null {

@@ -1,8 +1,11 @@
-// Waking a service, and the services that it needs.
+// Waking a service and the services that it needs, and what a sleeping one holds.
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { formatGoDuration } from '../formats/units.ts'
-import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
+import { namespaceLabel, serviceById, serviceByName, type ServiceView } from '../service.ts'
+import { tasksOfNode } from '../task.ts'
+import { classifyTaskMounts } from '../volumes/mounts.ts'
 import {
   isAsleep,
   storeTrafficState,
@@ -72,4 +75,17 @@ export function planWake(
     const awake = wakeUp(state, state.Sleep, by === null ? reason : `for ${by.name}`, nowMs)
     return storeTrafficState(catalog, service.id, awake)
   })
+}
+
+/**
+ * Returns the volumes that the last tasks of sleeping services had on a node, each with the name of such a
+ * service. No running container keeps the engine from removing them. A worker can tell them too.
+ */
+export function volumesOfSleepers(catalog: CatalogReader, node: NodeId): Map<string, string> {
+  const entries = tasksOfNode(catalog, node).flatMap((task) => {
+    const service = serviceById(catalog, task.serviceId)
+    if (service === undefined || !isAsleep(trafficStateOf(catalog, service.id), service)) return []
+    return classifyTaskMounts(task, service).map(({ source }) => [source, service.name] as const)
+  })
+  return new Map(entries)
 }

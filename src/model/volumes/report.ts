@@ -9,7 +9,7 @@ import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
 import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
-import { usesByName, usesOfHome, type VolumeUse } from './users.ts'
+import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
 
 /**
@@ -112,8 +112,11 @@ export function reportWithoutHome(
     ({ NodeID }) => observed.volumes.get(NodeID as NodeId)?.get(name)?.isShared,
   )
   const Kind = kindOf(uses, isShared)
-  const isUsed = uses.some(({ service }) =>
-    tasksOfService(catalog, service.id).some(({ isRunnable }) => isRunnable),
+  // A service that may sleep needs its volumes at its next wake.
+  const isUsed = uses.some(
+    (use) =>
+      (use.service.mesh.traffic.sleep !== null && wantsTasks(use)) ||
+      tasksOfService(catalog, use.service.id).some(({ isRunnable }) => isRunnable),
   )
   return {
     ID: '',

@@ -1,7 +1,7 @@
 // The agent's rules for tasks with data: their volumes must be the valid copy, and an earlier
 // container must have stopped writing.
 import type { Mount } from '#model/container-spec.ts'
-import type { TaskView } from '#model/task.ts'
+import { holdsSlot, type TaskView } from '#model/task.ts'
 
 /** Whether the container of a task may be created or started. */
 export type DataCheck =
@@ -45,7 +45,7 @@ export function findEarlierWriter(
 ): StoppingContainer | undefined {
   const precedes = (other: TaskView | undefined): boolean =>
     other === undefined ||
-    other.desired === 'remove' ||
+    !holdsSlot(other) ||
     (other.serviceId === task.serviceId && other.slot === task.slot)
   return stopping.find(
     (other) =>

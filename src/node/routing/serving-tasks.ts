@@ -131,6 +131,8 @@ export function controlOf(
           isAsleep: isAsleep(state, service),
           timeoutMs: sleep.timeoutMs,
           ignoredPaths: sleep.ignoredPaths,
+          ...(sleep.monitors && { monitors: sleep.monitors }),
+          ...(sleep.crawlers && { crawlers: sleep.crawlers }),
         },
       }),
   }

@@ -1,7 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { EdgeRoutes, ServerHealthCheck } from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
-import type { SleepSettings } from '#model/labels/traffic-labels.ts'
+import type { IgnoredRequests, SleepSettings } from '#model/labels/traffic-labels.ts'
 import type { ClientAddressMode } from '#model/observed.ts'
 
 /**
@@ -64,7 +64,7 @@ export interface UpstreamControl {
 }
 
 /** The upstream of a service with `mesh.sleep`. Without endpoints, it holds its clients. */
-export interface UpstreamSleep extends Pick<SleepSettings, 'timeoutMs' | 'ignoredPaths'> {
+export interface UpstreamSleep extends IgnoredRequests, Pick<SleepSettings, 'timeoutMs'> {
   readonly isAsleep: boolean
 }
 

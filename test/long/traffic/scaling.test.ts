@@ -22,7 +22,7 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
       async () => {
         assert.equal((await serviceOf(name)).Traffic?.IsAsleep, true)
         const tasks = await fixture.withClient(n1, (client) => client.tasks({ service: [name] }))
-        assert.deepEqual(tasks, [])
+        assert.deepEqual([...new Set(tasks.map(({ Status }) => Status.State))], ['shutdown'])
       },
       60_000,
       300,
@@ -73,6 +73,37 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
     assert.equal(checks?.trim(), '0', 'the engine has not run its own check yet')
     assert.equal(await ok(n1, 'exec', 'checked', 'sh', '-c', 'sleep 12; echo done'), 'done')
     await waitForSleep('checked')
+  })
+
+  test('a sleeping service keeps its logs and its volumes, and commands wake it', async () => {
+    const flags = [
+      '--constraint=node.role==worker',
+      '--network=inner',
+      '--mount=type=volume,source=thumbnails,target=/cache',
+      '--label=mesh.volume.cache=/cache',
+      '--label=mesh.sleep=4s',
+    ]
+    const command = ['busybox', 'sh', '-c', 'echo started; trap exit TERM; sleep 3600 & wait']
+    await createService(fixture, 'quiet', flags, command)
+    await waitForSleep('quiet')
+    assert.equal(await ok(n1, 'service', 'logs', '--raw', 'quiet'), 'started')
+    await ok(n1, 'service', 'wake', 'quiet')
+    assert.equal((await serviceOf('quiet')).ServiceStatus?.RunningTasks, 1)
+    await waitForSleep('quiet')
+    await ok(n1, 'exec', 'quiet.1', 'touch', '/cache/kept')
+    await waitForSleep('quiet')
+    assert.equal(await ok(n1, 'service', 'logs', '--raw', 'quiet'), 'started\nstarted\nstarted')
+
+    assert.match(await ok(n1, 'volume', 'ls'), /thumbnails .*in use/)
+    await worker.daemon.docker('system', 'prune', '--force', '--volumes')
+    const removal = await worker.daemon.docker('volume', 'rm', 'thumbnails')
+    assert.match(removal.stderr, /mounted by quiet, which is asleep/)
+    assert.equal(await ok(n1, 'exec', 'quiet', 'ls', '/cache'), 'kept')
+    await ok(n1, 'service', 'stop', 'quiet')
+    assert.match(
+      (await n1.daemon.meshctl('service', 'wake', 'quiet')).stderr,
+      /service start quiet/,
+    )
   })
 
   test('a service scales with its requests and is rebalanced, and no request fails', async (t) => {

@@ -23,7 +23,7 @@ const documentPaths = anyOf(
   `services/${name}/(?:explanation|traffic)`,
 )
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
-const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote)`)
+const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 
 /** More than two heartbeats of the watch stream. After it, the next manager is tried. */
 const watchTimeoutMs = 12_000
@@ -121,6 +121,7 @@ function changeService(
   action: string,
   replicas: unknown,
 ): Promise<WriteResult> {
+  if (action === 'wake') return client.traffic.wake(reference)
   if (action === 'promote') return client.traffic.promote(reference, false)
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await client.service(reference)

@@ -15,7 +15,7 @@ import {
   scaleServices,
   updateService,
 } from './service.ts'
-import { setServicesState } from './start-stop.ts'
+import { setServicesState, wakeServices } from './start-stop.ts'
 import { withInspectFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
 import { withSpecFlags } from '../flags/service-spec.ts'
@@ -96,6 +96,9 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(service.command('stop <service...>'))
     .description('Remove the tasks of services, and keep their settings')
     .action(withSession(setServicesState.bind(null, 'stop')))
+  withWaitFlags(service.command('wake <service...>'))
+    .description('Wake services that are asleep')
+    .action(withSession(wakeServices))
   service
     .command('rm <service...>')
     .description('Remove services')

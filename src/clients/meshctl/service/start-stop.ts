@@ -1,4 +1,4 @@
-// `service start|stop`, which remove and set the label `mesh.stopped`.
+// `service start|stop`, which remove and set the label `mesh.stopped`, and `service wake`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { isStopped, stoppedLabel } from '#model/labels/service-labels.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
@@ -34,4 +34,22 @@ export async function setServicesState(
   )
   if (flags.detach === true) return
   await forEachItem([...changes], session, ([id, change]) => converge(session, id, options, change))
+}
+
+/** Wakes all services, and then waits for their tasks unless `--detach` is set. */
+export async function wakeServices(
+  session: Session,
+  names: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  const options = waitOptions(flags)
+  const ids = new Set<string>()
+  await forEachItem(names, session, async (name) => {
+    const { ID, Spec } = await findService(session, name)
+    await session.client.traffic.wake(ID)
+    ids.add(ID)
+    session.io.out(`${Spec.Name}\n`)
+  })
+  if (flags.detach === true) return
+  await forEachItem([...ids], session, (id) => converge(session, id, options, 'none'))
 }

@@ -4,7 +4,8 @@ import { repeatedOption } from '../flags/flag-values.ts'
 import type { WithSession } from '../session/session.ts'
 
 const targetHelp = `
-The task is chosen by SERVICE (its lowest running slot), SERVICE.SLOT, SERVICE.NODE or a task ID.`
+The task is chosen by SERVICE (its lowest running slot), SERVICE.SLOT, SERVICE.NODE or a task ID.
+A service that is asleep wakes first.`
 
 /** Declares `exec` and `port-forward`. */
 export function addTaskSessionCommands(program: Command, withSession: WithSession): void {

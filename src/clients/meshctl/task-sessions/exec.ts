@@ -1,10 +1,11 @@
 import { ReadStream, WriteStream } from 'node:tty'
-import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
+import { TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { TerminalSize } from '#wire/task-session/protocol.ts'
 import { ExitStatus, usageError } from '../session/command-error.ts'
 import { resolveEntry } from '../flags/env-flags.ts'
 import type { Session } from '../session/session.ts'
+import { findOrWakeTask } from './find-task.ts'
 
 interface ExecFlags {
   readonly interactive?: boolean
@@ -20,11 +21,12 @@ interface ExecFlags {
  * @throws ExitStatus with the command's exit code, unless that is 0.
  */
 export async function execInTask(
-  { io, client }: Session,
+  cli: Session,
   target: string,
   argv: readonly string[],
   { interactive = false, tty = false, env = [], user = '', workdir = '' }: ExecFlags,
 ): Promise<void> {
+  const { io, client } = cli
   const input = interactive ? io.input() : null
   if (tty && input !== null && !(input instanceof ReadStream))
     throw usageError(
@@ -37,7 +39,7 @@ export async function execInTask(
   // A terminal of unknown size reports 0.
   const size = (): TerminalSize => ({ Height: screen?.rows || 24, Width: screen?.columns || 80 })
 
-  const task = await findRunningTask(client.http, target)
+  const task = await findOrWakeTask(cli, target)
   using session = await TaskSession.open(client.http, task, null, systemClock)
   const Terminal = tty ? size() : null
   const settings = { Env, User: user, WorkingDir: workdir, AttachStdin: interactive, Terminal }

@@ -3,13 +3,14 @@ import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
-import { isTransient, refusalOf } from '../../api-client/client-error.ts'
-import { findRunningTask, TaskSession } from '../../api-client/task-session.ts'
+import { isTransient } from '../../api-client/client-error.ts'
+import { TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { joinStream } from '#wire/task-session/link.ts'
-import { maxSessionStreams, notRunningCode } from '#wire/task-session/protocol.ts'
+import { maxSessionStreams } from '#wire/task-session/protocol.ts'
 import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
+import { findOrWakeTask, isNotRunning } from './find-task.ts'
 
 /** How long it looks for a running task, or for a way to it, before the command fails. */
 const reconnectTimeoutMs = 120_000
@@ -47,8 +48,6 @@ function parsePorts(text: string): { readonly local: number; readonly remote: nu
   if (remote >= 1 && Math.max(local, remote) <= 65_535) return { local, remote }
   throw invalidValue('port', text, 'write a TCP port as LOCAL:REMOTE, PORT or :REMOTE')
 }
-
-const isNotRunning = (error: unknown): boolean => refusalOf(error)?.code === notRunningCode
 
 /** One local port, and the session through which its connections go. */
 class Forwarder implements Disposable {
@@ -144,7 +143,7 @@ class Forwarder implements Disposable {
 
   async #open(): Promise<TaskSession> {
     const { io, client } = this.#cli
-    const task = await findRunningTask(client.http, this.#target)
+    const task = await findOrWakeTask(this.#cli, this.#target)
     const session = await TaskSession.open(client.http, task, this.#port, systemClock)
     if (this.#disposed.signal.aborted) session[Symbol.dispose]()
     this.#disposed.signal.throwIfAborted()

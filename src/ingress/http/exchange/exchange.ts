@@ -9,7 +9,7 @@ import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
-import { isIgnoredPath } from '../../router/ignored-paths.ts'
+import { asleepReplyOf } from '../../router/ignored-requests.ts'
 import {
   Connector,
   type ConnectFailure,
@@ -28,7 +28,6 @@ import { hasConnectionAuth } from '../message/client-affinity.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
 import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
 import {
-  asleepReply,
   connectFailureReplies,
   lateResponseOf,
   localReplies,
@@ -165,9 +164,9 @@ export class Exchange
     if (rejection !== null) return this.#reject(rejection)
     const { control } = this.#route.upstream
     this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
-    this.#connector.isTraffic = !control?.sleep || !isIgnoredPath(head, control.sleep)
-    if (control?.sleep?.isAsleep && !this.#connector.isTraffic)
-      return this.#sendLocalReply(asleepReply)
+    const asleepReply = control?.sleep ? asleepReplyOf(head, control.sleep) : null
+    this.#connector.isTraffic = asleepReply === null
+    if (asleepReply !== null && control?.sleep?.isAsleep) return this.#sendLocalReply(asleepReply)
     if (request?.buffering) this.#buffer(request, request.buffering)
     else this.#send(head)
   }

@@ -68,9 +68,6 @@ const busyUpstream = retryLater(503, 'exhausted', 'this service has too many req
 const busySource = retryLater(429, 'bad-request', 'this client has too many requests in progress')
 const noHeadMemory = retryLater(429, 'bad-request', 'too many large request heads are in progress')
 
-/** The response to a path of `mesh.sleep.ignore` while the service sleeps. */
-export const asleepReply: DirectResponse = { status: 200, reason: 'this service is asleep' }
-
 /** Returns the reply to a request that a limit has refused, or null if none has. */
 export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null {
   if (reason === null) return null

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { eventually } from '#test/support/eventually.ts'
+import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { get, ok, sendRaw, statusOf } from './raw-task.ts'
 import { TestHttpListener } from './test-listener.ts'
 
@@ -41,6 +42,20 @@ test('an ignored path gets 200, is no traffic and wakes nothing', async () => {
     assert.equal(statusOf(await sendRaw(proxy, get(`GET ${path} HTTP/1.1`))), 200)
   assert.deepEqual([proxy.wakes, loadOf()], [[], undefined])
   assert.equal(statusOf(await sendRaw(proxy, get('GET /healthy HTTP/1.1'))), 503)
+})
+
+test('a monitor gets 200 and a crawler 503 by their user agents, and neither wakes anything', async () => {
+  const ignore = 'crawler:bot, monitor: UptimeRobot'
+  const { sleep: settings } = trafficSettingsOf({ 'mesh.sleep': '1m', 'mesh.sleep.ignore': ignore })
+  assert.ok(settings)
+  proxy.control({ serviceId: 'svc1', sleep: { ...settings, isAsleep: true, timeoutMs: 50 } })
+  proxy.route({})
+  const send = (agent: string) => sendRaw(proxy, get(`GET / HTTP/1.1\r\nUser-Agent: ${agent}`))
+  assert.equal(statusOf(await send('Mozilla/5.0+(compatible; UptimeRobot/2.0)')), 200)
+  assert.match(await send('ExampleBOT/2.1'), /^HTTP\/1.1 503 .*Retry-After: 3600/s)
+  assert.equal(proxy.wakes.length, 0)
+  await send('Mozilla/5.0 Firefox/140.0')
+  assert.ok(proxy.wakes.length > 0)
 })
 
 test('holds a request for an ignored path while the service starts', async () => {

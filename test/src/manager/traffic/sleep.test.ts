@@ -7,9 +7,12 @@ import { repositoryKind } from '#model/backup/repository.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { withReplicas } from '#model/service.ts'
-import { planWake } from '#model/traffic/sleep.ts'
+import { volumesOfSleepers, planWake } from '#model/traffic/sleep.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
+import { reportVolumes } from '#model/volumes/report.ts'
+import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
 const sleepy = (labels: Record<string, string> = {}): TrafficCluster =>
@@ -27,7 +30,7 @@ test('sleeps after the period without a write of its spec, and wakes on its last
   cluster.run(20)
   assert.equal(cluster.running.length, 2)
   cluster.run(6)
-  assert.deepEqual([cluster.tasks.length, cluster.listener?.control?.sleep?.isAsleep], [0, true])
+  assert.deepEqual([cluster.running.length, cluster.listener?.control?.sleep?.isAsleep], [0, true])
   assert.equal(cluster.controller.figuresNeeded(cluster.catalog), 'none')
   const facts = { view: cluster.view, nowMs: cluster.nowMs, explanations: new Map() }
   assert.deepEqual([...serviceConditions(facts)].flat(), [])
@@ -39,6 +42,48 @@ test('sleeps after the period without a write of its spec, and wakes on its last
   assert.match(cluster.decisions[1] ?? '', /^woke after \d+s for a client$/)
   cluster.run(18)
   assert.equal(cluster.running.length, 2)
+})
+
+test('the tasks that a sleep ends stay in the history within its limit, until the service is stopped', () => {
+  const cluster = sleepy()
+  const first = cluster.running.map(({ id }) => id)
+  cluster.run(30)
+  assert.deepEqual(
+    cluster.tasks.map(({ id, desired, state }) => [id, desired, state]),
+    first.map((id) => [id, 'shutdown', 'shutdown']),
+  )
+  for (let round = 0; round < 7; round++) {
+    wake(cluster)
+    assert.equal(cluster.running.filter(({ body }) => body.Wake).length, 2)
+    cluster.run(30)
+  }
+  assert.equal(cluster.tasks.length, 2 * defaultTaskHistoryLimit)
+  assert.equal(cluster.service('web').updateStatus, null)
+  cluster.scale('web', 0)
+  cluster.converge()
+  assert.deepEqual(cluster.tasks, [])
+})
+
+test('the volumes of a sleeping service are in use', () => {
+  const Mounts = [{ Type: 'volume' as const, Source: 'cache', Target: '/cache' }]
+  const labels = { 'mesh.sleep': '4s', 'mesh.volume.cache': '/cache' }
+  const TaskTemplate = { ContainerSpec: { Image: 'v1', Mounts } }
+  const cluster = new TrafficCluster(labels, 1, { TaskTemplate })
+  const node = cluster.running[0]?.node ?? assert.fail()
+  cluster.run(30)
+  assert.equal(cluster.running.length, 0)
+  assert.deepEqual([...volumesOfSleepers(cluster.catalog, node)], [['cache', 'web']])
+  assert.partialDeepStrictEqual(reportVolumes(cluster.view, findVolumeProblem), [
+    { Name: 'cache', State: 'in use' },
+  ])
+})
+
+test('a service that wakes before the next round stays awake for a whole period', () => {
+  const cluster = sleepy()
+  while (cluster.state.Sleep === undefined) cluster.run(2)
+  wake(cluster)
+  cluster.run(18)
+  assert.equal(cluster.decisions.length, 2)
 })
 
 test('a sleeping service knows when its last traffic was', () => {
@@ -129,7 +174,7 @@ test('an update while it sleeps keeps it on the node with the files of its bind 
   const nodes = new Set(cluster.running.map(({ node }) => node))
   for (let version = 2; version < 8; version++) {
     cluster.run(60)
-    assert.equal(cluster.tasks.length, 0)
+    assert.equal(cluster.running.length, 0)
     cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: `v${version}`, Mounts } } })
     cluster.converge()
     nodes.add(cluster.running[0]?.node ?? null)

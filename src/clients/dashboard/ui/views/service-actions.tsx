@@ -1,4 +1,4 @@
-// Scale, restart, promote and roll back. Each is confirmed in a dialog, which also shows the API's error.
+// Scale, restart, wake, promote and roll back. Each is confirmed in a dialog, which also shows the API's error.
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
@@ -17,6 +17,7 @@ const actions = {
     title: 'Run now',
     text: 'A new run of the job starts. It may replace one that is in progress.',
   },
+  wake: { title: 'Wake', text: 'Its tasks start, and it sleeps again after its idle time.' },
   promote: {
     title: 'Promote',
     text: 'The current step of the canary ends. After the last one, the old tasks are replaced.',
@@ -47,6 +48,7 @@ export function ServiceActions({ service }: { service: ServiceSummary }): JSX.El
     <div class="actions">
       {service.Mode === 'replicated' && button('scale')}
       {button(service.Job === undefined ? 'restart' : 'run')}
+      {service.Traffic?.IsAsleep && button('wake')}
       {service.Traffic?.CanaryPercent !== undefined && button('promote')}
       {button('rollback', service.CanRollBack)}
       {open !== null && (

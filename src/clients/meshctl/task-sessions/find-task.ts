@@ -1,0 +1,44 @@
+// Finds the task for `exec` and `port-forward`, and wakes its service if that sleeps.
+import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
+import { notRunningCode, type RunningTaskName } from '#wire/task-session/protocol.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import { findRunningTask } from '../../api-client/task-session.ts'
+import type { Session } from '../session/session.ts'
+
+const pollMs = 200
+
+/** Whether the API has answered that no such task runs. */
+export const isNotRunning = (error: unknown): boolean => refusalOf(error)?.code === notRunningCode
+
+/**
+ * Returns the running task of a target. For a service with `mesh.sleep`, it waits as long as the ingress
+ * would hold a client.
+ *
+ * @throws ClientError 409 if no task runs by then.
+ */
+export async function findOrWakeTask(session: Session, target: string): Promise<RunningTaskName> {
+  const { client, io } = session
+  let deadlineMs: number | undefined
+  for (;;) {
+    try {
+      return await findRunningTask(client.http, target)
+    } catch (error) {
+      if (!isNotRunning(error)) throw error
+      deadlineMs ??= io.nowMs() + (await wake(session, target))
+      if (io.nowMs() >= deadlineMs) throw error
+    }
+    await io.sleep(pollMs)
+  }
+}
+
+/** Returns how many milliseconds to wait for a task: 0 unless the target names a service that may sleep. */
+async function wake({ client, io }: Session, target: string): Promise<number> {
+  // `SERVICE.SLOT.ID` is one task, which no wake brings back.
+  const [, name] = /^([^.]+)(?!\.\w+\.\w{25}$)(?:\.|$)/.exec(target) ?? []
+  const service = name === undefined ? null : await client.service(name).catch(() => null)
+  const { sleep } = trafficSettingsOf(service?.Spec.Labels ?? {})
+  if (service === null || sleep === null) return 0
+  await client.traffic.wake(service.ID)
+  if (service.Traffic?.IsAsleep) io.err(`waking service ${service.Spec.Name}\n`)
+  return sleep.timeoutMs
+}
