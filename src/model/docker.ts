@@ -379,6 +379,18 @@ export interface UpdateStatus {
   readonly StartedAt: string
   readonly CompletedAt?: string
   readonly Message: string
+  /** Extension, which the API omits: why meshd has paused it or rolled it back. Version 0.6 stored none. */
+  readonly Cause?: UpdateCause
+}
+
+/** Why an update has failed. */
+export interface UpdateCause {
+  /** Completes the sentence "update rolled back …". It has only meshd's own words. */
+  readonly Reason: string
+  /** The error of a task, which may quote its output. */
+  readonly Err?: string
+  /** Why the update cannot be rolled back. */
+  readonly Obstacle?: string
 }
 
 /** One address block of a network, in the form of Docker's `IPAM.Config`. */

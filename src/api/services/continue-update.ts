@@ -135,7 +135,11 @@ const resume = ({ UpdateStatus: paused, ...service }: Service, wantsTasks: boole
   ...service,
   ...(paused &&
     !wantsTasks && {
-      UpdateStatus: { ...paused, State: 'updating', Message: 'update in progress' },
+      UpdateStatus: {
+        State: 'updating',
+        StartedAt: paused.StartedAt,
+        Message: 'update in progress',
+      },
     }),
   Amendment: { ...service.Amendment, SinceVersion: service.SpecVersion.Index },
 })

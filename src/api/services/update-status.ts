@@ -13,6 +13,13 @@ import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { describeCanary } from '#model/traffic/canary.ts'
 import type { Stored } from '../server/lookup.ts'
 
+/** Returns the stored status of a service's update, with only Docker's fields. */
+export function apiUpdateStatus({ UpdateStatus: stored }: Service): UpdateStatus | undefined {
+  if (stored === undefined) return undefined
+  const { Cause: _internal, ...status } = stored
+  return status
+}
+
 /** Returns the stored status of a service's update, or one that ends a wait that nothing else would. */
 export function visibleUpdateStatus(
   { id, body, updatedAtMs }: Stored<Service>,
@@ -20,7 +27,7 @@ export function visibleUpdateStatus(
   nowMs: number,
 ): UpdateStatus | undefined {
   const service = serviceById(view.catalog, id)
-  const stored = jobUpdateStatus(body, formatRfc3339(updatedAtMs)) ?? body.UpdateStatus
+  const stored = jobUpdateStatus(body, formatRfc3339(updatedAtMs)) ?? apiUpdateStatus(body)
   if (service === undefined || stored?.State.endsWith('paused') === true) return stored
   const completed = (Message: string): UpdateStatus => {
     const CompletedAt = formatRfc3339(updatedAtMs)

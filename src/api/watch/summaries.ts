@@ -31,6 +31,7 @@ import {
   nodeStatus,
   taskStatus,
 } from '../server/render.ts'
+import { apiUpdateStatus } from '../services/update-status.ts'
 import { renderTraffic } from '../traffic/render-traffic.ts'
 
 /** Summarises a node, with its observed state. */
@@ -80,7 +81,7 @@ export function* summarizeService(
 ): Generator<void, ServiceSummary> {
   const { catalog } = view
   const service = serviceView(object)
-  const { body, template, updateStatus } = service
+  const { body, template } = service
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
@@ -96,7 +97,7 @@ export function* summarizeService(
     ...countServiceTasks(asStored('service', object), view),
     Job: summarizeJob(catalog, service),
     UpToDateTasks,
-    UpdateStatus: updateStatus ?? undefined,
+    UpdateStatus: apiUpdateStatus(body),
     IsStopped: service.mesh.isStopped,
     ...summarizeTraffic(catalog, service),
     CanRollBack: body.PreviousSpec !== undefined,

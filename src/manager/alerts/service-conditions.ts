@@ -24,7 +24,7 @@ import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { decideRestart, minStableRunMs } from '../orchestrator/restart.ts'
 import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
 import { isUpdating } from '../orchestrator/update-progress.ts'
-import { failureOfUpdate } from '../orchestrator/update.ts'
+import { describeCause, failureOfUpdate } from '../orchestrator/update.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { defaultHoldMs, maintenanceMs, present, textOf, undecided } from './condition.ts'
 import type { AlertCondition } from './condition.ts'
@@ -117,13 +117,15 @@ function failedUpdate(service: ServiceView): AlertCondition[] {
   const { id, name, updateStatus } = service
   const failure = failureOfUpdate(service)
   if (failure === null) return isUpdating(service) ? [undecided('update-failed', id)] : []
-  const [reason = '', ...error] = failure.reason.split(': ')
+  const { isPaused, cause } = failure
+  const subject = updateStatus?.State === 'rollback_paused' ? 'rollback' : 'update'
+  const reason = describeCause({ ...cause, Err: summarizeError(cause.Err ?? '') })
   const condition = present(id, {
     Kind: 'update-failed',
     Subject: name,
-    Severity: failure.isPaused ? 'error' : 'warning',
-    Title: `The update of service ${name} failed, and ${failure.isPaused ? 'is paused' : 'was rolled back'}`,
-    Detail: [reason, summarizeError(error.join(': '))].filter(Boolean).join(': '),
+    Severity: isPaused ? 'error' : 'warning',
+    Title: `The update of service ${name} failed, and ${isPaused ? 'is paused' : 'was rolled back'}`,
+    Detail: `${subject} ${isPaused ? 'paused' : 'rolled back'} ${reason}`,
     Remedy: `see ${listTasks(service)} and \`meshctl service logs ${name}\`, then deploy a correction`,
     Occurrence: updateStatus?.StartedAt ?? '',
     holdMs: 0,

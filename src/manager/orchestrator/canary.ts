@@ -2,6 +2,7 @@
 // judges its traffic and ends its steps. This file starts and stops its tasks, and sets its share.
 import { SeededRandom } from '#mesh/base/random.ts'
 import { toJson } from '#model/catalog-object.ts'
+import type { UpdateCause } from '#model/docker.ts'
 import { rollBack } from '#model/rollback.ts'
 import { serviceView, type ServiceView } from '#model/service.ts'
 import {
@@ -22,7 +23,7 @@ import type { ChangeSet } from './change-set.ts'
 import { hasCurrentContainer } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { deadlineMs } from './update-progress.ts'
-import { failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
+import { describeCause, failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
 
 /**
  * Begins the canary of a new update, rolls back one that has failed, and stops the tasks of one that
@@ -73,11 +74,14 @@ const tasksOfCanary = (changeSet: ChangeSet, { id }: ServiceView, { Version }: C
 function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryState): ServiceView {
   const { nowMs } = changeSet
   const state = changeSet.trafficOf(service.id)
-  const failure = canary.Failure ?? findTaskFailure(changeSet, service, canary)
+  const failure =
+    canary.Failure === undefined
+      ? findTaskFailure(changeSet, service, canary)
+      : { Reason: canary.Failure }
   if (failure !== null) {
     if (canary.Failure === undefined)
-      changeSet.replaceTraffic(service.id, failCanary(state, canary, failure, nowMs))
-    return failUpdate(changeSet, service, `because ${failure}`)
+      changeSet.replaceTraffic(service.id, failCanary(state, canary, describeCause(failure), nowMs))
+    return failUpdate(changeSet, service, { ...failure, Reason: `because ${failure.Reason}` })
   }
   if (stepOf(canary, service) === undefined) {
     const advance = { reason: 'its label no longer has this step', nowMs }
@@ -91,16 +95,16 @@ function findTaskFailure(
   changeSet: ChangeSet,
   service: ServiceView,
   canary: CanaryState,
-): string | null {
+): UpdateCause | null {
   for (const task of tasksOfCanary(changeSet, service, canary)) {
     if (!holdsSlot(task)) continue
-    const err = changeSet.recordOf(task)?.err || task.body.Status.Err || task.state
+    const Err = changeSet.recordOf(task)?.err || task.body.Status.Err || task.state
     const name = `task ${task.id} (${taskName(task)}) of the canary`
     if (hasEndedByItself(task) && task.body.Status.Err !== interruptedErr)
-      return `${name} ended: ${err}`
+      return { Reason: `${name} ended`, Err }
     if (!task.isRunnable || task.state === 'running') continue
     const dueAtMs = task.createdAtMs + deadlineMs(service)
-    if (changeSet.nowMs >= dueAtMs) return `${name} did not run in time: ${err}`
+    if (changeSet.nowMs >= dueAtMs) return { Reason: `${name} did not run in time`, Err }
     changeSet.requeueAt(service.id, dueAtMs)
   }
   return null

@@ -1,6 +1,6 @@
 // The state machine of `Service.UpdateStatus`: start, complete, pause or roll back an update.
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import type { UpdateStatus } from '#model/docker.ts'
+import type { UpdateCause, UpdateStatus } from '#model/docker.ts'
 import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
@@ -21,7 +21,7 @@ export function advanceUpdate(
     return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
   if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
-  if (failed !== null) return failUpdate(changeSet, service, describeFailure(changeSet, failed))
+  if (failed !== null) return failUpdate(changeSet, service, causeOf(changeSet, failed))
   const dueAtMs = completeAtMs(slots)
   if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
   for (const { freeAtMs, deadlineAtMs } of slots) {
@@ -47,13 +47,19 @@ const rolledBackPrefix = 'update rolled back'
 /** Why the latest update was paused or rolled back. Null if it was not, or if a client requested that. */
 export function failureOfUpdate({
   updateStatus,
-}: ServiceView): { readonly isPaused: boolean; readonly reason: string } | null {
+}: ServiceView): { readonly isPaused: boolean; readonly cause: UpdateCause } | null {
   if (updateStatus === null) return null
-  const { State, Message } = updateStatus
-  if (State.endsWith('paused')) return { isPaused: true, reason: Message }
-  const at = Message.indexOf(rolledBackPrefix)
-  return at < 0 ? null : { isPaused: false, reason: Message.slice(at) }
+  const { State, Message, Cause } = updateStatus
+  const isPaused = State.endsWith('paused')
+  // The status that version 0.6 stored has only its message.
+  const isAutomatic = Cause !== undefined || Message.includes(rolledBackPrefix)
+  if (!isPaused && !(State.startsWith('rollback') && isAutomatic)) return null
+  return { isPaused, cause: Cause ?? { Reason: 'due to a failure' } }
 }
+
+/** Completes the sentence "update rolled back …". */
+export const describeCause = ({ Reason, Err, Obstacle }: UpdateCause): string =>
+  `${Reason}${Err ? `: ${Err}` : ''}${Obstacle ? `; it cannot be rolled back: ${Obstacle}` : ''}`
 
 /** A paused update waits for the operator. */
 function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
@@ -79,49 +85,48 @@ function findFatalFailure(
   return failures.length > included * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
 }
 
-/**
- * Pauses an update or rolls it back, as its failure action says.
- *
- * @param reason - Completes the sentence "update rolled back …".
- */
+/** Pauses an update or rolls it back, as its failure action says. */
 export function failUpdate(
   changeSet: ChangeSet,
   service: ServiceView,
-  reason: string,
+  Cause: UpdateCause,
 ): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
   // A failed rollback pauses. It is never rolled back again.
-  if (isRollback || service.rollout.failureAction !== 'rollback') {
-    return pauseUpdate(changeSet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
-  }
-  const message = `${rolledBackPrefix} ${reason}`
+  if (isRollback || service.rollout.failureAction !== 'rollback')
+    return pauseUpdate(changeSet, service, Cause)
+  const Message = `${rolledBackPrefix} ${describeCause(Cause)}`
   const rolledBack = rollBack(service.body, {
     id: service.id,
     catalog: changeSet.catalog,
     random: changeSet.random,
-    status: { ...statusOf(service, changeSet.nowMs), State: 'rollback_started', Message: message },
+    status: { ...statusOf(service, changeSet.nowMs), State: 'rollback_started', Message, Cause },
     isManual: false,
   })
   if (rolledBack.kind === 'rolled-back') {
     return changeSet.replaceService(service, rolledBack.body, rolledBack.claims)
   }
-  const problem = `it cannot be rolled back: ${rolledBack.problem}`
-  return pauseUpdate(changeSet, service, `update paused ${reason}; ${problem}`)
+  return pauseUpdate(changeSet, service, { ...Cause, Obstacle: rolledBack.problem })
 }
 
 /** Uses Swarm's wording for an early termination. Swarm has no deadline. */
-function describeFailure(changeSet: ChangeSet, { kind, task }: UpdateFailure): string {
-  if (kind === 'ended-early') return `due to failure or early termination of task ${task.id}`
+function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCause {
+  if (kind === 'ended-early')
+    return { Reason: `due to failure or early termination of task ${task.id}` }
   const { Message = '' } = task.body.Status
   const err = changeSet.recordOf(task)?.err || task.body.Status.Err
-  const name = `task ${task.id} (${taskName(task)})`
-  return `because ${name} did not run in time: ${err ?? `${task.state}, ${Message}`}`
+  return {
+    Reason: `because task ${task.id} (${taskName(task)}) did not run in time`,
+    Err: err ?? `${task.state}, ${Message}`,
+  }
 }
 
-function pauseUpdate(changeSet: ChangeSet, service: ServiceView, Message: string): ServiceView {
+function pauseUpdate(changeSet: ChangeSet, service: ServiceView, Cause: UpdateCause): ServiceView {
   const status = statusOf(service, changeSet.nowMs)
-  const State = status.State === 'rollback_started' ? 'rollback_paused' : 'paused'
-  return setStatus(changeSet, service, { ...status, State, Message })
+  const isRollback = status.State === 'rollback_started'
+  const State = isRollback ? 'rollback_paused' : 'paused'
+  const Message = `${isRollback ? 'rollback' : 'update'} paused ${describeCause(Cause)}`
+  return setStatus(changeSet, service, { ...status, State, Message, Cause })
 }
 
 /** Returns when the last slot is done, or null if that is not known yet for some slot. */

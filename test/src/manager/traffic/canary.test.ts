@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EventJournal } from '#api/recorders/journal.ts'
-import { failureOfUpdate } from '#manager/orchestrator/update.ts'
+import { serviceConditions } from '#manager/alerts/service-conditions.ts'
 import { trafficFindings } from '#manager/traffic/findings.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { project } from '#model/kinds.ts'
@@ -31,6 +31,12 @@ const imageOf = (cluster: TrafficCluster) => cluster.service('web').template.ima
 const problemsOf = (cluster: TrafficCluster): string =>
   trafficFindings(cluster.view, cluster.service('web'), cluster.nowMs)
     .map(({ Problem }) => Problem)
+    .join('\n')
+
+const alertsOf = ({ view, nowMs }: TrafficCluster): string =>
+  [...serviceConditions({ view, nowMs, explanations: new Map() })]
+    .flat()
+    .flatMap(({ problem }) => (problem ? `${problem.Kind}: ${problem.Detail}` : []))
     .join('\n')
 
 function promote(cluster: TrafficCluster): void {
@@ -106,9 +112,8 @@ test('errors roll it back whatever the failure action is, and the old tasks are 
   )
   assert.match(problemsOf(cluster), /the last update of web was rolled back because/)
   assert.match(
-    failureOfUpdate(cluster.service('web'))?.reason ?? '',
-    /more errors/,
-    'it is notified',
+    alertsOf(cluster),
+    /^update-failed: update rolled back because the canary had more errors .*; old: \d+ requests, 0% errors.*\)$/,
   )
 })
 
@@ -119,6 +124,7 @@ test('a task that fails rolls it back, also long after the monitor period', () =
   cluster.converge()
   assert.deepEqual(shapeOf(cluster), [4, 0, undefined])
   assert.match(cluster.decisions.at(-1) ?? '', /of the canary ended: task: non-zero exit/)
+  assert.match(alertsOf(cluster), /\(web\.\d\) of the canary ended: non-zero exit \(\d+\)$/)
 })
 
 test('a task without capacity takes the place of no old one, and fails at the deadline', () => {
