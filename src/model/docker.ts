@@ -305,6 +305,8 @@ export interface Service {
   readonly UpdateStatus?: UpdateStatus
   /** Extension: present if the spec has changed without ending an update. The API omits it. */
   readonly Amendment?: Amendment
+  /** Extension: present from the write that begins a canary to the end of its update. The API omits it. */
+  readonly Stable?: StableVersion
   /** Only a job has it. */
   readonly JobStatus?: JobStatus
   /** Extension, which the API omits. Only workers that serve the edge get it. */
@@ -327,6 +329,14 @@ export interface Amendment {
   readonly SinceVersion: number
   /** These fields of `PreviousSpec` with the changes of those writes. A rollback restores them. */
   readonly Rollback?: Pick<ServiceSpec, 'Mode' | 'Labels' | 'EndpointSpec'>
+}
+
+/** What a canary keeps of the version before it. Its spec is the rollback target. */
+export interface StableVersion {
+  /** Its effective ports, which the service still claims. */
+  readonly Ports: readonly PortConfig[]
+  /** The ports, routes and labels of the new spec are in effect: after the promotion, or if 0.6 began the canary. */
+  readonly IsSuperseded?: true
 }
 
 /** One run of a job. Times are RFC 3339. */

@@ -2,11 +2,12 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { findMissingData } from './secrets/data-reference.ts'
 import { parseRfc3339 } from './formats/rfc3339.ts'
-import { serviceClaims } from './service.ts'
-import type { Service, UpdateStatus } from './docker.ts'
+import { rollbackSpecOf, serviceClaims } from './service.ts'
+import type { Service, ServiceSpec, UpdateStatus } from './docker.ts'
 import { overlayIdsOf } from './network.ts'
 import { isJob, jobStatusAfterChange } from './jobs/job.ts'
 import { publishPorts } from './published-ports.ts'
+import { repositoryOf } from './formats/image-reference.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
 export type RollbackResult =
@@ -31,17 +32,14 @@ export interface RollbackRequest {
  * or if one of its networks was removed.
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
-  const { PreviousSpec, UpdateStatus: _former, Amendment, ...rest } = service
-  if (PreviousSpec === undefined) return refused('there is no previous spec')
-  const spec = { ...PreviousSpec, ...Amendment?.Rollback }
+  const { PreviousSpec: _a, UpdateStatus: _b, Amendment: _c, Stable, ...rest } = service
+  const spec = rollbackSpecOf(service)
+  if (spec === undefined) return refused('there is no previous spec')
   const { id, catalog, random, status, isManual } = request
-  const missing = findMissingData(catalog, spec.TaskTemplate.ContainerSpec)
-  if (missing !== undefined) {
-    return refused(`the previous spec needs ${missing.kind} ${missing.name}, which was removed`)
-  }
-  const removed = overlayIdsOf(spec.TaskTemplate).find((one) => !catalog.get('network', one))
-  if (removed !== undefined) return refused(`network ${removed} was removed`)
-  const { Ports: current = [], VirtualIPs } = service.Endpoint
+  const obstacle = findRollbackObstacle(catalog, spec)
+  if (obstacle !== null) return refused(obstacle)
+  const { Ports = [], VirtualIPs } = service.Endpoint
+  const current = [...(Stable?.Ports ?? []), ...Ports]
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
   if (published.kind === 'refused') return published
@@ -65,6 +63,32 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)
   if (taken !== undefined) return refused(`${taken} now belongs to another service`)
   return { kind: 'rolled-back', body, claims }
+}
+
+/** Names a secret, config or network of a previous spec that was removed, or returns null. */
+export function findRollbackObstacle(
+  catalog: CatalogReader,
+  { TaskTemplate }: ServiceSpec,
+): string | null {
+  const missing = findMissingData(catalog, TaskTemplate.ContainerSpec)
+  if (missing !== undefined)
+    return `the previous spec needs ${missing.kind} ${missing.name}, which was removed`
+  const removed = overlayIdsOf(TaskTemplate).find((one) => !catalog.get('network', one))
+  return removed === undefined ? null : `network ${removed} was removed`
+}
+
+/**
+ * Gives the rollback target the registry credentials of the current spec, if both pull from one
+ * repository. Its tasks may be needed for longer than its own credentials last.
+ */
+export function withRenewedRollbackAuth(service: Service): Service {
+  const { Spec, PreviousSpec } = service
+  const { Image, PullOptions } = Spec.TaskTemplate.ContainerSpec
+  if (PreviousSpec === undefined || PullOptions === undefined) return service
+  const { TaskTemplate: task } = PreviousSpec
+  if (repositoryOf(task.ContainerSpec.Image) !== repositoryOf(Image)) return service
+  const TaskTemplate = { ...task, ContainerSpec: { ...task.ContainerSpec, PullOptions } }
+  return { ...service, PreviousSpec: { ...PreviousSpec, TaskTemplate } }
 }
 
 const refused = (problem: string): RollbackResult => ({ kind: 'refused', problem })

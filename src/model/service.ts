@@ -1,7 +1,14 @@
 // The `service` kind: its view, its claims and the rule for its name.
 import type { ObjectVersion, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, nameClaim, typedBody } from './catalog-object.ts'
-import type { PortConfig, Service, ServiceSpec, UpdateConfig, UpdateStatus } from './docker.ts'
+import { memoize, nameClaim, toJson, typedBody } from './catalog-object.ts'
+import type {
+  NetworkAttachmentConfig,
+  PortConfig,
+  Service,
+  ServiceSpec,
+  UpdateConfig,
+  UpdateStatus,
+} from './docker.ts'
 import { imageKey } from './formats/image-reference.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { addressClaims } from './network.ts'
@@ -10,6 +17,9 @@ import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
 /** The label that names the stack of a service, container, network, volume, secret or config. */
 export const namespaceLabel = 'com.docker.stack.namespace'
+
+/** The label in which a stack keeps the image of a service as its files spell it. */
+export const imageLabel = 'com.docker.stack.image'
 
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
 export interface ServiceView extends ObjectVersion {
@@ -28,6 +38,8 @@ export interface ServiceView extends ObjectVersion {
   /** The effective ports, with dynamic published ports allocated. */
   readonly ports: readonly PortView[]
   readonly mesh: MeshLabels
+  /** During the update of a canary, the service with its stable spec. See `servingOf`. */
+  readonly stable: ServiceView | null
   readonly body: Service
 }
 
@@ -64,8 +76,53 @@ function buildServiceView(object: StoredObject): ServiceView {
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),
     mesh,
+    stable: stableViewOf(object, body),
     body,
   }
+}
+
+/** A leader of 0.6 leaves `Stable` in place, so the update's state decides whether it counts. */
+function stableViewOf(object: StoredObject, body: Service): ServiceView | null {
+  if (body.Stable === undefined) return null
+  const Spec = rollbackSpecOf(body)
+  if (Spec === undefined || (body.UpdateStatus?.State ?? 'updating') !== 'updating') return null
+  const { Stable, PreviousSpec: _target, ...rest } = body
+  const Endpoint = {
+    ...body.Endpoint,
+    Spec: { Mode: 'vip', ...Spec.EndpointSpec },
+    Ports: Stable.Ports,
+  }
+  return buildServiceView({ ...object, body: toJson({ ...rest, Spec, Endpoint }) })
+}
+
+/** The spec that a rollback restores, with the writes that have amended it. */
+export const rollbackSpecOf = ({ PreviousSpec, Amendment }: Service): ServiceSpec | undefined =>
+  PreviousSpec && { ...PreviousSpec, ...Amendment?.Rollback }
+
+/**
+ * Returns the version that decides all that a service has only once, such as its published ports, its
+ * routes and its number of replicas. That is the stable one until a canary is promoted.
+ */
+export const servingOf = (service: ServiceView): ServiceView =>
+  service.stable === null || service.body.Stable?.IsSuperseded === true ? service : service.stable
+
+/** The networks on which a service has a name. During a canary, it has the aliases of both versions. */
+export function networksOfVersions({
+  template,
+  stable,
+}: ServiceView): readonly NetworkAttachmentConfig[] {
+  if (stable === null) return template.networks
+  const all = [...stable.template.networks, ...template.networks]
+  return [...Map.groupBy(all, ({ Target }) => Target)].map(([Target, configs]) => ({
+    Target,
+    Aliases: [...new Set(configs.flatMap(({ Aliases = [] }) => Aliases))],
+  }))
+}
+
+/** Looks up the `servingOf` a service by its full id. */
+export function servingById(catalog: CatalogReader, id: string): ServiceView | undefined {
+  const service = serviceById(catalog, id)
+  return service && servingOf(service)
 }
 
 const isRollback = ({ UpdateStatus: status }: Service): boolean =>
@@ -164,14 +221,15 @@ const maxNameLength = 63
 /** The claim that reserves a published port on the ingress of every node. */
 export const portClaim = (protocol: string, port: number): string => `port/${protocol}/${port}`
 
-/** A service claims its name, its virtual IPs and every port that it publishes through the ingress. */
+/** A service claims its name, its virtual IPs and every port that a version publishes through the ingress. */
 export function serviceClaims(service: Service): string[] {
-  const ports = (service.Endpoint.Ports ?? []).filter(isClaimed)
+  const { Endpoint, Stable } = service
+  const ports = [...(Endpoint.Ports ?? []), ...(Stable?.Ports ?? [])].filter(isClaimed)
   const claims = ports.map((port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
   return [
     nameClaim('service', service.Spec.Name),
-    ...claims,
-    ...addressClaims(service.Endpoint.VirtualIPs),
+    ...new Set(claims),
+    ...addressClaims(Endpoint.VirtualIPs),
   ]
 }
 

@@ -8,7 +8,7 @@ import { withNextExecution } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
-import { serviceClaims } from '#model/service.ts'
+import { serviceClaims, serviceView, servingOf } from '#model/service.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
@@ -148,10 +148,18 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
 function withNewVersion(object: NewObject, catalog: CatalogReader, nowMs: number): NewObject {
   if (object.kind !== 'service') return object
-  const { UpdateStatus: _a, Amendment: _b, ...service } = typedBody('service', object)
+  const { UpdateStatus: _a, Amendment: _b, Stable: _c, ...service } = servingBodyOf(object)
   const job = jobStatusOf(service, getBody(catalog, 'service', object.id), nowMs)
   const SpecVersion = { Index: catalog.index + 1 }
-  return { ...object, body: toJson({ ...service, ...job, SpecVersion }) }
+  const body = { ...service, ...job, SpecVersion }
+  return { ...object, claims: serviceClaims(body), body: toJson(body) }
+}
+
+/** A canary that was on trial is not promoted by a restore. It becomes the previous spec. */
+function servingBodyOf(object: NewObject): Service {
+  const service = serviceView({ ...object, version: 0, createdAtMs: 0, updatedAtMs: 0 })
+  const serving = servingOf(service)
+  return serving === service ? service.body : { ...serving.body, PreviousSpec: service.body.Spec }
 }
 
 /**

@@ -25,7 +25,13 @@ import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts
 import type { RouteExamination } from '#model/diagnosis/observations.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
+import {
+  serviceById,
+  servicesOf,
+  servingById,
+  servingOf,
+  type ServiceView,
+} from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
@@ -129,7 +135,7 @@ function serviceProblems(
 ): ReadonlyMap<string, readonly string[]> {
   const all = new Map(problems)
   for (const id of new Set(routers.map(({ service }) => service.id))) {
-    const service = serviceById(catalog, id)
+    const service = servingById(catalog, id)
     const found = service === undefined ? [] : findNetworkProblem(catalog, service)
     if (found.length > 0) all.set(id, [...(all.get(id) ?? []), ...found])
   }
@@ -198,7 +204,7 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
     (key) => key === routeLabel || isTraefikLabel(key),
   )
   if (!hasRoutes && !settings.ExposedByDefault) return []
-  const services = servicesOf(catalog)
+  const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
   const before = compiledEdgeOf(catalog)
   const compiled = compileServices(
@@ -236,7 +242,7 @@ export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = 
 /** Returns the problems of all services, each with the name of its service. */
 export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
   const { catalog } = view
-  const { routers, problems } = compileServices(settings, servicesOf(catalog))
+  const { routers, problems } = compileServices(settings, servicesOf(catalog).map(servingOf))
   return boundWarnings([
     ...[...problems].flatMap(([id, texts]) =>
       texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${shorten(text)}`),

@@ -54,8 +54,11 @@ function warningsOf(
   users: string,
 ): string[] {
   const names = new Set(tags.map(({ id }) => id))
-  const unpinned = servicesOf(catalog).filter(({ template }) =>
-    names.has(normalizeImage(template.image)),
+  const unpinned = servicesOf(catalog).flatMap(
+    (service) =>
+      [service, service.stable].find(
+        (one) => one && names.has(normalizeImage(one.template.image)),
+      ) ?? [],
   )
   if (unpinned.length === 0)
     return users === '' ? [] : [`the layers stay as long as ${users} may need them`]

@@ -7,6 +7,7 @@ import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { serviceById, servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
+import { neededRollbackSpecOf, explainRollbackUse } from '#model/traffic/stable-version.ts'
 import { badRequest, type ApiError } from '../server/api-error.ts'
 import { failedPrecondition } from '../server/swarm-errors.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -40,9 +41,10 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
   const { catalog } = view
   const { Name, Ingress } = body.Spec
   const target = isNodeLocal(body) ? Name : id
-  const service = servicesOf(catalog).find((one) =>
+  const services = servicesOf(catalog)
+  const service = services.find((one) =>
     Ingress === true
-      ? hasIngressPorts(one)
+      ? hasIngressPorts(one) || hasIngressPorts(one.stable ?? one)
       : one.template.networks.some(({ Target }) => Target === target),
   )
   if (service !== undefined && Ingress === true) {
@@ -68,6 +70,15 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
     const why = `the update of service ${task.serviceName} has not replaced it yet`
     return badRequest(`network ${Name} is in use by task ${task.id}`, why).asInSwarm(
       failedPrecondition(`network ${id} is in use by task ${task.id}`),
+    )
+  }
+  const user = services.find((one) =>
+    neededRollbackSpecOf(one)?.TaskTemplate.Networks?.some(({ Target }) => Target === target),
+  )
+  if (user !== undefined) {
+    const what = `network ${Name} is in use by service ${user.name}`
+    return badRequest(what, ...explainRollbackUse(user)).asInSwarm(
+      failedPrecondition(`network ${id} is in use by service ${user.id}`),
     )
   }
   const [container] = containersOn(view, id)

@@ -12,6 +12,7 @@ import {
   type DataView,
 } from '#model/secrets/data-object.ts'
 import type { ApiData, CreateResult, WriteResult } from '#model/responses/objects.ts'
+import { explainRollbackUse } from '#model/traffic/stable-version.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -26,7 +27,7 @@ import {
 import { rpcError } from '../server/swarm-errors.ts'
 import { sendList } from '../server/streaming.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
-import { servicesUsing } from '../services/references.ts'
+import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
 
 /** A handler that serves both `/secrets` and `/configs`. */
 export type DataHandler = (
@@ -155,6 +156,11 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
   if (users.length > 0) {
     const noun = users.length === 1 ? 'service' : 'services'
     throw invalid(`${kind} '${name}' is in use by the following ${noun}: ${users.join(', ')}`)
+  }
+  const [user] = servicesRollingBackTo(catalog, versions)
+  if (user !== undefined) {
+    const what = `${kind} '${name}' is in use by the following service: ${user.name}`
+    throw invalid(what, ...explainRollbackUse(user))
   }
   const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
   if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {

@@ -15,6 +15,7 @@ import {
 } from '#model/secrets/data-object.ts'
 import { withDataVersion } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
+import { servingOf, type ServiceView } from '#model/service.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { asStored } from '../server/lookup.ts'
@@ -24,7 +25,8 @@ import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
-import { servicesUsing } from '../services/references.ts'
+import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
+import { keptDataWarning } from '../traffic/canary-changes.ts'
 
 const putSchema = z.strictObject({
   Spec: z.unknown(),
@@ -52,10 +54,11 @@ export const putData: DataHandler = async (kind, context, request) => {
   const spec = decodeDataSpec(kind, body.Spec).value
   const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
   if (!isDryRun && changes.length > 0) await context.write(changes)
-  const users = servicesUsing(context.localView().catalog, former)
+  const { catalog } = context.localView()
+  const users = servicesUsing(catalog, former).filter((user) => !skipped.includes(user.name))
   const Services: string[] = []
   const Errors: string[] = []
-  for (const service of users.filter((user) => !skipped.includes(user.name))) {
+  for (const service of users) {
     try {
       if (!isDryRun) await moveService(context, service.id, { kind, name })
       Services.push(service.name)
@@ -65,8 +68,35 @@ export const putData: DataHandler = async (kind, context, request) => {
   }
   const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
   const version = { ID: isStored ? id : '', Name: name, Revision: revision }
-  sendJson<PutDataResult>(request, 200, { ...version, Outcome: outcome, Services, Errors })
+  const Warnings = servicesKeeping(catalog, former, users)
+    .filter((service) => !skipped.includes(service.name))
+    .map((service) => keptDataWarning(service, { kind, name }))
+  const result = { ...version, Outcome: outcome, Services, Errors }
+  sendJson<PutDataResult>(request, 200, { ...result, ...(Warnings.length > 0 && { Warnings }) })
 }
+
+/**
+ * Lists the services whose stable tasks keep one of the `former` versions: those of `users` whose
+ * update will be a canary, and those whose canary is already on trial.
+ */
+function servicesKeeping(
+  catalog: CatalogReader,
+  former: readonly DataView[],
+  users: readonly ServiceView[],
+): ServiceView[] {
+  return [
+    ...users.filter(beginsCanary),
+    ...servicesRollingBackTo(catalog, former).filter(isOnTrial),
+  ]
+}
+
+const isOnTrial = (service: ServiceView): boolean => servingOf(service) !== service
+
+const beginsCanary = (service: ServiceView): boolean =>
+  service.mesh.traffic.canary !== null &&
+  service.mode.kind === 'replicated' &&
+  service.mode.replicas > 0 &&
+  !isOnTrial(service)
 
 async function planPut(context: ApiContext, kind: DataKind, spec: DataSpec): Promise<PutPlan> {
   const { catalog } = await context.linearizableView()

@@ -1,5 +1,6 @@
 // Keeps an update or a rollback going across a write that replaces no task, such as a scale. Swarm
-// ends it, and makes the spec that is being tried the rollback target.
+// ends it, and makes the spec that is being tried the rollback target. Here a spec that has failed, or
+// is still on trial, never becomes that.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Amendment, PortConfig, Service, ServiceSpec } from '#model/docker.ts'
@@ -8,14 +9,30 @@ import { isJob } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
-import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
+import {
+  rollbackSpecOf,
+  serviceById,
+  serviceView,
+  servingOf,
+  type ServiceView,
+} from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { checkEligibility } from '#manager/orchestrator/global.ts'
 import { minStableRunMs } from '#manager/orchestrator/restart.ts'
-import { hasOldTasks, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
+import {
+  hasContainerOf,
+  hasCurrentContainer,
+  hasOldTasks,
+  isTaskDirty,
+} from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
+import { stablePortsOf } from '#model/traffic/stable-version.ts'
+import { stableTasksOf } from '#manager/orchestrator/canary.ts'
+import { withRenewedRollbackAuth } from '#model/rollback.ts'
+import { isEdgeLabel } from '#model/cluster/edge.ts'
+import { routeLabel } from '#model/edge/mesh-route.ts'
 
 /**
  * Returns the service to store after a write.
@@ -35,7 +52,7 @@ export function continueUpdate(
 ): Service {
   const before = serviceById(catalog, id)
   if (before === undefined || isJob(next.Spec.Mode)) return next
-  const after = serviceView({ ...before, kind: 'service', claims: [], body: toJson(next) })
+  const after = viewWith(before, next)
   const tasks = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
   const isDirty = (task: TaskView, service: ServiceView): boolean =>
     isTaskDirty(task, service, nodeById(catalog, task.node ?? ''))
@@ -43,25 +60,60 @@ export function continueUpdate(
     !isSameContainer(before.body.Spec.TaskTemplate, next.Spec.TaskTemplate) ||
     !hasSameContainerLabels(before.labels, after.labels) ||
     tasks.some((task) => isDirty(task, after) && !isDirty(task, before))
-  if (replacesTasks) {
-    const isTriedAgainstTarget = after.mesh.traffic.canary !== null && hasFailed(before, tasks)
-    if (isUntried(catalog, before, tasks) || isTriedAgainstTarget)
-      return withSameTarget(before, next)
-    const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
-    return isEarly ? startWithoutTasks(next, nowMs) : next
-  }
   const hasDirtyTasks = tasks.some((task) => isDirty(task, before))
   const state = before.updateStatus?.State
-  // The leader sets the status shortly after the write that begins an update.
-  if (isUpdating(before) || (state === undefined && hasDirtyTasks)) return amend(before, next)
   const isStuck =
     state?.endsWith('paused') === true &&
     (hasDirtyTasks || !tasks.every((task) => isStable(task, before, nowMs)))
+  if (replacesTasks) {
+    const hasFailed = state === 'paused' && (isStuck || hasGivenUp(before, tasks))
+    const isOvertaken = after.mesh.traffic.canary !== null && runsOnlyTarget(before, tasks)
+    const keepsTarget = hasFailed || isOvertaken || isUntried(catalog, before, tasks)
+    const isEarly = awaitsFirstTasks(catalog, before) && awaitsFirstTasks(catalog, after)
+    const targeted = keepsTarget ? withSameTarget(before, next) : next
+    const started = isEarly && !keepsTarget ? startWithoutTasks(next, nowMs) : targeted
+    return beginsCanary(catalog, after, isEarly) ? withStable(catalog, before, started) : started
+  }
+  // The leader sets the status shortly after the write that begins an update.
+  if (isUpdating(before) || (state === undefined && hasDirtyTasks)) {
+    const amended = amend(before, next)
+    if (before.stable === null) return amended
+    return withStable(catalog, before, amended, before.body.Stable?.IsSuperseded)
+  }
   if (!isStuck) return next
   const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
   if (isAmended && wantsTasks) return amend(before, next)
   return state === 'paused' ? resume(amend(before, next), wantsTasks) : next
+}
+
+const viewWith = (service: ServiceView, body: Service): ServiceView =>
+  serviceView({ ...service, kind: 'service', claims: [], body: toJson(body) })
+
+/**
+ * Whether the leader will begin a canary for this update. If it does not, it ends the stable version.
+ *
+ * @param isEarly - The service has no tasks yet. If it sleeps, both versions start.
+ */
+function beginsCanary(catalog: CatalogReader, service: ServiceView, isEarly: boolean): boolean {
+  if (service.mesh.traffic.canary === null) return false
+  const { Canary, Sleep } = trafficStateOf(catalog, service.id)
+  if (isEarly && Sleep !== undefined) return true
+  return stableTasksOf(service, tasksOfService(catalog, service.id), Canary).length > 0
+}
+
+/** Keeps the rollback target in service, with its ports. */
+function withStable(
+  catalog: CatalogReader,
+  { id, body }: ServiceView,
+  next: Service,
+  IsSuperseded?: true,
+): Service {
+  const spec = rollbackSpecOf(next)
+  if (spec === undefined) return next
+  const known = [body.Stable, body.Endpoint, next.Endpoint].flatMap((one) => one?.Ports ?? [])
+  const Ports = stablePortsOf(spec, known, (claim) => (catalog.holder(claim)?.id ?? id) === id)
+  return { ...next, Stable: { Ports, ...(IsSuperseded && { IsSuperseded }) } }
 }
 
 /** Whether the spec is that of a canary which has not been promoted, or is about to begin. */
@@ -71,18 +123,23 @@ function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView
   return isPending && hasOldTasks(service, tasks)
 }
 
-/** Whether the update to the spec is paused, and the version before it still serves. */
-const hasFailed = (service: ServiceView, tasks: TaskView[]): boolean =>
-  service.updateStatus?.State === 'paused' && hasOldTasks(service, tasks)
+/** Whether a service should have tasks, but its restart policy starts no more. */
+const hasGivenUp = ({ mode }: ServiceView, tasks: TaskView[]): boolean =>
+  tasks.length === 0 && mode.kind === 'replicated' && mode.replicas > 0
+
+/** Whether the rollback target runs, and no task of the spec does yet. */
+function runsOnlyTarget(service: ServiceView, tasks: TaskView[]): boolean {
+  const target = rollbackSpecOf(service.body)
+  const running = tasks.filter(({ state }) => state === 'running')
+  if (target === undefined || running.some((task) => hasCurrentContainer(task, service)))
+    return false
+  return running.some((task) => hasContainerOf(task, target))
+}
 
 /** The next update is tried against the same stable version, and is rolled back to it. */
-function withSameTarget(
-  { body: { PreviousSpec, Amendment } }: ServiceView,
-  next: Service,
-): Service {
-  return PreviousSpec
-    ? { ...next, PreviousSpec: { ...PreviousSpec, ...Amendment?.Rollback } }
-    : next
+function withSameTarget({ body }: ServiceView, next: Service): Service {
+  const PreviousSpec = rollbackSpecOf(body)
+  return PreviousSpec ? { ...next, PreviousSpec } : next
 }
 
 /** Whether the service should have tasks, but the leader has created none yet. */
@@ -116,15 +173,18 @@ function isStable(task: TaskView, { rollout }: ServiceView, nowMs: number): bool
 function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Service): Service {
   const { Spec, PreviousSpec, UpdateStatus, Amendment } = before.body
   const target = Amendment?.Rollback ?? PreviousSpec
-  return {
+  const merge = servingOf(before) === before ? withChanges : withChangesOfBothVersions
+  const amended = {
     ...next,
     ...(PreviousSpec && { PreviousSpec }),
     ...(UpdateStatus && { UpdateStatus }),
     Amendment: {
       SinceVersion: before.updateVersion,
-      ...(target && { Rollback: withChanges(target, Spec, next.Spec) }),
+      ...(target && { Rollback: merge(target, Spec, next.Spec) }),
     },
   }
+  const isRenewal = viewWith(before, next).template.registryAuth !== before.template.registryAuth
+  return isRenewal ? withRenewedRollbackAuth(amended) : amended
 }
 
 /**
@@ -151,8 +211,10 @@ const portsOf = ({ EndpointSpec }: Amendable): readonly PortConfig[] => Endpoint
 const amendableOf = (spec: ServiceSpec): object => ({
   replicas: spec.Mode?.Replicated?.Replicas,
   labels: spec.Labels ?? {},
-  ports: portsOf(spec).map(describePort).sort(),
+  ports: portListOf(spec),
 })
+
+const portListOf = (spec: Amendable): string[] => portsOf(spec).map(describePort).sort()
 
 /** Clients differ in whether they send the defaults. */
 const describePort = (port: PortConfig): string =>
@@ -179,6 +241,35 @@ function withChanges(target: Amendable, from: ServiceSpec, to: ServiceSpec): Ame
       EndpointSpec: { ...target.EndpointSpec, Ports },
     }),
   }
+}
+
+/** Labels that refer to each other, and so change together: all routes, and all ports' options. */
+const groupOf = (label: string): string =>
+  isEdgeLabel(label) ? routeLabel : label.startsWith(portsGroup) ? portsGroup : label
+
+const portsGroup = 'mesh.ingress.'
+
+/**
+ * Like `withChanges`, for a stable version that is in service. Where the canary differs from it, a
+ * further change is a correction of the canary, and waits for the promotion too.
+ */
+function withChangesOfBothVersions(
+  stable: Amendable,
+  from: ServiceSpec,
+  to: ServiceSpec,
+): Amendable {
+  const names = Object.keys({ ...stable.Labels, ...from.Labels })
+  const deferred = new Set(
+    names.filter((label) => stable.Labels?.[label] !== from.Labels?.[label]).map(groupOf),
+  )
+  if (!jsonEqual(portListOf(stable), portListOf(from))) deferred.add(portsGroup)
+  const labelsOf = ({ Labels = {} }: ServiceSpec, isDeferred: boolean) =>
+    Object.entries(Labels).filter(([label]) => deferred.has(groupOf(label)) === isDeferred)
+  return withChanges(stable, from, {
+    ...to,
+    Labels: Object.fromEntries([...labelsOf(from, true), ...labelsOf(to, false)]),
+    ...(deferred.has(portsGroup) && { EndpointSpec: { Ports: portsOf(from) } }),
+  })
 }
 
 function mergeItems<Item>(

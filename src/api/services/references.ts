@@ -7,6 +7,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { dataById, dataNameKind, touchName, type DataView } from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath } from '#model/secrets/data-reference.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
+import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { badRequest, invalid } from '../server/api-error.ts'
 
 const maxReferences = 1000
@@ -100,4 +101,16 @@ export function servicesUsing(
   return servicesOf(catalog).filter(({ template }) =>
     referencesOf(template.settings).some(({ id }) => ids.has(id)),
   )
+}
+
+/** Lists the services whose stable version, or the version before a paused update, refers to one of `versions`. */
+export function servicesRollingBackTo(
+  catalog: CatalogReader,
+  versions: readonly DataView[],
+): ServiceView[] {
+  const ids = new Set(versions.map(({ id }) => id))
+  return servicesOf(catalog).filter((service) => {
+    const container = neededRollbackSpecOf(service)?.TaskTemplate.ContainerSpec
+    return container !== undefined && referencesOf(container).some(({ id }) => ids.has(id))
+  })
 }

@@ -5,7 +5,7 @@ import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { scopedNetworksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, servingOf } from '#model/service.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import type { Stored } from '../server/lookup.ts'
 import { renderMeta, taskStatus } from '../server/render.ts'
@@ -21,8 +21,10 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const { Amendment: _internal, Routing: _routing, ...body } = withoutServiceAuth(stored.body)
+  const { Amendment: _a, Routing: _b, Stable: _c, ...body } = withoutServiceAuth(stored.body)
   const service = serviceById(view.catalog, stored.id)
+  // These are the ports that are open, which during a canary are those of the stable version.
+  const serving = service?.stable ? { ...stored, body: servingOf(service).body } : stored
   const Traffic = service && renderTraffic(view.catalog, service)
   return {
     ...renderMeta(stored),
@@ -32,7 +34,7 @@ export function renderService(
       view,
     ),
     ...(body.PreviousSpec && { PreviousSpec: renderSpec(body.PreviousSpec, view) }),
-    Endpoint: inSwarmForm('endpoint', renderEndpoint(stored, view.catalog)),
+    Endpoint: inSwarmForm('endpoint', renderEndpoint(serving, view.catalog)),
     ServiceStatus: status ?? undefined,
     UpdateStatus: visibleUpdateStatus(stored, view, nowMs),
     ...(Traffic && { Traffic }),

@@ -175,7 +175,7 @@ function allocatePorts(
   const published = publishPorts({
     catalog: view.catalog,
     wanted: spec.EndpointSpec?.Ports ?? [],
-    current: [...(current?.Endpoint.Ports ?? []), ...freedPorts],
+    current: [...(current?.Endpoint.Ports ?? []), ...(current?.Stable?.Ports ?? []), ...freedPorts],
     random: deps.random,
   })
   if (published.kind === 'published') return published.ports

@@ -11,6 +11,7 @@ import { modeView } from '#model/service-mode.ts'
 import type { ApiService, CreateResult, WriteResult } from '#model/responses/objects.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
+import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
@@ -42,6 +43,7 @@ import {
 import { serviceSpecSchema } from './service-schema.ts'
 import { imageWarnings, specWarnings } from './spec-warnings.ts'
 import { volumeWarnings } from './volume-warnings.ts'
+import { stableVersionWarnings } from '../traffic/canary-changes.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
@@ -156,6 +158,7 @@ export async function writeService(
     service.updateStatus?.State.endsWith('paused') === true
       ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
       : [],
+    stableVersionWarnings(view.catalog, service),
     specWarnings(view, service),
     imageWarnings(view, service, context.deps.clock.nowMs()),
     volumeWarnings(view, service),
@@ -235,7 +238,7 @@ export async function renewRegistryAuth(
     await context.linearizableView(),
     request.reference,
   )
-  const renewed = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
+  const renewed = withRenewedRollbackAuth({ ...body, Spec: withRegistryAuth(body.Spec, auth).spec })
   if (!jsonEqual(renewed, body)) {
     const object = { kind: 'service', id, claims, body: toJson(renewed) }
     await context.write([{ kind: 'update', object, ifVersion: version }])

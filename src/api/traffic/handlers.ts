@@ -28,6 +28,7 @@ import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { storeWake } from './waker.ts'
+import { renderChanges } from './canary-changes.ts'
 
 /** Maximum number of preview tokens. A new one replaces the oldest. */
 const maxPreviews = 16
@@ -127,6 +128,7 @@ export function inspectTraffic(context: ApiContext, request: RequestContext): vo
     Decisions: [],
     Missing: [],
     ...renderTraffic(view.catalog, service),
+    ...renderChanges(view.catalog, service),
     ...context.deps.trafficController()?.figuresOf(view.catalog, service),
   })
 }

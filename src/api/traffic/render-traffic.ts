@@ -28,9 +28,10 @@ export function renderTraffic(
 }
 
 function renderCanary(canary: CanaryState, service: ServiceView): ApiCanary {
-  const { Step, Percent, StartedAt } = canary
+  const { Version, Step, Percent, StartedAt } = canary
   const durationMs = stepOf(canary, service)?.durationMs
   return {
+    Version,
     Step: Step + 1,
     Steps: service.mesh.traffic.canary?.steps.length ?? 0,
     Percent,

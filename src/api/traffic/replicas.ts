@@ -9,7 +9,12 @@ import { scaleLabel, trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { withReplicas, type ServiceView } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
-import { isAsleep, replicasOf, trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
+import {
+  isAsleep,
+  replicasOfSpec,
+  trafficStateOf,
+  type TrafficState,
+} from '#model/traffic/state.ts'
 
 /** Whether the current count of a service may differ from that of its stored spec. */
 export const hasOwnCount = ({ mesh }: ServiceView): boolean =>
@@ -22,7 +27,7 @@ export function withCurrentCount(
   spec: ServiceSpec,
 ): ServiceSpec {
   if (!hasOwnCount(service)) return spec
-  return withReplicas(spec, replicasOf(trafficStateOf(catalog, service.id), service)) ?? spec
+  return withReplicas(spec, replicasOfSpec(trafficStateOf(catalog, service.id), service)) ?? spec
 }
 
 /** Returns the spec to store for an update, and a warning if it asks for a count that is ignored. */
@@ -49,7 +54,7 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
     return { spec: kept, warnings: isOnlyChange || wasAsleep ? [warning] : [] }
   }
   if (scale === null || trafficSettingsOf(spec.Labels ?? {}).scale === null) return asSubmitted
-  const current = before.mesh.isStopped ? stored : replicasOf(state, before)
+  const current = before.mesh.isStopped ? stored : replicasOfSpec(state, before)
   const warning = `the count ${submitted} is ignored, because ${scaleLabel} has chosen ${current}; change the range of that label instead`
   return { spec: kept, warnings: submitted === undefined || submitted === current ? [] : [warning] }
 }

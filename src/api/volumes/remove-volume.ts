@@ -22,6 +22,9 @@ import {
   type VolumeView,
 } from '#model/volumes/volume.ts'
 import { volumesOfSleepers } from '#model/traffic/sleep.ts'
+import { servicesOf } from '#model/service.ts'
+import { neededRollbackSpecOf, explainRollbackUse } from '#model/traffic/stable-version.ts'
+import { classifyMounts } from '#model/volumes/mounts.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -62,7 +65,7 @@ export async function removeVolume(context: ApiContext, request: RequestContext)
   } else {
     if (node !== null && volumesNamed(view.catalog, name).length === 0)
       requireNoSleeper(view, name, node)
-    if (node === null) requireUnused(name, usesOf(view, name, volume))
+    if (node === null) requireUnused(view, name, volume)
     else if (!isForced) requireNoRisk(view, name, ({ NodeID }) => NodeID === node)
     const filled = copies.filter(({ record }) => hasCopy(record) && !record.isShared)
     if (filled.length > 1 && !isForced) {
@@ -162,9 +165,11 @@ function usesOf({ catalog }: ClusterView, name: string, volume?: VolumeView): Vo
   return volume === undefined ? uses : usesOfHome(uses, volume, volumesNamed(catalog, name))
 }
 
-function requireUnused(name: string, uses: readonly VolumeUse[]): void {
-  const services = uses.filter(wantsTasks).map(({ service }) => service.name)
-  if (services.length === 0) return
+function requireUnused(view: ClusterView, name: string, volume?: VolumeView): void {
+  const services = usesOf(view, name, volume)
+    .filter(wantsTasks)
+    .map(({ service }) => service.name)
+  if (services.length === 0) return requireNoRollbackUse(view, name)
   throw conflict(
     `volume ${name} is in use`,
     `it is mounted by ${listOf(services)}`,
@@ -178,6 +183,15 @@ function requireNoSleeper({ catalog }: ClusterView, name: string, node: NodeId):
   if (service === undefined) return
   const why = `it is mounted by ${service}, which is asleep`
   throw conflict(`volume ${name} is in use`, why, 'remove or stop the service first')
+}
+
+function requireNoRollbackUse({ catalog }: ClusterView, name: string): void {
+  const user = servicesOf(catalog).find((service) => {
+    const spec = neededRollbackSpecOf(service)
+    const mounts = spec === undefined ? [] : classifyMounts(spec, 1, service.id)
+    return mounts.some((mount) => mount.source === name && wantsTasks({ service, mount }))
+  })
+  if (user !== undefined) throw conflict(`volume ${name} is in use`, ...explainRollbackUse(user))
 }
 
 /** A restore with `--as` reads the copy of a volume of another name. */
@@ -205,7 +219,7 @@ async function removeHome(
 ): Promise<string[]> {
   const { name, home } = volume
   const device = deviceAtHome(view.observed, volume)
-  requireUnused(name, usesOf(view, name, volume))
+  requireUnused(view, name, volume)
   requireNoTransfer(view, name)
   const isListed = home !== null && nodeById(view.catalog, home) !== undefined
   const isHomeRemoved = isListed && isReachable(view, home)

@@ -18,7 +18,13 @@ import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { namespaceLabel, serviceView, type PortView, type ServiceView } from '#model/service.ts'
+import {
+  namespaceLabel,
+  serviceView,
+  servingOf,
+  type PortView,
+  type ServiceView,
+} from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
@@ -82,6 +88,7 @@ export function* summarizeService(
   const { catalog } = view
   const service = serviceView(object)
   const { body, template } = service
+  const serving = servingOf(service)
   let UpToDateTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
@@ -101,7 +108,7 @@ export function* summarizeService(
     IsStopped: service.mesh.isStopped,
     ...summarizeTraffic(catalog, service),
     CanRollBack: body.PreviousSpec !== undefined,
-    Ports: service.ports.map((port) => summarizePort(port, service)),
+    Ports: serving.ports.map((port) => summarizePort(port, serving)),
     Networks: template.overlayIds,
     VirtualIPs: byNetwork(body.Endpoint.VirtualIPs ?? []),
     UpdatedAt: formatRfc3339(service.updatedAtMs),
@@ -116,7 +123,10 @@ function summarizeTraffic(
   if (traffic === undefined) return {}
   const { Canary, IsAsleep } = traffic
   return {
-    Traffic: { ...(Canary && { CanaryPercent: Canary.Percent }), ...(IsAsleep && { IsAsleep }) },
+    Traffic: {
+      ...(Canary && { CanaryPercent: Canary.Percent, CanaryVersion: Canary.Version }),
+      ...(IsAsleep && { IsAsleep }),
+    },
   }
 }
 
@@ -161,6 +171,7 @@ export function summarizeTask(object: StoredObject, view: ClusterView): TaskSumm
     Err: Err || undefined,
     ExitCode: hasEnded(State) ? ContainerStatus?.ExitCode : undefined,
     Image: spec.image.replace(/@sha256:.*/, ''),
+    Canary: body.Canary,
     NanoCPUs: nanoCpus > 0 ? nanoCpus : undefined,
     MemoryBytes: memoryBytes > 0 ? memoryBytes : undefined,
     Addresses: body.Addresses && byNetwork(body.Addresses),

@@ -13,6 +13,7 @@ import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import type { Network, NetworkAddress, Service } from '#model/docker.ts'
 import { addressClaim, addressOn, networksOf, overlayIdsOf } from '#model/network.ts'
 import type { NodeView } from '#model/node.ts'
+import { rollbackSpecOf } from '#model/service.ts'
 import { addressSpaceOf, isAssignable } from './address-space.ts'
 import { withNodeRanges } from './node-ranges.ts'
 
@@ -78,15 +79,18 @@ export class Allocator {
 
   /**
    * Gives a service one virtual IP on each of its overlay networks, or none in mode `dnsrr`. It keeps
-   * those that it has. A full network is skipped.
+   * those that it has. A full network is skipped. During a canary, the networks of both versions count.
    *
    * @param isStillUsed - Whether tasks remain on a network that the spec no longer names.
    * @returns The same object if nothing changes.
    */
   withVirtualIps(service: Service, isStillUsed: (networkId: string) => boolean): Service {
     const { VirtualIPs: before = [], ...endpoint } = service.Endpoint
-    const hasVips = service.Spec.EndpointSpec?.Mode !== 'dnsrr'
-    const wanted = hasVips ? overlayIdsOf(service.Spec.TaskTemplate) : []
+    const stable = service.Stable && rollbackSpecOf(service)
+    const serving = stable === undefined || service.Stable?.IsSuperseded ? service.Spec : stable
+    const hasVips = serving.EndpointSpec?.Mode !== 'dnsrr'
+    const overlayIds = [service.Spec, stable].flatMap((spec) => overlayIdsOf(spec?.TaskTemplate))
+    const wanted = hasVips ? [...new Set(overlayIds)] : []
     const kept = before.filter(
       ({ NetworkID: id }) =>
         hasVips && this.network(id) && (wanted.includes(id) || isStillUsed(id)),

@@ -1,6 +1,6 @@
 // The leader's steps that release addresses and keep virtual IPs in line with the specs.
 import type { Service } from '#model/docker.ts'
-import { serviceClaims, type ServiceView } from '#model/service.ts'
+import { serviceClaims, servingOf, type ServiceView } from '#model/service.ts'
 import type { IsTaskLost, TaskView } from '#model/task.ts'
 import type { Allocator } from './allocator.ts'
 
@@ -34,14 +34,15 @@ export function releaseAddresses(store: AllocatorStore, isLost: IsTaskLost): voi
 export function reconcileVirtualIps(store: AllocatorStore): void {
   for (const service of store.services()) {
     const { template, body } = service
-    if (template.overlayIds.length === 0 && body.Endpoint.VirtualIPs === undefined) continue
+    const overlayIds = [...template.overlayIds, ...(service.stable?.template.overlayIds ?? [])]
+    if (overlayIds.length === 0 && body.Endpoint.VirtualIPs === undefined) continue
     const after = store.allocator.withVirtualIps(body, (networkId) =>
       store.tasksOf(service.id).some((task) => hasAddressOn(task, networkId)),
     )
     if (after !== body) store.replaceService(service, after, serviceClaims(after))
     const held = after.Endpoint.VirtualIPs ?? []
     const isMissing = (id: string): boolean => !held.some(({ NetworkID }) => NetworkID === id)
-    if (body.Spec.EndpointSpec?.Mode !== 'dnsrr' && template.overlayIds.some(isMissing)) {
+    if (servingOf(service).body.Spec.EndpointSpec?.Mode !== 'dnsrr' && overlayIds.some(isMissing)) {
       store.waitFor(service.id, 'addresses')
     }
   }

@@ -1,13 +1,12 @@
 // A canary: a start-first update that keeps its old tasks until it is promoted. `src/manager/traffic`
 // judges its traffic and ends its steps. This file starts and stops its tasks, and sets its share.
-import { SeededRandom } from '#mesh/base/random.ts'
 import { toJson } from '#model/catalog-object.ts'
-import type { UpdateCause } from '#model/docker.ts'
-import { rollBack } from '#model/rollback.ts'
-import { serviceView, type ServiceView } from '#model/service.ts'
+import type { StableVersion, UpdateCause } from '#model/docker.ts'
+import { findRollbackObstacle } from '#model/rollback.ts'
+import { rollbackSpecOf, serviceClaims, serviceView, type ServiceView } from '#model/service.ts'
 import {
-  holdsSlot,
   hasEndedByItself,
+  holdsSlot,
   interruptedErr,
   taskName,
   type TaskView,
@@ -15,12 +14,16 @@ import {
 import {
   canaryOnTrial,
   isCanaryTask,
+  replicasOf,
   withDecision,
   type CanaryState,
 } from '#model/traffic/state.ts'
 import { beginCanary, describeCanary, endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
+import { stablePortsOf } from '#model/traffic/stable-version.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { containerLabelPrefix } from '#model/labels/container-options.ts'
 import type { ChangeSet } from './change-set.ts'
-import { hasCurrentContainer } from './task-dirty.ts'
+import { hasContainerOf, hasCurrentContainer } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { deadlineMs } from './update-progress.ts'
 import { describeCause, failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
@@ -31,21 +34,19 @@ import { describeCause, failUpdate, isUpdateSuspended, startUpdate } from './upd
  *
  * @returns The service after the change.
  */
-export function advanceCanary(
-  changeSet: ChangeSet,
-  stored: ServiceView,
-  replicas: number,
-): ServiceView {
+export function advanceCanary(changeSet: ChangeSet, stored: ServiceView): ServiceView {
   const { id } = stored
   let service = stored
   if (shouldBegin(changeSet, service)) {
+    service = withRunningTarget(changeSet, service)
     changeSet.replaceTraffic(id, beginCanary(changeSet.trafficOf(id), service.updateVersion))
     service = startUpdate(changeSet, service)
   }
   const onTrial = canaryOnTrial(changeSet.trafficOf(id), service)
   if (onTrial !== null) service = reviewTrial(changeSet, service, onTrial)
+  service = syncStable(changeSet, service)
   const { Canary: canary } = changeSet.trafficOf(id)
-  if (canary?.IsPromoted) followPromotion(changeSet, service, canary, replicas)
+  if (canary?.IsPromoted) followPromotion(changeSet, service, canary)
   else if (canary !== undefined) stopAbandonedTasks(changeSet, service, canary)
   return service
 }
@@ -58,11 +59,47 @@ function shouldBegin(changeSet: ChangeSet, service: ServiceView): boolean {
   // The update of a sleeping service starts tasks of both versions.
   if (Sleep !== undefined && isUpdateSuspended(changeSet, service)) return earlier === undefined
   if (updateStatus !== null) return false
-  const isStable = (task: TaskView): boolean =>
-    earlier?.IsPromoted === true || !isCanaryTask(task, earlier)
-  return changeSet
-    .tasksOf(service.id)
-    .some((task) => isRunning(task) && isStable(task) && !hasCurrentContainer(task, service))
+  return stableTasksOf(service, changeSet.tasksOf(service.id), earlier).length > 0
+}
+
+/**
+ * Lists the running tasks against which an update of `service` would be tried.
+ *
+ * @param earlier - The canary before that update, if any.
+ */
+export const stableTasksOf = (
+  service: ServiceView,
+  tasks: readonly TaskView[],
+  earlier: CanaryState | undefined,
+): TaskView[] =>
+  tasks.filter(
+    (task) =>
+      isRunning(task) &&
+      (earlier?.IsPromoted === true || !isCanaryTask(task, earlier)) &&
+      !hasCurrentContainer(task, service),
+  )
+
+/**
+ * The stable version is the one that runs. After several updates that never completed, or after a
+ * restore, the previous spec may be another, so it takes the container of the longest-running task.
+ */
+function withRunningTarget(changeSet: ChangeSet, service: ServiceView): ServiceView {
+  const { id, body } = service
+  const tasks = stableTasksOf(service, changeSet.tasksOf(id), changeSet.trafficOf(id).Canary)
+  const target = rollbackSpecOf(body)
+  const [oldest] = tasks
+  if (target === undefined || oldest === undefined) return service
+  if (tasks.some((task) => hasContainerOf(task, target))) return service
+  const isOfContainer = ([label]: [string, string]) => label.startsWith(containerLabelPrefix)
+  const Labels = Object.fromEntries([
+    ...Object.entries(target.Labels ?? {}).filter((entry) => !isOfContainer(entry)),
+    ...Object.entries(oldest.body.Labels ?? {}).filter(isOfContainer),
+  ])
+  return changeSet.replaceService(service, {
+    ...body,
+    PreviousSpec: { ...target, Labels, TaskTemplate: oldest.body.Spec },
+    ...(body.Amendment && { Amendment: { SinceVersion: body.Amendment.SinceVersion } }),
+  })
 }
 
 const isRunning = ({ isRunnable, state, body }: TaskView): boolean =>
@@ -111,15 +148,11 @@ function findTaskFailure(
 }
 
 /** The share only rises while the other slots are updated, so no browser returns to the old version. */
-function followPromotion(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  canary: CanaryState,
-  replicas: number,
-): void {
+function followPromotion(changeSet: ChangeSet, service: ServiceView, canary: CanaryState): void {
   if (canary.Version !== service.updateVersion || service.updateStatus?.State !== 'updating')
     return setCanary(changeSet, service, undefined)
   const running = tasksOfCanary(changeSet, service, canary).filter(isRunning).length
+  const replicas = replicasOf(changeSet.trafficOf(service.id), service)
   const Percent = Math.min(100, Math.ceil((100 * running) / Math.max(1, replicas)))
   if (Percent > canary.Percent) setCanary(changeSet, service, { ...canary, Percent })
 }
@@ -143,20 +176,41 @@ function setCanary(changeSet: ChangeSet, { id }: ServiceView, Canary?: CanarySta
 }
 
 /**
- * Returns the service as a rollback would make it. During a canary, the old tasks are restarted, moved
- * and added from it. Null if it needs a port, network, secret or config that it can no longer have.
+ * Keeps `Service.Stable` in line with the canary. The API sets it, so that no route changes before the
+ * first pass. Where it has not, the new spec is already in effect, and stays so.
+ */
+function syncStable(changeSet: ChangeSet, service: ServiceView): ServiceView {
+  const { Stable: before, ...rest } = service.body
+  const { Canary: canary } = changeSet.trafficOf(service.id)
+  const isCurrent =
+    canary?.Version === service.updateVersion && service.updateStatus?.State === 'updating'
+  const spec = isCurrent ? rollbackSpecOf(service.body) : undefined
+  const isOwn = (claim: string): boolean => changeSet.catalog.holder(claim)?.id === service.id
+  const Stable: StableVersion | undefined = spec && {
+    Ports: stablePortsOf(spec, [...(before?.Ports ?? []), ...(rest.Endpoint.Ports ?? [])], isOwn),
+    ...((before === undefined || before.IsSuperseded || canary?.IsPromoted) && {
+      IsSuperseded: true,
+    }),
+  }
+  if (jsonEqual(Stable, before)) return service
+  const body = { ...rest, ...(Stable && { Stable }) }
+  return changeSet.replaceService(service, body, serviceClaims(body))
+}
+
+/**
+ * Returns the service from which the old tasks are restarted, moved and added during a canary. Null if
+ * it needs a network, secret or config that was removed before the canary began.
  */
 export function stableServiceOf(
   { catalog, timestamp }: ChangeSet,
-  service: ServiceView,
+  { stable }: ServiceView,
   { Since }: CanaryState,
 ): ServiceView | null {
-  const status = { State: 'completed', StartedAt: timestamp, Message: '' } as const
-  const request = { id: service.id, catalog, random: new SeededRandom(0), status, isManual: false }
-  const stable = rollBack(service.body, request)
-  if (stable.kind === 'refused') return null
-  const body = toJson({ ...stable.body, SpecVersion: { Index: Since - 1 } })
-  return serviceView({ ...service, kind: 'service', claims: [], body })
+  if (stable === null || findRollbackObstacle(catalog, stable.body.Spec) !== null) return null
+  const { Amendment: _ofUpdate, ...rest } = stable.body
+  const UpdateStatus = { State: 'completed', StartedAt: timestamp, Message: '' }
+  const body = toJson({ ...rest, UpdateStatus, SpecVersion: { Index: Since - 1 } })
+  return serviceView({ ...stable, kind: 'service', claims: [], body })
 }
 
 /**

@@ -15,7 +15,12 @@ import { nodeById, nodeView, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { buildTaskView, taskById, tasksOfNode, tasksOfService, type TaskView } from '#model/task.ts'
-import { storeTrafficState, trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
+import {
+  storeTrafficState,
+  trafficStateOf,
+  versionOfTask,
+  type TrafficState,
+} from '#model/traffic/state.ts'
 import { bindVolumes } from '../homes/bind-tasks.ts'
 import { placeData } from '../homes/placement.ts'
 import { VolumeEdits } from '../homes/volume-edits.ts'
@@ -131,6 +136,12 @@ export class ChangeSet {
 
   service(id: string): ServiceView | undefined {
     return this.#services.get(id) ?? serviceById(this.catalog, id)
+  }
+
+  /** The version of its service whose settings apply to a task. */
+  versionOf(task: TaskView): ServiceView | undefined {
+    const service = this.service(task.serviceId)
+    return service && versionOfTask(service, task)
   }
 
   /** The tasks of the services in scope. */

@@ -103,7 +103,7 @@ const needsEviction = (task: TaskView): boolean =>
  */
 function rescheduleAfterMs(changeSet: ChangeSet, task: TaskView): number | null {
   if (isAtHome(changeSet, task)) return Infinity
-  return changeSet.service(task.serviceId)?.mesh.rescheduleMs ?? null
+  return changeSet.versionOf(task)?.mesh.rescheduleMs ?? null
 }
 
 type NodeTimers = Pick<LeaderState, 'absentSinceMs' | 'silentSinceMs' | 'unhealthySinceMs'>

@@ -14,22 +14,16 @@ import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
-import {
-  vacateTask,
-  createTask,
-  removeTask,
-  stopTask,
-  type NewTaskOptions,
-} from './task-lifecycle.ts'
+import { createTask, removeTask, stopTask, vacateTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { isUpdating, slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
 export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): void {
-  const replicas = replicasOf(changeSet.trafficOf(stored.id), stored)
-  const service = advanceCanary(changeSet, stored, replicas)
+  const service = advanceCanary(changeSet, stored)
   if (service.specVersion !== stored.specVersion) return reconcileReplicated(changeSet, service)
+  const replicas = replicasOf(changeSet.trafficOf(service.id), service)
   // Terminated tasks hold their slot too, until it is released.
   const occupied = Map.groupBy(
     changeSet.tasksOf(service.id).filter(holdsSlot).map(seenFromSlot),
@@ -113,14 +107,13 @@ function reconcileSlots(
   changeSet: ChangeSet,
   service: ServiceView,
   slots: readonly SlotInProgress[],
-  create = (options: NewTaskOptions): TaskView => createTask(changeSet, service, options),
 ): void {
   const selected = selectSlotsToReplace(changeSet, service, slots)
   for (const { slot } of slots) {
     reconcileSlot(changeSet, service, slot, {
       mayReplace: selected.mayReplace.has(slot),
       mustStop: selected.mustStop.has(slot),
-      create: (options) => create({ ...options, slot: slot.number }),
+      create: (options) => createTask(changeSet, service, { ...options, slot: slot.number }),
     })
   }
 }
@@ -138,15 +131,9 @@ function reconcileBothVersions(
   const stable = stableServiceOf(changeSet, service, canary)
   if (stable !== null) {
     const old = new Map(tasksWhere((task) => !isCanaryTask(task, canary)))
-    // The edge knows only the ports of the new spec.
-    const { RoutePorts } = mostAdvancedTask([...old.values()].flat())?.body ?? {}
-    const create = (options: NewTaskOptions): TaskView => {
-      const task = createTask(changeSet, stable, options)
-      return RoutePorts === undefined ? task : changeSet.patchTask(task, { RoutePorts })
-    }
-    reconcileSlots(changeSet, stable, slotsOf(changeSet, stable, old), create)
+    reconcileSlots(changeSet, stable, slotsOf(changeSet, stable, old))
     for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
-      if (!changeSet.isFull) create({ slot, start: { kind: 'now' } })
+      if (!changeSet.isFull) createTask(changeSet, stable, { slot, start: { kind: 'now' } })
     }
   }
   const tried = tasksWhere(({ body }) => body.Canary === canary.Version).filter(([, tasks]) =>

@@ -144,7 +144,7 @@ function mustWait(changeSet: ChangeSet, task: TaskView, stopping: readonly TaskV
   const { StartsAfter } = task.body
   const predecessor = StartsAfter === undefined ? undefined : changeSet.task(StartsAfter)
   if (predecessor !== undefined && seenFromSlot(predecessor).isRunnable) return true
-  const mayOverlap = changeSet.service(task.serviceId)?.rollout.order === 'start-first'
+  const mayOverlap = changeSet.versionOf(task)?.rollout.order === 'start-first'
   // After its home has changed, a volume must not be written on two nodes.
   const excludes = (other: TaskView): boolean =>
     !mayOverlap || (Boolean(other.body.KeptVolumes?.length) && other.node !== task.node)

@@ -1,5 +1,5 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import type { PortConfig, RoutePort } from '#model/docker.ts'
+import type { PortConfig, RoutePort, ServiceSpec } from '#model/docker.ts'
 import { routePortsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import type { NodeView } from '#model/node.ts'
@@ -39,15 +39,19 @@ export const needsNewTask = (
   service: ServiceView,
   node: NodeView | undefined,
 ): boolean =>
-  isTaskDirty(task, service, node) || !hasTargets(task, usedRoutePorts(catalog, service.id))
+  isTaskDirty(task, service, node) || !hasTargets(task, usedRoutePorts(catalog, service))
 
 const hasTargets = ({ body }: TaskView, ports: readonly RoutePort[]): boolean =>
   ports.every(({ TargetPort }) => portsOfTask(body).targetPorts.has(TargetPort))
 
 /** Whether a new task of the service would get the same container as `task`, apart from ports. */
-export const hasCurrentContainer = ({ body }: TaskView, service: ServiceView): boolean =>
-  isSameContainer(body.Spec, service.body.Spec.TaskTemplate) &&
-  hasSameContainerLabels(body.Labels, service.labels)
+export const hasCurrentContainer = (task: TaskView, service: ServiceView): boolean =>
+  hasContainerOf(task, service.body.Spec)
+
+/** Whether a task has the container that `spec` describes, apart from ports. */
+export const hasContainerOf = ({ body }: TaskView, spec: ServiceSpec): boolean =>
+  isSameContainer(body.Spec, spec.TaskTemplate) &&
+  hasSameContainerLabels(body.Labels, spec.Labels ?? {})
 
 /** Whether any of `tasks` has the container of an earlier spec. */
 export const hasOldTasks = (service: ServiceView, tasks: readonly TaskView[]): boolean =>

@@ -48,7 +48,10 @@ function reapHistory(
   if (historyLimit < 0) return
   const service = changeSet.service(tasks[0]?.serviceId ?? '')
   if (service === undefined) return
-  const attempts = service.template.restart.maxAttempts
+  const attempts = Math.max(
+    service.template.restart.maxAttempts,
+    service.stable?.template.restart.maxAttempts ?? 0,
+  )
   // Tasks that count towards `MaxAttempts` must be kept.
   const counted = attempts > 0 && attempts <= maxCountedAttempts ? attempts + 1 : 0
   const surplus = tasks.length - Math.max(historyLimit, counted)

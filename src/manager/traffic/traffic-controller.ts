@@ -4,7 +4,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
 import {
@@ -81,12 +81,12 @@ export class TrafficController {
     const elapsedMs = monotonicMs - (this.#last?.monotonicMs ?? monotonicMs)
     const round = { ...input, figures, elapsedMs }
     if (reports !== null) this.#last = { figures, monotonicMs }
-    this.#sleeper.observe(round, services)
+    this.#sleeper.observe(round, services.map(servingOf))
     this.#rebalancer.observe(round, services)
     const changes = services.flatMap((service) => {
       const before = trafficStateOf(catalog, service.id)
       let state = this.#judgeCanary(round, service, before)
-      state = this.#sleeper.decide(round, service, state)
+      state = this.#sleeper.decide(round, servingOf(service), state)
       state = this.#scale(round, service, state)
       state = this.#rebalancer.decide(round, service, state)
       return state === before ? [] : storeTrafficState(catalog, service.id, state)
@@ -161,7 +161,7 @@ export class TrafficController {
 
   #scale(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {
     const { figures, elapsedMs, nowMs } = round
-    const { id, mesh, body, template } = service
+    const { id, mesh, body, template } = servingOf(service)
     const { scale } = mesh.traffic
     const replicas = replicasOf(state, service)
     if (scale === null || replicas === 0) {

@@ -1,7 +1,7 @@
 // Which overlay network the edge dials a service's tasks from.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
-import { namespaceLabel, serviceById, type ServiceView } from '../service.ts'
+import { namespaceLabel, servingById, type ServiceView } from '../service.ts'
 import { edgeSettingsOf } from './edge.ts'
 
 /** Whether `edgeNetworkOf` reads a label. The node of a task needs it, edge node or not. */
@@ -32,7 +32,7 @@ function findNetwork(
 /** Returns the id of the network that the labels or the settings choose, if the service is on it. */
 export function edgeNetworkOf(catalog: CatalogReader, serviceId: string): string | undefined {
   const settings = edgeSettingsOf(catalog)
-  const service = settings && serviceById(catalog, serviceId)
+  const service = settings && servingById(catalog, serviceId)
   if (!service || service.template.networks.length === 0) return undefined
   const name = labelledNetworkOf(service) || (settings.Network ?? '')
   return name === '' ? undefined : findNetwork(catalog, service, name)

@@ -19,6 +19,8 @@ import {
   portClaim,
   serviceById,
   serviceView,
+  servingById,
+  servingOf,
   type ServiceView,
 } from '../service.ts'
 
@@ -105,6 +107,10 @@ export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((ser
   return result
 })
 
+/** What the edge serves of a stored service. A canary's routes take effect at its promotion. */
+export const storedEdgeServiceOf = (object: StoredObject): EdgeService =>
+  edgeServiceOf(servingOf(serviceView(object)))
+
 function readService(service: ServiceView): EdgeService {
   const { id, name, labels, template } = service
   const routes = readLabel(labels, routeLabel)
@@ -183,7 +189,7 @@ interface StoredCompilation {
 
 const compileStored = memoize((settings: EdgeSettings) =>
   memoize((objects: readonly StoredObject[]): StoredCompilation => {
-    const services = objects.map((object) => edgeServiceOf(serviceView(object)))
+    const services = objects.map(storedEdgeServiceOf)
     const result = compilerFor(settings)(services)
     return { settings, services: new Map(services.map((one) => [one.id, one])), result }
   }),
@@ -207,7 +213,7 @@ export function compiledEdgeOf(catalog: CatalogReader): CompiledEdge | null {
   const isUnchanged = ({ kind, id }: ObjectRef): boolean => {
     if (kind !== 'service') return true
     const object = catalog.get(kind, id)
-    return (object && edgeServiceOf(serviceView(object))) === last?.compilation.services.get(id)
+    return (object && storedEdgeServiceOf(object)) === last?.compilation.services.get(id)
   }
   const { revision } = catalog
   const isCurrent =
@@ -244,10 +250,26 @@ export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, rea
     return ports
   })
 
-/** The ports of a service to which the edge sends traffic now. */
-export function usedRoutePorts(catalog: CatalogReader, serviceId: string): readonly RoutePort[] {
+/**
+ * The ports of one version of a service to which the edge sends traffic now. During a canary, the routes
+ * are those of one version, and a task of the other gets those for which its own labels have a port.
+ */
+export function usedRoutePorts(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const compiled = compiledEdgeOf(catalog)
-  return (compiled && usedPortsByService(compiled).get(serviceId)) ?? []
+  const used = (compiled && usedPortsByService(compiled).get(service.id)) ?? []
+  const serving = used.length === 0 ? service : (servingById(catalog, service.id) ?? service)
+  if (serving === service) return used
+  const routed = declaredPortsOf(serving)
+  const own = declaredPortsOf(service)
+  return used.flatMap((route) => {
+    if (!routed.some(({ Name }) => Name === route.Name)) return route
+    const candidates = own.filter(({ Protocol }) => Protocol === route.Protocol)
+    const match =
+      candidates.find(({ Name }) => Name === route.Name) ??
+      candidates.find(({ TargetPort }) => TargetPort === route.TargetPort) ??
+      (routed.length === 1 && own.length === 1 ? candidates[0] : undefined)
+    return match === undefined ? [] : { ...route, TargetPort: match.TargetPort }
+  })
 }
 
 /**
@@ -256,7 +278,7 @@ export function usedRoutePorts(catalog: CatalogReader, serviceId: string): reado
  */
 export function routePortsOf(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const declared = declaredPortsOf(service)
-  const used = usedRoutePorts(catalog, service.id)
+  const used = usedRoutePorts(catalog, service)
   if (used.length === 0) return declared
   const names = new Set(declared.map(({ Name }) => Name))
   return [...declared, ...used.filter(({ Name }) => !names.has(Name))]

@@ -11,7 +11,7 @@ import { siteOf } from './sites.ts'
 import { nodeById } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
-import { imageKeysOf } from '../service.ts'
+import { imageKeysOf, networksOfVersions, serviceView, servingOf } from '../service.ts'
 import { hasForeignAuth, withoutAuth } from '../task-spec.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
@@ -146,16 +146,20 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
   })
 }
 
-/** Only what routing, DNS and the cleanup need. Labels of routes may hold hashes and tokens. */
+/**
+ * Only what routing, DNS and the cleanup need. Labels of routes may hold hashes and tokens. During a
+ * canary, a worker gets the version that is in effect, so one of 0.6 also serves that one.
+ */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
-  const service = typedBody('service', object)
-  const { Spec, Endpoint, SpecVersion, Routing } = service
+  const service = serviceView(object)
+  const { Spec, Endpoint, SpecVersion, Routing } = servingOf(service).body
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
     isEdgeLabel(name)
       ? isNetworkLabel(name) || servesEdge(catalog, worker)
       : name.startsWith('mesh.'),
   )
-  const { Networks } = Spec.TaskTemplate
+  const networks = networksOfVersions(service)
+  const Networks = networks.length === 0 ? undefined : networks
   const { Ports, VirtualIPs } = Endpoint
   return withBody(object, {
     Spec: {
@@ -170,7 +174,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion,
-    ImageKeys: imageKeysOf(service),
+    ImageKeys: imageKeysOf(service.body),
     ...(Routing !== undefined && servesEdge(catalog, worker) && { Routing }),
   })
 }

@@ -80,7 +80,12 @@ export interface ServiceSummary {
   /** `meshctl service stop` stopped it. */
   readonly IsStopped: boolean
   /** Present if `GET /services/{id}/traffic` has more to show. */
-  readonly Traffic?: { readonly CanaryPercent?: number; readonly IsAsleep?: true }
+  readonly Traffic?: {
+    readonly CanaryPercent?: number
+    /** The tasks of the new version have this as `Canary`. */
+    readonly CanaryVersion?: number | undefined
+    readonly IsAsleep?: true
+  }
   readonly CanRollBack: boolean
   readonly Ports: readonly PortSummary[]
   /** The ids of its overlay networks. */
@@ -115,6 +120,8 @@ export interface TaskSummary {
   readonly Err: string | undefined
   readonly ExitCode: number | undefined
   readonly Image: string
+  /** The version of the canary that started it, if one did. */
+  readonly Canary?: number | undefined
   /** Its reservations, if any. */
   readonly NanoCPUs: number | undefined
   readonly MemoryBytes: number | undefined

@@ -43,6 +43,17 @@ export function formatGoDuration(durationMs: number): string {
   return terms.join('') || '0s'
 }
 
+/** Formats nanoseconds as Go does, such as `1h0m0s`. */
+export function formatDuration(ns: number): string {
+  if (ns === 0) return '0s'
+  if (ns < 1e3) return `${ns}ns`
+  if (ns < 1e6) return `${ns / 1e3}µs`
+  if (ns < 1e9) return `${ns / 1e6}ms`
+  const minutes = Math.floor(ns / 60e9)
+  const hours = minutes < 60 ? '' : `${Math.floor(minutes / 60)}h`
+  return `${hours}${minutes === 0 ? '' : `${minutes % 60}m`}${(ns % 60e9) / 1e9}s`
+}
+
 const sizePrefixes = ['', 'k', 'm', 'g', 't', 'p']
 
 /**

@@ -116,6 +116,8 @@ export interface PutDataResult {
   readonly Services: readonly string[]
   /** One message for each service that could not be updated. */
   readonly Errors: readonly string[]
+  /** One for each service whose canary keeps the earlier version in use. */
+  readonly Warnings?: readonly string[]
 }
 
 /** An entry of `GET /mesh/users`. */

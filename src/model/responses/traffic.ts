@@ -17,6 +17,8 @@ export interface ApiTraffic {
 
 /** A canary that is on trial. */
 export interface ApiCanary {
+  /** Its tasks have this as `Task.Canary`. Version 0.6 sends none. */
+  readonly Version?: number
   /** From 1. */
   readonly Step: number
   readonly Steps: number
@@ -36,6 +38,10 @@ export interface ApiTrafficStatus extends ApiTraffic {
   readonly Versions?: { readonly Stable: VersionFigures; readonly Canary: VersionFigures }
   /** The names of the nodes whose figures are missing, which holds decisions back. */
   readonly Missing: readonly string[]
+  /** During a canary, one line for each field that differs from the stable spec, without secret values. */
+  readonly Changes?: readonly string[]
+  /** The changes that wait for its promotion, such as `the closing of port 8080/tcp`. */
+  readonly Deferred?: string
 }
 
 /** `POST /services/{id}/preview`. */

@@ -3,7 +3,7 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, toJson } from '../catalog-object.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import type { ServiceView } from '../service.ts'
+import { servingOf, type ServiceView } from '../service.ts'
 import type { TaskView } from '../task.ts'
 
 /** The id of an object of this kind is that of its service. */
@@ -147,6 +147,10 @@ export function withDecision(
 export const isCanaryTask = ({ body }: TaskView, canary: CanaryState | undefined): boolean =>
   canary !== undefined && (body.Canary ?? -1) >= canary.Since
 
+/** Returns the version of a service to which a task belongs: during a canary, maybe the stable one. */
+export const versionOfTask = (service: ServiceView, { body }: TaskView): ServiceView =>
+  service.stable === null || body.Canary === service.updateVersion ? service : service.stable
+
 /** Returns the canary of a service's running update, unless it has been promoted. */
 export function canaryOnTrial(state: TrafficState, service: ServiceView): CanaryState | null {
   const { Canary: canary } = state
@@ -167,6 +171,13 @@ export function isAsleep(
 
 /** Returns the number of slots that a replicated service should have now, and 0 for another mode. */
 export function replicasOf(state: TrafficState, service: ServiceView): number {
+  const own = replicasOfSpec(state, service)
+  // A stop or a count of 0 does not wait for the promotion of a canary.
+  return (own > 0 && replicasOfSpec(state, servingOf(service))) || own
+}
+
+/** Returns the number of slots that one version of a service asks for now. */
+export function replicasOfSpec(state: TrafficState, service: ServiceView): number {
   const { mode, mesh } = service
   if (mode.kind !== 'replicated' || mode.replicas === 0 || isAsleep(state, service)) return 0
   const { scale } = mesh.traffic

@@ -1,7 +1,7 @@
 // Which services mount a volume, according to their specs.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
-import { serviceByName, servicesOf, type ServiceView } from '../service.ts'
+import { serviceByName, servicesOf, servingOf, type ServiceView } from '../service.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
 import type { Volume, VolumeView } from './volume.ts'
 
@@ -31,6 +31,11 @@ export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[]
   },
 )
 
+/** During a canary, both versions mount volumes. The one whose labels are in effect comes first. */
+function versionsOf(service: ServiceView): ServiceView[] {
+  return [...new Set([servingOf(service), service, service.stable ?? service])]
+}
+
 /** The services of a volume that exist and still mount it. */
 export function servicesOfVolume(
   catalog: CatalogReader,
@@ -38,7 +43,10 @@ export function servicesOfVolume(
 ): ServiceView[] {
   const mountsIt = ({ id, body: { Spec } }: ServiceView): boolean =>
     classifyMounts(Spec, 1, id).some(({ source, isPerSlot }) => source === Name || isPerSlot)
-  return Services.flatMap((service) => serviceByName(catalog, service) ?? []).filter(mountsIt)
+  return Services.flatMap((name) => {
+    const service = serviceByName(catalog, name)
+    return (service && versionsOf(service).find(mountsIt)) ?? []
+  })
 }
 
 const devicesOf = memoize(
@@ -68,10 +76,19 @@ export const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>
 
 /** Groups the mounts of all services by the name of the volume. */
 export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
-  const uses = servicesOf(catalog).flatMap((service) =>
-    namedMountsOf(service).map((mount) => ({ service, mount })),
-  )
-  return Map.groupBy(uses, ({ mount }) => mount.source)
+  return Map.groupBy(servicesOf(catalog).flatMap(usesOfService), ({ mount }) => mount.source)
+}
+
+/** A name that both versions of a canary mount is listed for the first. */
+function usesOfService(current: ServiceView): VolumeUse[] {
+  const uses: VolumeUse[] = []
+  for (const service of versionsOf(current)) {
+    const known = new Set(uses.map(({ mount }) => mount.source))
+    for (const mount of namedMountsOf(service)) {
+      if (!known.has(mount.source)) uses.push({ service, mount })
+    }
+  }
+  return uses
 }
 
 /**

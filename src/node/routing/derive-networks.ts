@@ -22,7 +22,7 @@ import {
   type ClusterView,
   type TaskRecord,
 } from '#model/observed.ts'
-import { serviceById, type ServiceView } from '#model/service.ts'
+import { networksOfVersions, serviceById, servingOf, type ServiceView } from '#model/service.ts'
 import { hasEnded, taskById, tasksByNode, tasksOfNode, type TaskView } from '#model/task.ts'
 import { isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import {
@@ -215,10 +215,10 @@ function networksOfTask(catalog: CatalogReader, id: string): string[] {
 }
 
 function networksOfService(catalog: CatalogReader, id: string): string[] {
-  const service = getBody(catalog, 'service', id)
-  // A worker's projection may lack the task template.
-  const targets = service?.Spec.TaskTemplate?.Networks?.map(({ Target }) => Target) ?? []
-  return [...targets, ...(service?.Endpoint.VirtualIPs ?? []).map(({ NetworkID }) => NetworkID)]
+  const service = serviceById(catalog, id)
+  if (service === undefined) return []
+  const targets = networksOfVersions(service).map(({ Target }) => Target)
+  return [...targets, ...(service.body.Endpoint.VirtualIPs ?? []).map(({ NetworkID }) => NetworkID)]
 }
 
 /**
@@ -312,9 +312,9 @@ function deriveServices(
   networkId: string,
 ): NetworkService[] {
   return services.flatMap((service) => {
-    const { id, name, body, mesh } = service
-    // A worker's projection may lack the task template.
-    const config = body.Spec.TaskTemplate?.Networks?.find(({ Target }) => Target === networkId)
+    const serving = servingOf(service)
+    const { id, name, body, mesh } = serving
+    const config = networksOfVersions(service).find(({ Target }) => Target === networkId)
     const vip = addressOn(body.Endpoint.VirtualIPs, networkId)
     if (config === undefined && vip === undefined) return []
     const state = trafficStateOf(catalog, id)
@@ -331,7 +331,7 @@ function deriveServices(
       ...(mesh.prefersLocal && { prefersLocal: true }),
       ...(mesh.siteLabel !== null && { siteNodes: nodesOfSite(catalog, self, mesh.siteLabel) }),
       ...(withdrawnTask !== undefined && { withdrawnTask }),
-      ...(sleep && maySleep(service) && { sleepsAfterMs: sleep.idleMs }),
+      ...(sleep && maySleep(serving) && { sleepsAfterMs: sleep.idleMs }),
       ...(Canary && {
         canary: { percent: Canary.Percent, tasks: tasks.filter(isTried).map((task) => task.id) },
       }),

@@ -15,7 +15,7 @@ import { addressOn, gatewaysOf } from '#model/network.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
-import { ingressPortsOf, serviceById, type PortView, type ServiceView } from '#model/service.ts'
+import { ingressPortsOf, servingById, type PortView, type ServiceView } from '#model/service.ts'
 import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { hasEnded, taskById, tasksOfNode } from '#model/task.ts'
 import {
@@ -227,7 +227,7 @@ function listenersOf(
       ...reservedPortError(node, listener.port, listener.protocol),
     }))
   }
-  const service = serviceById(catalog, id)
+  const service = servingById(catalog, id)
   if (service === undefined || ingressPortsOf(service).length === 0) return []
   const control = controlOf(catalog, id)
   return deriveListeners(service, serving(id), node).map((one) => ({ ...one, ...control }))
@@ -409,7 +409,7 @@ function edgeHostOf(catalog: CatalogReader, taskId: string): string | undefined 
  */
 function transparentPorts(catalog: ClusterView['catalog'], taskId: string): number[] {
   const task = taskById(catalog, taskId)
-  const service = task && serviceById(catalog, task.serviceId)
+  const service = task && servingById(catalog, task.serviceId)
   if (task === undefined || service === undefined) return []
   const { mappings } = portsOfTask(task.body)
   const ports = ingressPortsOf(service).flatMap(({ protocol, publishedPort, targetPort }) => {

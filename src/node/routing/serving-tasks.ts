@@ -12,7 +12,7 @@ import {
   type TaskRecord,
 } from '#model/observed.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
-import { serviceById, type ServiceView } from '#model/service.ts'
+import { servingById, type ServiceView } from '#model/service.ts'
 import { taskById, tasksOfService } from '#model/task.ts'
 import { isAsleep, isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import { canaryIdOf } from '#model/traffic/figures.ts'
@@ -69,7 +69,7 @@ export function servingTasksOf(
 ): ServingTask[] {
   const serving: ServingTask[] = []
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
-  const { prefersLocal = false, siteLabel = null } = serviceById(catalog, serviceId)?.mesh ?? {}
+  const { prefersLocal = false, siteLabel = null } = servingById(catalog, serviceId)?.mesh ?? {}
   const siteAt = (node = ''): string | undefined =>
     siteLabel === null ? undefined : siteOf(nodeById(catalog, node), siteLabel)
   const site = siteAt(caller)
@@ -110,7 +110,7 @@ export function controlOf(
   catalog: CatalogReader,
   serviceId: string,
 ): { readonly control?: UpstreamControl } {
-  const service = serviceById(catalog, serviceId)
+  const service = servingById(catalog, serviceId)
   const state = trafficStateOf(catalog, serviceId)
   const { Canary } = state
   const { sleep, scale } = service?.mesh.traffic ?? {}

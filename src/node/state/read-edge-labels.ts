@@ -1,7 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
-import { serviceView } from '#model/service.ts'
+import { edgeSettingsOf, storedEdgeServiceOf } from '#model/cluster/edge.ts'
 
 /** The labels of one service take about 0.1 ms. */
 const servicesPerIteration = 100
@@ -14,6 +13,6 @@ export async function readEdgeLabels(catalog: CatalogReader): Promise<void> {
   if (edgeSettingsOf(catalog) === null) return
   for (const [index, object] of catalog.list('service').entries()) {
     if (index > 0 && index % servicesPerIteration === 0) await setImmediate()
-    edgeServiceOf(serviceView(object))
+    storedEdgeServiceOf(object)
   }
 }

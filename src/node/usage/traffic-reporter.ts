@@ -3,7 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { blockContains, ipv4ToNumber, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { serviceById } from '#model/service.ts'
+import { servingById } from '#model/service.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { TaskLoad, TrafficReport } from '#model/traffic/figures.ts'
 import { trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
@@ -81,7 +81,7 @@ export class TrafficReporter {
     const { node, view, clock, meter, sampler } = this.#deps
     const { catalog, observed } = view()
     const wanted = tasksOfNode(catalog, node.self).flatMap((task) => {
-      const { sleep, scale } = serviceById(catalog, task.serviceId)?.mesh.traffic ?? {}
+      const { sleep, scale } = servingById(catalog, task.serviceId)?.mesh.traffic ?? {}
       const isMoving = withdrawnTaskOf(trafficStateOf(catalog, task.serviceId)) === task.id
       const record = taskRecordOf(observed, task)
       if (record?.state !== 'running' || !(sleep || scale || isMoving)) return []

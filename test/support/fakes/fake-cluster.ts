@@ -190,7 +190,7 @@ export class FakeCluster {
   /** Updates a service as the API does: see `continueUpdate`. */
   patchSpec(name: string, patch: Partial<ServiceSpec>): void {
     const { id, body } = this.service(name)
-    const { UpdateStatus: _a, Amendment: _b, ...rest } = body
+    const { UpdateStatus: _a, Amendment: _b, Stable: _c, ...rest } = body
     const Spec = { ...body.Spec, ...patch }
     const Ports = Spec.EndpointSpec?.Ports ?? []
     const SpecVersion = { Index: this.catalog.index + 1 }

@@ -2,6 +2,7 @@
 import type { JsonObject } from '#mesh/base/json.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
+import { formatDuration } from '#model/formats/units.ts'
 import { build } from './build.ts'
 import {
   anything,
@@ -12,7 +13,6 @@ import {
   duration,
   environment,
   flag,
-  formatDuration,
   integer,
   pairs,
   path,

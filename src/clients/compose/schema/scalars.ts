@@ -1,7 +1,7 @@
 // The shapes of scalars, and of lists and mappings of scalars. A number or a boolean may be written
 // as a string, because the result of an interpolation is one.
 import type { Json } from '#mesh/base/json.ts'
-import { parseByteSize, parseGoDuration } from '#model/formats/units.ts'
+import { formatDuration, parseByteSize, parseGoDuration } from '#model/formats/units.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
 import type { YamlScalar, YamlValue } from '../syntax/yaml-tree.ts'
@@ -91,17 +91,6 @@ export const duration: Shape<number> = {
     return ms === null || ms < 0 ? null : Math.round(ms * 1e6)
   }),
   print: formatDuration,
-}
-
-/** Formats nanoseconds as Go does, such as `1h0m0s`. */
-export function formatDuration(ns: number): string {
-  if (ns === 0) return '0s'
-  if (ns < 1e3) return `${ns}ns`
-  if (ns < 1e6) return `${ns / 1e3}µs`
-  if (ns < 1e9) return `${ns / 1e6}ms`
-  const minutes = Math.floor(ns / 60e9)
-  const hours = minutes < 60 ? '' : `${Math.floor(minutes / 60)}h`
-  return `${hours}${minutes === 0 ? '' : `${minutes % 60}m`}${(ns % 60e9) / 1e9}s`
 }
 
 /** Permission bits. A string is octal, and a number is what YAML makes of it. */

@@ -5,10 +5,10 @@ import { withReplicas } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { specChanges, type SpecChange } from './spec-changes.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
+import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-changes.ts'
 
 /** A service of the cluster, as the API lists it. */
 export interface DeployedService {
@@ -278,7 +278,6 @@ function withNetworkNames(spec: ServiceSpec, networks: readonly DeployedNetwork[
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
 }
 
-const changeSigns = { added: '+', removed: '-', changed: '~' } as const
 const dataVerbs = { created: 'create', rotated: 'rotate', relabelled: 'relabel' } as const
 
 /** Describes a plan, one line for each change. It is empty if the plan changes nothing. */
@@ -291,10 +290,7 @@ export function describePlan(plan: StackPlan, { prunes }: { readonly prunes: boo
     ),
     ...plan.services.flatMap(({ action, spec, changes }) => {
       if (action === 'keep') return []
-      const details = changes.map(
-        ({ kind, field, detail }) =>
-          `  ${changeSigns[kind]} ${field}${detail === null ? '' : `: ${detail}`}`,
-      )
+      const details = changes.map((change) => `  ${describeSpecChange(change)}`)
       return [
         `${action} ${modeOf(spec).endsWith('-job') ? 'job' : 'service'} ${spec.Name}`,
         ...details,

@@ -12,6 +12,7 @@ import type {
 import type { DeviceRequest } from '#model/labels/container-options.ts'
 import { addressLabels, containerLabels, splitSecurityOptions } from '#model/labels/write-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
+import { imageLabel } from '#model/service.ts'
 import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -19,9 +20,6 @@ import { portsInRange } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
-
-/** The label with a service's image as the file names it, without the digest. */
-export const imageLabel = 'com.docker.stack.image'
 
 /** What the conversion of a project needs. */
 export interface ConversionContext {

@@ -77,6 +77,7 @@ export async function rotateData(
   io.out(`${kind} ${Name} ${state} version ${Revision}\n`)
   const verb = isDryRun ? 'would update' : 'updating'
   for (const service of Services) io.out(`${verb} service ${service}\n`)
+  for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
   const failures = Errors.map((what) => async () => {
     const hint = 'run the same command again to update the remaining services'
     throw new CommandError(exitCodes.error, { what, hint })

@@ -1,4 +1,4 @@
-import type { ApiTask } from '#model/responses/objects.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { capitalize, shortId, shortImage, truncate } from './format.ts'
 import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
@@ -21,17 +21,24 @@ const columns = {
   Ports: 'PORTS',
 }
 
-/** Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot. */
+/**
+ * Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot.
+ *
+ * @param services - The tasks of those with a canary are marked as new or old.
+ */
 export async function printTasks(
   session: Session,
   tasks: readonly ApiTask[],
   options: TaskListingOptions,
+  services: readonly ApiService[] = [],
 ): Promise<void> {
   const names = options.resolve ? await loadNodeNames(session) : new Map<string, string>()
   const sorted = [...tasks].sort(bySlotThenNewest)
+  const canaries = new Map(services.map(({ ID, Traffic }) => [ID, Traffic?.Canary?.Version]))
   const rows = sorted.map((task, index) => {
     const isOlder = index > 0 && slotOf(sorted[index - 1] as ApiTask) === slotOf(task)
-    return rowOf(task, { names, isOlder, options, nowMs: session.io.nowMs() })
+    const canary = canaries.get(task.ServiceID)
+    return rowOf(task, { names, isOlder, canary, options, nowMs: session.io.nowMs() })
   })
   printListing(session.io, columns, rows, options)
 }
@@ -45,11 +52,13 @@ export async function loadNodeNames({ client }: Session): Promise<Map<string, st
 interface RowContext {
   readonly names: ReadonlyMap<string, string>
   readonly isOlder: boolean
+  /** The version of the canary of the task's service, if it has one. */
+  readonly canary: number | undefined
   readonly options: TaskListingOptions
   readonly nowMs: number
 }
 
-function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): ListingRow {
+function rowOf(task: ApiTask, { names, isOlder, canary, options, nowMs }: RowContext): ListingRow {
   const { NodeID = '', Status } = task
   const { Image } = task.Spec.ContainerSpec
   const ago = humanDuration(nowMs - Date.parse(Status.Timestamp))
@@ -66,6 +75,12 @@ function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): L
     Error: error === '' ? '' : JSON.stringify(errorText),
     Ports: '',
   }
+  // During a canary, a slot can have a task of each version, and neither is history.
+  if (canary !== undefined && ['running', 'ready'].includes(task.DesiredState))
+    return {
+      fields,
+      tableOverrides: { Name: `${name} (${task.Canary === canary ? 'new' : 'old'})` },
+    }
   return { fields, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
 }
 

@@ -25,5 +25,10 @@ export function trafficLines(status: ApiTrafficStatus | null): string[] {
     ...(status.IsAsleep ? ['asleep until its next client'] : []),
     ...status.Decisions.slice(-maxDecisions).map(({ At, Text }) => `${At.slice(0, 19)}Z  ${Text}`),
   ]
-  return lines.length === 0 ? [] : ['Traffic:', ...lines.map((line) => ` ${line}`)]
+  const { Changes = [], Deferred } = status
+  const changes = [...Changes, ...(Deferred === undefined ? [] : [`at the promotion: ${Deferred}`])]
+  return [...section('Traffic:', lines), ...section('Changes of the new version:', changes)]
 }
+
+const section = (title: string, lines: readonly string[]): string[] =>
+  lines.length === 0 ? [] : [title, ...lines.map((line) => ` ${line}`)]

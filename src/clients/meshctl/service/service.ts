@@ -51,12 +51,12 @@ export async function listServiceTasks(
 ): Promise<void> {
   const tasks: ApiTask[] = []
   const notes: string[] = []
-  let foundCount = 0
+  const services: ApiService[] = []
   const filters = parseFilterFlags(flags.filter)
   const collect = async (name: string): Promise<void> => {
     const service = await findService(session, name)
     const { ID } = service
-    foundCount++
+    services.push(service)
     const serviceTasks = await session.client.tasks({ ...filters, service: [ID] })
     tasks.push(...serviceTasks)
     notes.push(...trafficLines(await trafficOf(session, service)))
@@ -66,7 +66,7 @@ export async function listServiceTasks(
   try {
     await forEachItem(names, session, collect)
   } finally {
-    if (foundCount > 0) await printTasks(session, tasks, flags)
+    if (services.length > 0) await printTasks(session, tasks, flags, services)
     // The explanation goes to stderr, and is left out when a script is likely to read the output.
     if (flags.quiet !== true && flags.format === undefined) {
       for (const line of notes) session.io.err(`${line}\n`)

@@ -1,7 +1,7 @@
 // `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { imageLabel, namespaceLabel } from '#model/service.ts'
 import {
   describePlan,
   planDeployment,
@@ -10,7 +10,6 @@ import {
   type ServiceStep,
   type StackPlan,
 } from '../../compose/stack/plan.ts'
-import { imageLabel } from '../../compose/stack/service-spec.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -129,6 +128,7 @@ async function putData(
     const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
     for (const service of isAnnounced ? result.Services : [])
       io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+    for (const warning of isDryRun ? [] : (result.Warnings ?? [])) io.err(`warning: ${warning}\n`)
     if (result.Errors.length > 0) {
       const what = `some services did not get the new version of the ${kind} ${name}`
       throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })

@@ -7,7 +7,7 @@ import { expandTemplate } from '../../container-template.ts'
 import { cleanPath } from '../../formats/posix-path.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById, type NodeView } from '../../node.ts'
-import { servicesOf, type ServiceView } from '../../service.ts'
+import { servicesOf, servingOf, type ServiceView } from '../../service.ts'
 import { endedAtMs, runningAtMs, tasksOfService, type TaskView } from '../../task.ts'
 import {
   classifyMounts,
@@ -141,7 +141,7 @@ export const hasKnownNode = (catalog: CatalogReader, { service, mount }: VolumeU
 /** Lists the included mounts of all nodes. It leaves out a kept volume on its home. */
 export function includedMountsIn(catalog: CatalogReader): IncludedMount[] {
   const observations = servicesOf(catalog)
-    .flatMap((service) => observationsOf(catalog, service))
+    .flatMap((service) => observationsOf(catalog, servingOf(service)))
     .filter(({ node, source }) => !volumesNamed(catalog, source).some((it) => it.home === node.id))
     .toSorted((left, right) => (left.service.name < right.service.name ? -1 : 1))
   return [...Map.groupBy(observations, (it) => `${it.node.id} ${it.source}`).values()].map(

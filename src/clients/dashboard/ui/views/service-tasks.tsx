@@ -15,7 +15,16 @@ import { hasEnded, healthOfTask, isWanted } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { activityOf } from '../logic/traffic.ts'
 import { nameOfNode, nodesById } from '../store.ts'
-import { Bar, Empty, Health, Panel, RelativeTime, Table, type TableColumn } from './elements.tsx'
+import {
+  Bar,
+  Empty,
+  Health,
+  Panel,
+  RelativeTime,
+  Status,
+  Table,
+  type TableColumn,
+} from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
 
 /** The properties of the components that show a service's tasks. */
@@ -57,6 +66,7 @@ export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | u
   const rows = props.tasks.filter(isCurrent).sort(bySlotThenNewest)
   const columns: TableColumn<TaskSummary>[] = [
     ...identityColumns(service),
+    ...versionColumns(service),
     ...loadColumns(load),
     {
       title: 'Created',
@@ -73,6 +83,15 @@ export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | u
       )}
     </Panel>
   )
+}
+
+/** During a canary, a column says which tasks have the new version. */
+function versionColumns({ Traffic }: ServiceSummary): TableColumn<TaskSummary>[] {
+  const version = Traffic?.CanaryVersion
+  if (version === undefined) return []
+  const cell = ({ Canary }: TaskSummary) =>
+    Canary === version ? <Status tone="busy">New</Status> : 'Old'
+  return [{ title: 'Version', cell }]
 }
 
 const column = (title: string, cell: TableColumn<string>['cell']): TableColumn<TaskSummary> => ({

@@ -18,6 +18,7 @@ export function ControlledTraffic(props: ServiceChartsProps): JSX.Element {
   return (
     <>
       {data?.Canary && <Canary canary={data.Canary} versions={data.Versions} />}
+      {data?.Changes && <Changes changes={data.Changes} deferred={data.Deferred} />}
       {data !== undefined && data.Missing.length > 0 && (
         <Notice tone="warn" title="Decisions are held back.">
           The figures of {data.Missing.join(', ')} are missing.
@@ -45,6 +46,25 @@ export function ControlledTraffic(props: ServiceChartsProps): JSX.Element {
         </Panel>
       )}
     </>
+  )
+}
+
+function Changes(props: { changes: readonly string[]; deferred: string | undefined }) {
+  return (
+    <Panel title="Changes of the new version">
+      <ul class="events" tabIndex={0} aria-label="Changes of the new version">
+        {props.changes.map((change) => (
+          <li>
+            <code>{change}</code>
+          </li>
+        ))}
+      </ul>
+      {props.deferred !== undefined && (
+        <Notice tone="busy" title="At the promotion:">
+          {props.deferred}.
+        </Notice>
+      )}
+    </Panel>
   )
 }
 

@@ -1,9 +1,9 @@
 // Compares two service specs field by field.
-import type { ServiceSpec, UpdateConfig } from '#model/docker.ts'
-import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
-import { withTaskDefaults } from '#model/task-spec.ts'
-import { formatDuration } from '../schema/scalars.ts'
-import { imageLabel } from './service-spec.ts'
+import type { ServiceSpec, UpdateConfig } from './docker.ts'
+import { inSwarmForm } from './formats/swarm-spec-form.ts'
+import { withTaskDefaults } from './task-spec.ts'
+import { formatDuration } from './formats/units.ts'
+import { imageLabel } from './service.ts'
 
 /** One field that differs. */
 export interface SpecChange {
@@ -34,9 +34,15 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
   })
 }
 
-/** Variables, arguments, labels and driver options are often interpolated from passwords. */
+const changeSigns = { added: '+', removed: '-', changed: '~' } as const
+
+/** Formats a change as in `~ Image: shop:1 → shop:2`. */
+export const describeSpecChange = ({ kind, field, detail }: SpecChange): string =>
+  `${changeSigns[kind]} ${field}${detail === null ? '' : `: ${detail}`}`
+
+/** Variables, arguments, labels, commands and driver options are often interpolated from passwords. */
 const publicFields =
-  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.)/
+  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$))/
 
 const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
 

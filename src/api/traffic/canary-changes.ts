@@ -1,0 +1,86 @@
+// Tells the operator what a canary changes, and which of that waits for its promotion.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { getBody } from '#model/catalog-object.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { listOf } from '#model/diagnosis/report.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
+import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
+import { findRollbackObstacle } from '#model/rollback.ts'
+import type { DataKind } from '#model/secrets/data-object.ts'
+import { referencesOf } from '#model/secrets/data-reference.ts'
+import type { ServiceView } from '#model/service.ts'
+import { describeSpecChange, specChanges } from '#model/spec-changes.ts'
+import { deferredChangesOf } from '#model/traffic/stable-version.ts'
+
+/** Lists the differences between the two versions of a canary. It shows no value that may be secret. */
+export function renderChanges(
+  catalog: CatalogReader,
+  service: ServiceView,
+): Pick<ApiTrafficStatus, 'Changes' | 'Deferred'> {
+  if (service.stable === null) return {}
+  const before = withNetworkNames(catalog, service.stable.body.Spec)
+  const changes = specChanges(before, withNetworkNames(catalog, service.body.Spec))
+  const Changes = changes.length > 0 ? changes.map(describeSpecChange) : ['the update was forced']
+  const Deferred = describeDeferred(catalog, service)
+  return { Changes, ...(Deferred !== null && { Deferred }) }
+}
+
+function withNetworkNames(catalog: CatalogReader, spec: ServiceSpec): ServiceSpec {
+  const Networks = (spec.TaskTemplate.Networks ?? []).map((one) => ({
+    ...one,
+    Target: getBody(catalog, 'network', one.Target)?.Spec.Name ?? one.Target,
+  }))
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } }
+}
+
+/** Without the edge, Traefik's labels are for a proxy that reads them from the API. */
+const isReadByOthers = (catalog: CatalogReader, label: string): boolean =>
+  isTraefikLabel(label) && edgeSettingsOf(catalog) === null
+
+const named = (noun: string, names: readonly string[]): string =>
+  `${noun}${names.length > 1 ? 's' : ''} ${listOf(names)}`
+
+function describeDeferred(catalog: CatalogReader, service: ServiceView): string | null {
+  const { openedPorts, closedPorts, replicas, hasEndpointMode, ...rest } =
+    deferredChangesOf(service)
+  const labels = rest.labels.filter((label) => !isReadByOthers(catalog, label))
+  const parts = [
+    openedPorts.length > 0 && `the opening of ${named('port', openedPorts)}`,
+    closedPorts.length > 0 && `the closing of ${named('port', closedPorts)}`,
+    labels.length > 0 && `the change of ${named('the label', labels)}`,
+    replicas !== null && `the change from ${replicas[0]} to ${replicas[1]} replicas`,
+    hasEndpointMode && 'the change of the endpoint mode',
+  ].filter((part) => part !== false)
+  return parts.length === 0 ? null : parts.join('; ')
+}
+
+/** Returns the warnings for a write that begins or continues a canary. */
+export function stableVersionWarnings(catalog: CatalogReader, service: ServiceView): string[] {
+  const { stable, name } = service
+  if (stable === null || service.body.Stable?.IsSuperseded === true) return []
+  const deferred = describeDeferred(catalog, service)
+  const foreign = deferredChangesOf(service).labels.filter((it) => isReadByOthers(catalog, it))
+  const current = referencesOf(service.template.settings)
+  const rotated = referencesOf(stable.template.settings).filter((old) =>
+    current.some((one) => one.kind === old.kind && one.name === old.name && one.id !== old.id),
+  )
+  const obstacle = findRollbackObstacle(catalog, stable.body.Spec)
+  return [
+    deferred === null
+      ? []
+      : `this waits for the promotion of the canary of ${name}, because it cannot have two versions: ${deferred}`,
+    foreign.length === 0
+      ? []
+      : `a Traefik of your own sees the change of ${named('the label', foreign)} at once, and applies it to both versions`,
+    [...new Set(rotated.map((data) => keptDataWarning(service, data)))],
+    obstacle === null ? [] : `the canary of ${name} cannot be rolled back: ${obstacle}`,
+  ].flat()
+}
+
+/** Says that a rotation leaves the earlier content in use. */
+export const keptDataWarning = (
+  { name }: ServiceView,
+  data: { readonly kind: DataKind; readonly name: string },
+): string =>
+  `the stable tasks of ${name} keep the old content of the ${data.kind} ${data.name} until the promotion of its canary, and a rollback returns to it; \`meshctl service promote --full ${name}\` replaces them now`
