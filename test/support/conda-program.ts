@@ -14,6 +14,7 @@ export async function condaProgram(
     | 'rclone'
     | 'restic'
     | 'ntfy'
+    | 'mailpit'
     | 'terraform'
     | 'terraform-provider-docker',
 ): Promise<string> {

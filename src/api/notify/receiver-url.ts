@@ -1,27 +1,51 @@
 // What follows from the URL of a receiver.
 import { isIP } from 'node:net'
+import { isLoopbackHost, isMailUrl, parseMailUrl } from '#model/notify/mail-url.ts'
 import type { MessageFormat } from '#model/notify/receiver.ts'
 import { badRequest } from '../server/api-error.ts'
 
-/** @throws ApiError 400, which does not quote the text, unless it is an HTTP or HTTPS URL. */
+/** @throws ApiError 400, which does not quote the text, unless it is a URL of HTTP or of SMTP. */
 export function parseReceiverUrl(text: string): URL {
   const url = URL.parse(text)
-  if (url?.protocol !== 'https:' && url?.protocol !== 'http:') {
-    throw badRequest('invalid URL', 'it must start with https:// or http://, and name a host')
+  if (url === null || !/^(?:http|smtp)s?:$/.test(url.protocol)) {
+    const why = 'it must start with https://, http://, smtp:// or smtps://, and name a host'
+    throw badRequest('invalid URL', why, 'in a password, write / ? and # as %2F %3F and %23')
   }
   try {
     decodeURIComponent(`${url.username}:${url.password}`)
   } catch {
     throw badRequest('invalid URL', 'its user or password has a bare %', 'write that as %25')
   }
+  const target = isMailUrl(url) ? parseMailUrl(url) : null
+  if (target !== null && 'why' in target) throw badRequest('invalid URL', target.why, target.hint)
   return url
 }
 
-/** Recognises Slack, Discord's endpoint for Slack's format, and a host that is named ntfy. */
-export function guessFormat({ hostname, pathname }: URL): MessageFormat {
-  const isDiscord = /(?:^|\.)discord(?:app)?\.com$/.test(hostname) && pathname.endsWith('/slack')
-  if (hostname === 'hooks.slack.com' || isDiscord) return 'slack'
-  return hostname.split('.')[0] === 'ntfy' ? 'ntfy' : 'json'
+/** Patterns for a URL without its scheme, user and port. The first that matches gives the format. */
+const knownServices: readonly (readonly [RegExp, MessageFormat])[] = [
+  [/^hooks\.slack(?:-gov)?\.com\//, 'slack'],
+  [/^(?:\w+\.)?discord(?:app)?\.com\/[^?]*\/slack(?:\?|$)/, 'slack'],
+  [/^(?:\w+\.)?discord(?:app)?\.com\//, 'discord'],
+  [/^[^/]+\.(?:webhook\.office\.com|logic\.azure\.com|api\.powerplatform\.com)\//, 'teams'],
+  [/^ntfy[./]/, 'ntfy'],
+  [/^gotify[./]|\/message\?(?:.*&)?token=/, 'gotify'],
+  // The incoming webhook of Mattermost.
+  [/\/hooks\/[a-z\d]{26}$/, 'slack'],
+]
+
+/**
+ * Returns the format of a receiver: the requested one, or that of a known service, or `json`.
+ *
+ * @throws ApiError 400 if the requested one cannot be sent with the URL's scheme.
+ */
+export function formatOf(url: URL, requested: MessageFormat | undefined): MessageFormat {
+  if (requested !== undefined && (requested === 'email') !== isMailUrl(url)) {
+    const why = 'the format email needs smtp:// or smtps://, and all others need HTTP'
+    throw badRequest(`the format ${requested} does not fit the URL`, why, 'leave out --format')
+  }
+  const text = url.hostname + url.pathname + url.search
+  const known = knownServices.find(([pattern]) => pattern.test(text))?.[1]
+  return isMailUrl(url) ? 'email' : (requested ?? known ?? 'json')
 }
 
 /** Omits the user, the path, the query and the subdomains, each of which can be the secret. */
@@ -33,9 +57,11 @@ export function publicAddressOf({ protocol, hostname, port }: URL): string {
 }
 
 /** Lists what an operator may not expect of this URL. */
-export function warningsOf({ protocol, hostname }: URL): string[] {
-  if (/^(?:localhost|127\.[\d.]+|\[::1\])$/.test(hostname)) {
+export function warningsOf({ protocol, hostname, username }: URL, hasCa: boolean): string[] {
+  if (isLoopbackHost(hostname)) {
     return ['any manager may send, so the receiver must listen at this address on each of them']
   }
+  if (protocol === 'smtp:' && username === '' && !hasCa)
+    return ['without a login, the server is not verified, and TLS is used only if it offers it']
   return protocol === 'http:' ? ['with http://, the URL and the messages are not encrypted'] : []
 }

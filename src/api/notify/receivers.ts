@@ -6,11 +6,13 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { sampleEvent } from '#manager/alerts/message.ts'
 import { generateSigningKey, sendMessage } from '#manager/notify/send.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById } from '#model/node.ts'
 import { alertStateOf, alertStateWriter } from '#model/notify/alert.ts'
 import { withOutcome } from '#model/notify/delivery.ts'
 import { messageFormats, receiverKind, receiverNamePattern } from '#model/notify/receiver.ts'
-import { receiverByName, receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
+import { receiverByName, receiversOf } from '#model/notify/receiver.ts'
+import type { MessageFormat, NotifyReceiver } from '#model/notify/receiver.ts'
 import { reportAlerts, reportReceivers } from '#model/notify/report.ts'
 import type { AddedReceiver, NotifyReport } from '#model/notify/report.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -18,7 +20,7 @@ import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.t
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
-import { guessFormat, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
+import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
 const maxReceivers = 16
 
@@ -55,7 +57,9 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
   const wanted = decode(requestSchema, await readJson(request.req), 'receiver')
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
-  const { Format = guessFormat(url), Name = freeName(catalog, Format), CaPem } = wanted
+  const Format = formatOf(url, wanted.Format)
+  requireManagersFor(catalog, Format)
+  const { Name = freeName(catalog, Format), CaPem } = wanted
   const receiver: NotifyReceiver = {
     ID: generateId(context.deps.random),
     Name,
@@ -71,8 +75,15 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
   const claims = [nameClaim(receiverKind, Name)]
   const object = { kind: receiverKind, id, claims, body: toJson(receiver) }
   await context.write([{ kind: 'create', object }])
-  const Warnings = warningsOf(url)
+  const Warnings = warningsOf(url, CaPem !== undefined)
   sendJson<AddedReceiver>(request, 201, { Name, Format, Address, SigningKey, Warnings })
+}
+
+/** A leader of 0.6 has only three formats, and would send nothing. */
+function requireManagersFor(catalog: CatalogReader, format: MessageFormat): void {
+  const [older] = nodesOlderThan(catalog, '0.7', 'manager')
+  if (older === undefined || ['json', 'slack', 'ntfy'].includes(format)) return
+  throw conflict(`the format ${format} needs meshd 0.7`, older, 'upgrade all managers first')
 }
 
 function freeName(catalog: CatalogReader, stem: string): string {

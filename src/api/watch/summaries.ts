@@ -28,6 +28,7 @@ import {
 import { modeView } from '#model/service-mode.ts'
 import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
+import { withCause } from '#model/diagnosis/report.ts'
 import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
 import {
@@ -138,8 +139,8 @@ function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSumm
   return {
     State,
     ...(NextExecution && { NextExecution }),
-    ...(failed && { Failed: failed }),
-    ...(skipped && { Skipped: skipped }),
+    ...(failed && { Failed: withCause(failed.what, failed.cause) }),
+    ...(skipped && { Skipped: skipped.what }),
   }
 }
 

@@ -6,7 +6,6 @@ import { describeDiskFault, diskFaultOf, diskFaultRemedy } from '#model/cluster/
 import { checkBackup } from '#model/diagnosis/backup-rules.ts'
 import { checkCa, checkEdgeCertificates } from '#model/diagnosis/cluster-rules.ts'
 import { checkReceiver } from '#model/diagnosis/notify-rules.ts'
-import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
@@ -15,7 +14,14 @@ import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { findVolumeProblem } from '../homes/locate.ts'
-import { defaultHoldMs, maintenanceMs, present, textOf, undecided } from './condition.ts'
+import {
+  detailOfError,
+  defaultHoldMs,
+  maintenanceMs,
+  present,
+  textOf,
+  undecided,
+} from './condition.ts'
 import type { AlertCondition } from './condition.ts'
 import { serviceConditions, type ServiceFacts } from './service-conditions.ts'
 
@@ -86,15 +92,17 @@ function disk({ observed }: ClusterView, { id, name }: NodeView): AlertCondition
 function backups({ view, nowMs }: ClusterFacts): AlertCondition[] {
   return backupReportsOf(view.catalog, nowMs).flatMap((report) =>
     checkBackup(report).map((finding) => {
-      const text = textOf(finding)
-      const isOverdue = report.Status === 'overdue'
+      const { Status, Problem, Outcomes } = report
+      // Only the error of a run may quote a program. All other causes are meshd's own words.
+      const isOfRun = Problem === Outcomes.backup?.Error || Problem === Outcomes.verify?.Error
+      const list = '`meshctl backup ls`'
+      const text = textOf(finding, isOfRun ? detailOfError(finding.cause, list) : finding.cause)
       return present(`${report.Target}/${report.Name}`, {
         ...text,
         Kind: 'backup-failed',
         Subject: report.Volume?.Name ?? report.Name,
-        Detail: isOverdue ? text.Detail : summarizeError(text.Detail),
-        Remedy: `see \`meshctl backup ls\`; ${text.Remedy}`,
-        holdMs: isOverdue ? defaultHoldMs : 0,
+        Remedy: `see ${list}; ${text.Remedy}`,
+        holdMs: Status === 'overdue' ? defaultHoldMs : 0,
       })
     }),
   )

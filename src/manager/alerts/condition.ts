@@ -1,4 +1,5 @@
 // The input of the tracker: what is wrong at this moment.
+import { summarizeError } from '#model/diagnosis/redaction.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import type { AlertKind, AlertText } from '#model/notify/alert.ts'
 
@@ -35,10 +36,18 @@ export const undecided = (kind: AlertKind, id: string): AlertCondition => ({
   problem: null,
 })
 
-/** Words a finding of the doctor. What follows the first colon of its problem becomes the detail. */
-export function textOf(finding: Finding): Omit<AlertText, 'Kind' | 'Subject'> {
-  const { Severity, Problem, Remedy } = finding
-  const [title = '', ...detail] = Problem.split(': ')
-  const Title = title.charAt(0).toUpperCase() + title.slice(1)
-  return { Severity, Title, Detail: detail.join(': '), Remedy }
+/** Words a finding of the doctor. Its whole problem is the title. */
+export function textOf(
+  { Severity, Problem, Remedy }: Finding,
+  Detail = '',
+): Omit<AlertText, 'Kind' | 'Subject'> {
+  return { Severity, Title: Problem.charAt(0).toUpperCase() + Problem.slice(1), Detail, Remedy }
 }
+
+/**
+ * Returns the detail for an error that may quote the output of a task or of another program.
+ *
+ * @param command - The one that shows the whole error.
+ */
+export const detailOfError = (error: string, command: string): string =>
+  error && (summarizeError(error) || `its error may quote a secret, so only ${command} shows it`)

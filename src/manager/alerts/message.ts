@@ -1,9 +1,8 @@
-// The three formats of a message. docs/notifications.md describes them to the authors of receivers.
+// A message and its events, and their plain text. `formats.ts` renders them for a receiver.
 import { countOf } from '#model/diagnosis/report.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { AlertKind } from '#model/notify/alert.ts'
 import type { AlertEvent } from '#model/notify/delivery.ts'
-import type { MessageFormat } from '#model/notify/receiver.ts'
 
 /** An event as a receiver gets it. The field names are an interface. */
 export interface NotifyEvent {
@@ -31,15 +30,6 @@ export interface NotifyMessage {
   /** At least one, oldest first. */
   readonly events: readonly NotifyEvent[]
 }
-
-/** The format's part of a POST request. */
-export interface RenderedMessage {
-  readonly headers: Readonly<Record<string, string>>
-  readonly body: string
-}
-
-/** Discord takes 2,000 characters, and ntfy 4,096 bytes. A summary is added to this. */
-const maxTextBytes = 1700
 
 /** Converts a stored event. */
 export function toNotifyEvent({ ID, AtMs, status, alert }: AlertEvent): NotifyEvent {
@@ -77,39 +67,8 @@ export function sampleEvent(id: string, receiver: string, nowMs: number): Notify
   }
 }
 
-const jsonType = { 'content-type': 'application/json' }
-
-/** Renders a message. The signature of the format `json` is added when it is sent. */
-export function renderMessage(format: MessageFormat, message: NotifyMessage): RenderedMessage {
-  switch (format) {
-    case 'json':
-      return { headers: jsonType, body: JSON.stringify(message) }
-    case 'slack':
-      return { headers: jsonType, body: JSON.stringify({ text: textOf(message, escapeChat) }) }
-    case 'ntfy':
-      return { headers: ntfyHeaders(message), body: textOf(message, (text) => text) }
-  }
-}
-
-/** Slack's three escapes. A zero-width space keeps `@channel` from being a mention elsewhere. */
-const escapeChat = (text: string): string =>
-  text
-    .replaceAll('&', '&amp;')
-    .replaceAll('<', '&lt;')
-    .replaceAll('>', '&gt;')
-    .replaceAll('@', '@\u200b')
-
-/** See https://docs.ntfy.sh/publish/. A tag that names an emoji is shown as that emoji. */
-function ntfyHeaders({ events }: NotifyMessage): Record<string, string> {
-  const has = (severity: string): boolean => events.some((it) => it.severity === severity)
-  const [priority, tags] = has('error')
-    ? ['high', 'rotating_light']
-    : ['default', has('warning') ? 'warning' : 'white_check_mark']
-  const title = headlineOf(events).replace(/[^ -~]/g, '?')
-  return { 'content-type': 'text/plain; charset=utf-8', title, priority, tags }
-}
-
-function headlineOf(events: readonly NotifyEvent[]): string {
+/** The title of the only event, or the numbers of problems and of resolved ones. */
+export function headlineOf(events: readonly NotifyEvent[]): string {
   const [first] = events
   if (events.length === 1 && first !== undefined) return first.title
   const problems = events.filter(({ status }) => status === 'firing').length
@@ -124,8 +83,12 @@ function headlineOf(events: readonly NotifyEvent[]): string {
 /** The length of a text in UTF-8. */
 export const byteLength = (text: string): number => new TextEncoder().encode(text).length
 
-/** Gives every event in full if that fits, and otherwise as many titles as fit. */
-function textOf({ sender, events }: NotifyMessage, escape: (text: string) => string): string {
+/** Gives every event in full if that fits, and otherwise as many titles as fit, with a summary of up to 200 bytes. */
+export function plainTextOf(
+  { sender, events }: NotifyMessage,
+  maxTextBytes: number,
+  escape = (text: string): string => text,
+): string {
   const titleOf = ({ title, id }: NotifyEvent): string => escape(`${title} [${id}]`)
   const inFull = events.map((event) => {
     const lines = [event.detail, event.remedy && `Try: ${event.remedy}`].filter(Boolean)

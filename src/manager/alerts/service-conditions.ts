@@ -26,7 +26,14 @@ import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
 import { isUpdating } from '../orchestrator/update-progress.ts'
 import { describeCause, failureOfUpdate } from '../orchestrator/update.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import { defaultHoldMs, maintenanceMs, present, textOf, undecided } from './condition.ts'
+import {
+  detailOfError,
+  defaultHoldMs,
+  maintenanceMs,
+  present,
+  textOf,
+  undecided,
+} from './condition.ts'
 import type { AlertCondition } from './condition.ts'
 
 /** What the rules for services read. */
@@ -97,10 +104,9 @@ function failedJob(
   const isRetrying = lastEnd !== 'failed' && lastEnd !== 'replaced'
   if (isRetrying && tasks.every((it) => !it.isRunnable || isUp(it)))
     return [undecided('job-failed', id)]
-  const text = textOf(failed)
-  const Detail = summarizeError(text.Detail)
+  const text = textOf(failed, detailOfError(failed.cause, '`meshctl doctor`'))
   const holdMs = isRetrying ? defaultHoldMs : 0
-  return [present(id, { ...text, Kind: 'job-failed', Subject: name, Detail, holdMs })]
+  return [present(id, { ...text, Kind: 'job-failed', Subject: name, holdMs })]
 }
 
 function lateJob({ id, name }: ServiceView, problems: JobProblems): AlertCondition[] {
@@ -109,7 +115,7 @@ function lateJob({ id, name }: ServiceView, problems: JobProblems): AlertConditi
   if (late === null) return []
   // One run that takes longer than its interval makes a job skip the next.
   const holdMs = overdue === null ? maintenanceMs : defaultHoldMs
-  return [present(id, { ...textOf(late), Kind: 'job-overdue', Subject: name, holdMs })]
+  return [present(id, { ...textOf(late, late.cause), Kind: 'job-overdue', Subject: name, holdMs })]
 }
 
 /** It is over when a later update completes. A rollback on request is no problem. */
@@ -156,7 +162,7 @@ function failing(
     Subject: name,
     Severity: 'error',
     Title: `Service ${name} ${failure.title}`,
-    Detail: summarizeError(failure.error),
+    Detail: detailOfError(failure.error, listTasks(service)),
     Remedy: `see ${listTasks(service)} and \`meshctl service logs ${name}\``,
     holdMs: defaultHoldMs,
   })

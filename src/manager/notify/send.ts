@@ -1,11 +1,12 @@
-// Signs and posts one message.
+// Sends one message: as a signed or plain POST request, or by e-mail.
 import { createHmac, randomBytes } from 'node:crypto'
 import { STATUS_CODES } from 'node:http'
 import type { Clock } from '#mesh/base/clock.ts'
-import type { NotifyReceiver } from '#model/notify/receiver.ts'
+import type { NotifyReceiver, WebhookFormat } from '#model/notify/receiver.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { requestUrl } from '#platform/runtime/http-request.ts'
-import { renderMessage, type NotifyMessage } from '../alerts/message.ts'
+import { renderMessage } from '../alerts/formats.ts'
+import type { NotifyMessage } from '../alerts/message.ts'
 
 /** `signal` abandons the request. */
 export interface SendContext {
@@ -20,35 +21,51 @@ const keyPrefix = 'whsec_'
 export const generateSigningKey = (): string => keyPrefix + randomBytes(32).toString('base64')
 
 /**
- * Posts a message. It follows no redirect, and reads no body. It never rejects.
+ * Sends a message. It never rejects.
  *
- * @returns Null after a 2xx status, and otherwise the reason, which has no part of the URL.
+ * @returns Null if the receiver has accepted it, and otherwise the reason, which has no part of the URL.
  */
 export async function sendMessage(
   receiver: NotifyReceiver,
   message: NotifyMessage,
   { clock, signal }: SendContext,
 ): Promise<string | null> {
-  const { headers, body } = renderMessage(receiver.Format, message)
-  const id = message.events.at(-1)?.id ?? ''
-  const signature = receiver.SigningKey && sign(receiver.SigningKey, id, body, clock.nowMs())
   using limit = deadline(clock, timeoutMs, signal)
   try {
-    const options = {
-      method: 'POST',
-      headers: { ...headers, ...signature, connection: 'close' },
-      signal: limit.signal,
-      ...(receiver.CaPem !== undefined && { ca: receiver.CaPem }),
-    }
-    const { statusCode: status = 0 } = (await requestUrl(receiver.Url, options, body)).destroy()
-    if (status >= 200 && status < 300) return null
-    return `the response was ${status} ${STATUS_CODES[status] ?? ''}`.trim()
+    const { Format } = receiver
+    if (Format !== 'email')
+      return await post(receiver, Format, message, { clock, signal: limit.signal })
+    // Most daemons never need the SMTP library.
+    return await (await import('./send-mail.ts')).sendMail(receiver, message, limit.signal)
   } catch (error) {
     if (limit.isExpired) return `no response in ${timeoutMs / 1000} s`
     // The message of an error may name the host, which can be the secret part of a URL.
     const { code = 'unknown error' } = error as NodeJS.ErrnoException
     return `the request failed with ${code}`
   }
+}
+
+/** It follows no redirect, and reads no body. Any 2xx status accepts the message. */
+async function post(
+  { Url, SigningKey, CaPem }: NotifyReceiver,
+  format: WebhookFormat,
+  message: NotifyMessage,
+  { clock, signal }: Required<SendContext>,
+): Promise<string | null> {
+  const { headers, body, query = {} } = renderMessage(format, message)
+  const id = message.events.at(-1)?.id ?? ''
+  const signature = SigningKey && sign(SigningKey, id, body, clock.nowMs())
+  const url = new URL(Url)
+  for (const [name, value] of Object.entries(query)) url.searchParams.set(name, value)
+  const options = {
+    method: 'POST',
+    headers: { ...headers, ...signature, connection: 'close' },
+    signal,
+    ...(CaPem !== undefined && { ca: CaPem }),
+  }
+  const { statusCode: status = 0 } = (await requestUrl(url.href, options, body)).destroy()
+  if (status >= 200 && status < 300) return null
+  return `the response was ${status} ${STATUS_CODES[status] ?? ''}`.trim()
 }
 
 /** Standard Webhooks 1.0.0, with a symmetric key: https://www.standardwebhooks.com. */

@@ -9,7 +9,7 @@ import { backupTargetsOf, missingRemedy } from '../backup/target.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '../responses/backups.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
-import { countOf, listOf, type Finding } from './report.ts'
+import { toFinding, type CausedFinding, countOf, listOf, type Finding } from './report.ts'
 
 const problems: Partial<Record<BackupStatus, string>> = {
   failed: 'failed',
@@ -48,7 +48,7 @@ function checkBackups({
 }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
-    ...reports.flatMap(checkBackup),
+    ...reports.flatMap(checkBackup).map(toFinding),
     ...reports.flatMap(checkMissing),
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
@@ -120,17 +120,17 @@ function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Findin
 }
 
 /** Reports the problem of one repository, if it has one. */
-export function checkBackup(report: BackupReport): Finding[] {
+export function checkBackup(report: BackupReport): CausedFinding[] {
   const { Status, Problem: text, Volume, Name, Target, Node } = report
   if (text === undefined) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
-  const [reason, remedy] = splitRemedy(text, 'correct the cause')
+  const [cause, remedy] = splitRemedy(text, 'correct the cause')
   const subject = Volume ? `volume ${name}` : "the cluster's state"
-  const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}: ${reason}`
+  const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}`
   const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``
   const Nodes = Node === undefined ? [] : [Node]
-  return [{ Severity: 'error', Nodes, Problem, Remedy, followsOutage: Status === 'overdue' }]
+  return [{ Severity: 'error', Nodes, Problem, cause, Remedy, followsOutage: Status === 'overdue' }]
 }
 
 const countVolumes = (some: BackupReport[]): number =>

@@ -1,8 +1,8 @@
-import { problemsOfJob, type JobProblems } from '../jobs/job-problems.ts'
+import { problemsOfJob, type JobProblem, type JobProblems } from '../jobs/job-problems.ts'
 import { servicesOf } from '../service.ts'
 import type { DoctorCheck } from './check.ts'
 import type { Examination } from './observations.ts'
-import { countOf, type Finding } from './report.ts'
+import { toFinding, type CausedFinding, countOf, type Finding } from './report.ts'
 
 /** Lists the jobs that are not stopped. */
 const jobsOf = ({ view: { catalog }, nowMs }: Examination) =>
@@ -17,7 +17,7 @@ export const jobsCheck: DoctorCheck = {
   needsManager: true,
   findings: (examination) =>
     jobsOf(examination).flatMap(({ name, problems }) =>
-      Object.values(checkJob(name, problems)).flatMap((it) => it ?? []),
+      Object.values(checkJob(name, problems)).flatMap((it) => (it ? toFinding(it) : [])),
     ),
   summary(examination) {
     const { length } = jobsOf(examination)
@@ -29,13 +29,19 @@ export const jobsCheck: DoctorCheck = {
 export function checkJob(
   name: string,
   { failed, overdue, skipped }: JobProblems,
-): Record<keyof JobProblems, Finding | null> {
+): Record<keyof JobProblems, CausedFinding | null> {
   const finding = (
-    text: string | null,
+    problem: JobProblem | null,
     Severity: Finding['Severity'],
     Remedy: string,
-  ): Finding | null =>
-    text === null ? null : { Severity, Nodes: [], Problem: `job ${name} ${text}`, Remedy }
+  ): CausedFinding | null =>
+    problem && {
+      Severity,
+      Nodes: [],
+      Problem: `job ${name} ${problem.what}`,
+      cause: problem.cause,
+      Remedy,
+    }
   const ps = `\`meshctl service ps --no-trunc ${name}\``
   return {
     failed: finding(

@@ -11,6 +11,21 @@ export interface Finding {
   readonly followsOutage?: boolean
 }
 
+/** A finding with its cause in a field of its own, which a notification needs. The cause may be empty. */
+export interface CausedFinding extends Finding {
+  readonly cause: string
+}
+
+/** Joins a problem and its cause. */
+export const withCause = (problem: string, cause: string): string =>
+  cause === '' ? problem : `${problem}: ${cause}`
+
+/** Returns the finding as the doctor reports it. */
+export const toFinding = ({ cause, ...finding }: CausedFinding): Finding => ({
+  ...finding,
+  Problem: withCause(finding.Problem, cause),
+})
+
 /** A finding in the report, with the name of its check. */
 export interface ReportedFinding extends Omit<Finding, 'followsOutage'> {
   readonly Check: string

@@ -7,14 +7,22 @@ import { tasksOfService } from '../task.ts'
 import { isRunning, runsOf } from './job.ts'
 import { missedAfterMs } from '../labels/schedule-labels.ts'
 
-/** Each field is null, or completes a sentence that begins with the name of the job. */
+/** One problem of a job. */
+export interface JobProblem {
+  /** It completes a sentence that begins with the name of the job. */
+  readonly what: string
+  /** It may be empty. That of a failure may quote the output of a task. */
+  readonly cause: string
+}
+
+/** Each field is null unless the job has that problem. */
 export interface JobProblems {
   /** The latest run that has ended did not complete, or the tasks of a run keep failing. */
-  readonly failed: string | null
+  readonly failed: JobProblem | null
   /** The run that is due has not begun. */
-  readonly overdue: string | null
+  readonly overdue: JobProblem | null
   /** The latest time of the schedule started no run. */
-  readonly skipped: string | null
+  readonly skipped: JobProblem | null
 }
 
 /** Returns null for a service that is not a job, or is stopped. */
@@ -32,46 +40,52 @@ export function problemsOfJob(
   }
 }
 
-function describeFailedRun(status: JobStatus): string | null {
+function describeFailedRun(status: JobStatus): JobProblem | null {
   const [last, before] = runsOf(status).filter((run) => !isRunning(run))
-  if (last?.State === 'failed') return `failed in run ${last.JobIteration.Index}: ${last.Message}`
+  if (last?.State === 'failed')
+    return { what: `failed in run ${last.JobIteration.Index}`, cause: last.Message ?? '' }
   const isNeverDone =
     status.NextExecution !== undefined &&
     last?.State === 'replaced' &&
     before?.State !== 'completed' &&
     before !== undefined
-  return isNeverDone ? 'does not complete before its next run replaces it' : null
+  return isNeverDone
+    ? { what: 'does not complete before its next run replaces it', cause: '' }
+    : null
 }
 
 /** The default restart policy retries without end, so such a run never counts as failed. */
 const maxQuietRetries = 3
 
-function describeRetries(catalog: CatalogReader, { id }: ServiceView): string | null {
+function describeRetries(catalog: CatalogReader, { id }: ServiceView): JobProblem | null {
   const { Restarts, PreviousErr = 'no error' } =
     tasksOfService(catalog, id).find(
       ({ isRunnable, body }) => isRunnable && (body.Restarts ?? 0) >= maxQuietRetries,
     )?.body ?? {}
-  return Restarts === undefined ? null : `has failed ${Restarts} times in a row: ${PreviousErr}`
+  return Restarts === undefined
+    ? null
+    : { what: `has failed ${Restarts} times in a row`, cause: PreviousErr }
 }
 
 function describeOverdue(
   catalog: CatalogReader,
   service: ServiceView,
   nowMs: number,
-): string | null {
+): JobProblem | null {
   const { NextExecution, State, LastExecution, JobIteration } = service.body.JobStatus ?? {}
+  const what = 'is overdue'
   const isLate = (time = ''): boolean => nowMs > (parseRfc3339(time) ?? Infinity) + missedAfterMs
-  if (isLate(NextExecution)) return `is overdue: its run of ${NextExecution} has not started`
+  if (isLate(NextExecution)) return { what, cause: `its run of ${NextExecution} has not started` }
   if (State !== 'running' || !isLate(LastExecution)) return null
   const hasNode = tasksOfService(catalog, service.id).some(
     ({ node, body }) => node !== null && body.JobIteration?.Index === JobIteration?.Index,
   )
-  return hasNode ? null : `is overdue: its run of ${LastExecution} waits for a node`
+  return hasNode ? null : { what, cause: `its run of ${LastExecution} waits for a node` }
 }
 
 /** Returns null if a run has started since the last skipped one. */
-function describeSkip(status: JobStatus): string | null {
+function describeSkip(status: JobStatus): JobProblem | null {
   const { Skipped } = status
   if (Skipped?.AfterRun !== (runsOf(status)[0]?.JobIteration.Index ?? -1)) return null
-  return `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`
+  return { what: `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`, cause: '' }
 }

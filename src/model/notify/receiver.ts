@@ -6,9 +6,20 @@ import { nameClaim, typedBody } from '../catalog-object.ts'
 export const receiverKind = 'receiver'
 
 /** `slack` is the JSON of Slack's incoming webhooks, which other chat servers accept too. */
-export const messageFormats = ['json', 'slack', 'ntfy'] as const
+export const messageFormats = [
+  'json',
+  'slack',
+  'ntfy',
+  'discord',
+  'gotify',
+  'teams',
+  'email',
+] as const
 
 export type MessageFormat = (typeof messageFormats)[number]
+
+/** The formats that are sent by HTTP. */
+export type WebhookFormat = Exclude<MessageFormat, 'email'>
 
 /** No URL matches it, so one that is given in place of a name is never sent or logged as a name. */
 export const receiverNamePattern: RegExp = /^[a-z0-9][\w.-]{0,63}$/i

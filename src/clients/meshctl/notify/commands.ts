@@ -9,7 +9,8 @@ The URL is a secret. With - in its place, it is read from the terminal or from s
 
 Examples:
   meshctl notify add https://ntfy.sh/a-long-random-topic
-  meshctl notify add --name chat --format slack - < webhook-url.txt
+  meshctl notify add --name chat - < webhook-url.txt
+  meshctl notify add 'smtp://USER:PASSWORD@mail.example.com?to=ops@example.com'
   meshctl notify add https://example.com/hooks/meshd`
 
 /** Declares `notify`. */

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { formatOf } from '#api/notify/receiver-url.ts'
 import { sampleEvent } from '#manager/alerts/message.ts'
 import { sendMessage } from '#manager/notify/send.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
@@ -54,6 +55,63 @@ test('a sample reaches each receiver in its format', async () => {
   api.mesh.fault = new MeshError({ code: 'raft/no-leader' })
   await outputOf(api.notify('test'))
   assert.equal(webhook.requests.length, 6)
+})
+
+test('Discord, Gotify and Teams get their own bodies', async () => {
+  await using api = await startNotifyApi()
+  using webhook = await startWebhook()
+  for (const format of ['discord', 'gotify', 'teams']) {
+    await outputOf(api.notify('add', '--format', format, webhook.url))
+    await outputOf(api.notify('test', format))
+  }
+  const [discord, gotify, teams] = webhook.requests.map(({ body }) => JSON.parse(body) as unknown)
+  const title = 'Test message from meshd'
+  const text = 'receiver teams works; nothing needs to be done'
+  assert.equal(webhook.requests[0]?.url, '/MARKER?token=MARKER&wait=true')
+  assert.match(JSON.stringify(discord), /^\{"content":"Test .*"allowed_mentions":\{"parse":\[\]\}/)
+  assert.partialDeepStrictEqual(gotify, { title, priority: 2 })
+  assert.match(JSON.stringify(gotify), /"message":"Test message.*receiver gotify works/)
+  const content = { type: 'AdaptiveCard', body: [{ inlines: [{ type: 'TextRun', text }] }] }
+  const card = { contentType: 'application/vnd.microsoft.card.adaptive', content }
+  assert.partialDeepStrictEqual(teams, { type: 'message', attachments: [card] })
+})
+
+test('the URL of a known service selects its format', () => {
+  const formats = {
+    'https://discord.com/api/webhooks/1/a': 'discord',
+    'https://ptb.discordapp.com/api/webhooks/1/a?thread_id=2': 'discord',
+    'https://discord.com/api/webhooks/1/a/slack?thread_id=2': 'slack',
+    'https://chat.example.com/hooks/abcdefghijklmnopqrstuvwxyz': 'slack',
+    'https://push.example.com:8443/gotify/message?token=a': 'gotify',
+    'https://prod-1.westeurope.logic.azure.com:443/workflows/a/triggers/manual': 'teams',
+    'https://a.b.environment.api.powerplatform.com/powerautomate/automations/a': 'teams',
+    'https://team.webhook.office.com/webhookb2/a': 'teams',
+    'http://ntfy:8080/topic': 'ntfy',
+    'smtps://ntfy.example.com?to=a@example.com': 'email',
+    'https://example.com/discord.com/a': 'json',
+    'https://example.com/hooks/meshd': 'json',
+  }
+  for (const [url, format] of Object.entries(formats))
+    assert.equal(formatOf(new URL(url), undefined), format, url)
+})
+
+test('a wrong URL of a mail server is refused with the reason, and is not quoted', async () => {
+  await using api = await startNotifyApi()
+  const reasons = {
+    'smtp://me:MARKER@host': /parameter to is not an address/,
+    'smtp://me:MARKER@host?to=a@b.test,c@d.test': /more than one recipient/,
+    'smtp://me:MARKER@host?to=a@b.test&from=a%0D%0Ab@c.test': /parameter from is not/,
+    'smtp://me:12/MARKER@host?to=a@b.test': /%2F/,
+    'smtp://me:a#MARKER@host?to=a@b.test': /%23/,
+    'smtp://MARKER@host?to=a@b.test': /both a user and a password/,
+    'smtp://host?to=a@b.test&secure=MARKER': /no other parameters/,
+  }
+  for (const [url, reason] of Object.entries(reasons)) {
+    const { err } = await api.notify('add', url)
+    assert.match(err, reason)
+    assert.doesNotMatch(err, /MARKER/)
+  }
+  assert.match((await api.notify('add', '--format=email', 'https://a.test')).err, /does not fit/)
 })
 
 test('the format and the name follow from the URL, and only its domain is shown', async () => {

@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { present } from '#manager/alerts/condition.ts'
-import { renderMessage, toNotifyEvent } from '#manager/alerts/message.ts'
+import { renderMessage } from '#manager/alerts/formats.ts'
+import { toNotifyEvent } from '#manager/alerts/message.ts'
 import { advanceTimers, maxAlerts, trackAlerts } from '#manager/alerts/tracker.ts'
 import { noAlerts, type AlertState } from '#model/notify/alert.ts'
 import { dueEvents } from '#model/notify/delivery.ts'
-import type { MessageFormat } from '#model/notify/receiver.ts'
+import type { WebhookFormat } from '#model/notify/receiver.ts'
 
 const nowMs = 1_700_000_000_000
 
@@ -24,7 +25,7 @@ function track(state: AlertState, ids: readonly number[], text = 'text'): AlertS
 const range = (from: number, to: number): number[] =>
   Array.from({ length: to - from }, (_, at) => from + at)
 
-function render(format: MessageFormat, state: AlertState) {
+function render(format: WebhookFormat, state: AlertState) {
   const events = dueEvents(state, 'hook', nowMs + 60_000).map(toNotifyEvent)
   return renderMessage(format, { cluster: 'c', sender: 'n1', events })
 }
@@ -42,8 +43,21 @@ test('a large burst fits the limits of Discord and ntfy, and says what is left o
     const state = track(noAlerts, range(0, count), '<€'.repeat(5000))
     const { text } = JSON.parse(render('slack', state).body) as { text: string }
     assert.ok(text.length < 2000 && Buffer.byteLength(render('ntfy', state).body) < 4096)
+    const { content } = JSON.parse(render('discord', state).body) as { content: string }
+    assert.ok(content.length < 2000)
     assert.equal(/and \d+ more \(100 problems in all\)/.test(text), count === 100)
   }
+})
+
+test('a card of many short events fits the 28 KB of Teams', () => {
+  for (const count of [40, 70, 100])
+    assert.ok(render('teams', track(noAlerts, range(0, count))).body.length < 28_000)
+})
+
+test('Discord shows a name with underscores as it is, and a command as code', () => {
+  const state = track(noAlerts, [0], 'my_shop_db [a](b) `meshctl service ps my_shop_db`')
+  const { content } = JSON.parse(render('discord', state).body) as { content: string }
+  assert.ok(content.startsWith('my\\_shop\\_db \\[a\\](b) `meshctl service ps my_shop_db` '))
 })
 
 test('a text cannot mention a channel, make a link or add a header field', () => {

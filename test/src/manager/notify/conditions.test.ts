@@ -304,6 +304,9 @@ test('a failed backup is reported without the output of its program', async () =
   assert.equal(lastEvent(cluster)?.detail, 'connection refused')
   end({ Result: 'succeeded' })
   await expectEvents(cluster, `Resolved: ${title}`)
+  end({ Result: 'failed', Error: '[MARKER]' })
+  await expectEvents(cluster, title)
+  assert.match(lastEvent(cluster)?.detail ?? '', /only `meshctl backup ls` shows it$/)
 })
 
 test('a certificate is reported when its renewal keeps failing, and again when it expires', async () => {

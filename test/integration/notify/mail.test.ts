@@ -1,0 +1,100 @@
+// `meshctl notify` with a real mail server.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { after, test } from 'node:test'
+import { selfSigned } from '#test/support/acme/key-pairs.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { eventually } from '#test/support/eventually.ts'
+import { freePort } from '#test/support/io/loop-recorder.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { outputOf } from '#test/support/meshctl.ts'
+
+const program = await condaProgram('mailpit')
+const api = await startApi({}, { nodes: ['n1'] })
+after(() => api[Symbol.asyncDispose]())
+
+function writeFile(name: string, text: string): string {
+  const path = `${api.socketPath}.${name}`
+  writeFileSync(path, text)
+  return path
+}
+
+const pair = selfSigned(['localhost'])
+const certificate = writeFile('crt', pair.cert)
+const tls = ['--smtp-tls-cert', certificate, '--smtp-tls-key', writeFile('key', pair.key)]
+const users = ['--smtp-auth-file', writeFile('users', 'me@example.com:MARKER/#?\n')]
+const login = 'me@example.com:MARKER%2F%23%3F'
+/** Linux connects to loopback for it, but meshd takes it for another machine. */
+const remoteHost = '0.0.0.0'
+
+async function startMailpit(...flags: string[]) {
+  const port = await freePort()
+  const web = `127.0.0.1:${await freePort()}`
+  const listen = ['--smtp', `127.0.0.1:${port}`, '--listen', web]
+  const offline = ['--smtp-disable-rdns', '--disable-version-check']
+  const server = spawn(program, [...listen, ...offline, ...flags], { stdio: 'ignore' })
+  const read = async (path: string): Promise<string> =>
+    (await fetch(`http://${web}/api/v1/${path}`)).text()
+  await eventually(() => read('messages'))
+  return {
+    port,
+    count: async () => (JSON.parse(await read('messages')) as { total: number }).total,
+    latest: () => read('message/latest/raw'),
+    [Symbol.dispose]: () => void server.kill(),
+  }
+}
+
+/** Adds a receiver, sends a sample and removes it. Returns the output of the sample. */
+async function sendSample(url: string, ...flags: string[]): Promise<string> {
+  const notify = (...args: string[]) => meshctl(api.socketPath, ['notify', ...args])
+  await outputOf(notify('add', ...flags, url))
+  const { out, err } = await notify('test')
+  assert.doesNotMatch(err + (await outputOf(notify('ls'))), /MARKER/)
+  await outputOf(notify('rm', 'email'))
+  return out + err
+}
+
+const accepted = 'email accepted the sample\n'
+
+test('a message arrives by STARTTLS with a login, and each refusal is named', async () => {
+  const allowed = ['--smtp-allowed-recipients', String.raw`@example\.com$`]
+  using server = await startMailpit(...tls, ...users, ...allowed, '--smtp-require-starttls')
+  const send = (user: string, to: string) =>
+    sendSample(`smtp://${user}@localhost:${server.port}?to=${to}`, '--ca-file', certificate)
+  assert.equal(await send(login, 'ops+alerts@example.com'), accepted)
+  const mail = await server.latest()
+  for (const line of [
+    /^From: meshd <me@example\.com>/m,
+    /^To: ops\+alerts@example\.com/m,
+    /^Subject: \[meshd\] Test message from meshd/m,
+    /^Auto-Submitted: auto-generated/m,
+    /^receiver email works; nothing needs to be done/m,
+  ])
+    assert.match(mail, line)
+  assert.match(await send('me:MARKER', 'ops@example.com'), /refused the login \(535\)/)
+  assert.match(await send('', 'ops@example.com'), /requires a login/)
+  assert.match(await send(login, 'ops@example.org'), /refused the recipient's address \(550\)/)
+  assert.equal(await server.count(), 1)
+})
+
+test('smtps begins with TLS, and verifies the certificate', async () => {
+  using server = await startMailpit(...tls, ...users, '--smtp-require-tls')
+  const url = `smtps://${login}@localhost:${server.port}?to=ops@example.com`
+  assert.match(await sendSample(url), /SELF_SIGNED/)
+  assert.equal(await sendSample(url, '--ca-file', certificate), accepted)
+  assert.equal(await server.count(), 1)
+})
+
+test('a password goes to no other machine in clear or unverified, but a relay needs no certificate', async () => {
+  using plain = await startMailpit(...users, '--smtp-auth-allow-insecure')
+  using relay = await startMailpit(...tls, '--smtp-require-starttls')
+  const send = (host: string, port: number) => sendSample(`smtp://${host}:${port}?to=a@example.com`)
+  assert.match(await send(`${login}@${remoteHost}`, plain.port), /refused STARTTLS/)
+  assert.match(await send(`${login}@${remoteHost}`, relay.port), /SELF_SIGNED/)
+  assert.deepEqual([await plain.count(), await relay.count()], [0, 0])
+  assert.equal(await send(`${login}@127.0.0.1`, plain.port), accepted)
+  assert.equal(await send(remoteHost, relay.port), accepted)
+  assert.match(await send('127.0.0.1', 1), /ECONNREFUSED/)
+})
