@@ -48,8 +48,6 @@ const edgeDnsName = 'edge.mesh.internal'
 /** Swarm's TTL is 600 s, for which a client that caches keeps dialling a task that is gone. */
 const taskTtlSeconds = 5
 const vipTtlSeconds = 30
-/** Swarm forwards these types even for its own names. */
-const forwardedTypes: ReadonlySet<string> = new Set(['TXT', 'SRV'])
 const reverseName = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.in-addr\.arpa$/
 
 /** The names that one node serves. It is immutable: a new table needs a new zone. */
@@ -115,20 +113,22 @@ export class DnsZone {
     }
     if (key === edgeDnsName) return this.#resolveEdge(client, type)
     const ownService = client.endpoint?.serviceId
+    const qualified = client.networks.flatMap((it) => it.lookUpQualified(key, ownService) ?? [])
     const entries = [
       ...client.networks.flatMap((names) => names.lookUp(key, ownService) ?? []),
-      ...client.networks.flatMap((names) => names.lookUpQualified(key, ownService) ?? []),
+      ...qualified,
     ]
     const found = entries.find(({ addresses }) => addresses.size > 0)
-    if (found === undefined) {
-      // Start-up scripts wait for a service until its name resolves.
-      if (entries.length > 0) return { kind: 'nxdomain' }
-      return this.#forward(client, /^(?:tasks\.)?[^.]+$/.test(key))
+    const isAddressType = type === 'A' || type === 'AAAA'
+    // Docker's resolver keeps only these types for itself, so an alias hides no SOA, NS or CAA record.
+    if (found !== undefined && (isAddressType || type === 'MX')) {
+      // musl and nginx fail the whole lookup if the query for AAAA gets an error.
+      const data = type === 'A' ? [...found.addresses] : []
+      return { kind: 'records', type: 'A', data, ttlSeconds: found.ttlSeconds }
     }
-    if (forwardedTypes.has(type)) return this.#forward(client, true)
-    // musl and nginx fail the whole lookup if the query for AAAA gets an error.
-    const data = type === 'A' || type === 'ANY' ? [...found.addresses] : []
-    return { kind: 'records', type: 'A', data, ttlSeconds: found.ttlSeconds }
+    // Start-up scripts wait for a service until its name resolves.
+    if (entries.length > 0 && isAddressType) return { kind: 'nxdomain' }
+    return this.#forward(client, qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key))
   }
 
   /**
@@ -146,9 +146,8 @@ export class DnsZone {
   #resolveAddress(client: DnsClient, address: string, type: string): Resolution {
     const names = client.networks.find((each) => each.contains(address))
     const name = names?.nameOf(address)
-    if (name === undefined) return this.#forward(client, names !== undefined)
-    const data = type === 'PTR' || type === 'ANY' ? [name] : []
-    return { kind: 'records', type: 'PTR', data, ttlSeconds: taskTtlSeconds }
+    if (name === undefined || type !== 'PTR') return this.#forward(client, names !== undefined)
+    return { kind: 'records', type: 'PTR', data: [name], ttlSeconds: taskTtlSeconds }
   }
 
   #forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {

@@ -208,7 +208,8 @@ const rules: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     'tasks.empty': 'nxdomain',
     'empty.na': 'nxdomain',
     'slow AAAA': 'nxdomain',
-    'slow SRV': 'nxdomain',
+    'slow SOA': 'forward',
+    'slow MX': 'forward',
     moved: '2.101 ttl 30',
   },
   'a task that does not listen yet has all its names': {
@@ -236,12 +237,17 @@ const rules: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     unhealthy: 'forward',
     '26.1.0.10.in-addr.arpa PTR': 'forward',
   },
-  'other types of a known name are empty': {
+  'AAAA and MX of a known name are empty': {
     'api AAAA': 'empty',
     'tasks.api MX': 'empty',
-    'h-1 UNKNOWN_65': 'empty',
   },
-  'TXT and SRV are forwarded': {
+  'all other types are forwarded, as by the engine': {
+    'api SOA': 'forward',
+    'api NS': 'forward',
+    'api CAA': 'forward',
+    'api ANY': 'forward',
+    'h-1 UNKNOWN_65': 'forward',
+    '12.1.0.10.in-addr.arpa SOA': 'forward',
     'api TXT': 'forward',
     'api SRV': 'forward',
     '_http._tcp.api SRV': 'forward',
