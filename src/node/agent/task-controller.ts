@@ -74,6 +74,8 @@ const progressPeriodMs = 1_000
 /** Pauses between the samples of the ports that a running task listens on. */
 const portSamplePausesMs = [0, 500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000]
 const maxListeningPorts = 16
+/** The attempts to start a container whose network is pruned just before each of them. */
+const maxStartAttempts = 5
 /** A healthy engine has this long to report the exit code of a process that has ended. */
 const maxExitDelaySeconds = 10
 
@@ -423,7 +425,7 @@ export class TaskController {
     this.#step({ kind: 'progress', text })
   }
 
-  async #start(containerId: string): Promise<void> {
+  async #start(containerId: string, attempt = 1): Promise<void> {
     if (this.#overlays !== null) {
       // The networks may have been pruned since the container was created.
       const prepared = await this.#prepare(this.#overlays)
@@ -435,7 +437,11 @@ export class TaskController {
       const reason = check.kind === 'wait' ? check.reason : ''
       if (this.#wanted.signal.aborted) return this.#step({ kind: 'start-cancelled' })
       this.#step({ kind: 'waiting', reason })
-      if (check.kind !== 'ready') return this.#sleep(retryMs).then(() => this.#inspect('resync'))
+      if (check.kind !== 'ready') {
+        await this.#sleep(retryMs)
+        if (await this.#isRemovedOutside(containerId)) return this.#step({ kind: 'pruned' })
+        return this.#inspect('resync')
+      }
     }
     const slow = this.#timer(slowStartMs)
     void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
@@ -447,9 +453,22 @@ export class TaskController {
     })
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed') return this.#step({ kind: 'start-failed', reason: result.reason })
+    if (result.kind === 'failed') return this.#onStartFailed(containerId, result.reason, attempt)
     if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
     await this.#inspect('started')
+  }
+
+  /** `docker system prune` removes a container that has not started, and a network without endpoints. */
+  async #onStartFailed(containerId: string, reason: string, attempt: number): Promise<void> {
+    if (await this.#isRemovedOutside(containerId)) return this.#step({ kind: 'pruned' })
+    const isNetworkGone = /\bnetwork \S+ not found/.test(reason) && !this.#wanted.signal.aborted
+    if (isNetworkGone && attempt < maxStartAttempts) return this.#start(containerId, attempt + 1)
+    this.#step({ kind: 'start-failed', reason })
+  }
+
+  async #isRemovedOutside(containerId: string): Promise<boolean> {
+    const result = await this.#deps.monitor.call((engine) => engine.inspect(containerId))
+    return result.kind === 'done' && result.value === null
   }
 
   /** Without a health check, only its sockets show whether a task can take its share of a VIP. */
@@ -556,6 +575,8 @@ export class TaskController {
       }
       container = result.value
     }
+    // The container has been created again since, and this result is about the former one.
+    if (kind === 'inspected' && id !== this.#containerId) return
     // The replacement should not be scheduled on an engine that is shutting down.
     if (container?.isInterrupted === true) this.#deps.monitor.checkNow()
     this.#revision = container?.revision ?? null

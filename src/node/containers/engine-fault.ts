@@ -31,4 +31,6 @@ export const isUnreachable = (error: unknown): boolean =>
 /** Whether the same call may succeed later without any change by the operator. */
 export const isRetryable = (error: unknown): boolean =>
   isEngineFault(error) &&
-  (error.fault.code === 'engine/registry-silent' || error.fault.code === 'engine/data-missing')
+  ['engine/registry-silent', 'engine/data-missing', 'engine/image-pruned'].includes(
+    error.fault.code,
+  )

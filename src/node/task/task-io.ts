@@ -33,6 +33,8 @@ export type TaskInput =
   /** The engine has been starting the container for unusually long. */
   | { readonly kind: 'start-slow' }
   | { readonly kind: 'start-failed'; readonly reason: string }
+  /** The container was removed before it had run. */
+  | { readonly kind: 'pruned' }
   /** The result of connecting to a batch of target ports. */
   | {
       readonly kind: 'probed'

@@ -70,6 +70,8 @@ const slowStartMessage = 'the engine is still starting the container; a volume m
 /** After these retries the task is rejected, because another node may reach the registry. */
 const maxCreateRetries = 4
 const initialCreateRetryMs = 1_000
+/** A task fails if its container is removed this often between its creation and its start. */
+const maxPrunes = 100
 
 /** After this time a task is `running` although its ports are closed, unless it awaits some. */
 const maxPortWaitMs = 30_000
@@ -82,7 +84,7 @@ const maxReportedHostPorts = 64
  * The life cycle of one task on its node, as a pure state machine: `step` takes an event and
  * returns effects.
  *
- * As in SwarmKit, a task is created once, started once and never restarted. The machine saves
+ * As in SwarmKit, a task is started once and never restarted. The machine saves
  * nothing: a new daemon recovers the state from the catalog and the container, which it adopts.
  */
 export class TaskMachine {
@@ -99,6 +101,7 @@ export class TaskMachine {
   #phase: Phase = 'unknown'
   #container: ContainerStatus | null = null
   #createFailures = 0
+  #prunes = 0
   #state: TaskState
   #message = ''
   #err = ''
@@ -189,6 +192,8 @@ export class TaskMachine {
         return this.#phase === 'starting' ? this.#terminate(shutdown) : []
       case 'start-failed':
         return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
+      case 'pruned':
+        return this.#phase === 'starting' ? this.#onPruned() : []
       case 'probed':
         if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
@@ -378,6 +383,10 @@ export class TaskMachine {
     return [{ kind: 'create' }]
   }
 
+  #onPruned(): TaskEffect[] {
+    return this.#prunes++ < maxPrunes ? this.#recreate() : this.#onMissing()
+  }
+
   #onCreateFailed({ reason, isRetryable }: { reason: string; isRetryable: boolean }): TaskEffect[] {
     if (!isRetryable || this.#shouldStop || this.#createFailures >= maxCreateRetries) {
       return this.#terminate(rejected(reason))
@@ -390,7 +399,7 @@ export class TaskMachine {
   }
 
   #onCreated(container: ContainerStatus | null): TaskEffect[] {
-    if (container === null) return this.#onMissing()
+    if (container === null) return this.#onPruned()
     this.#container = container
     this.#err = ''
     this.#phase = 'created'

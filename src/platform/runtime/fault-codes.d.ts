@@ -51,6 +51,8 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'no-free-port'
       /** The image is not on the node, and the registry refused the pull. */
       | 'image-missing'
+      /** The image was removed before the container was created. A retry pulls it again. */
+      | 'image-pruned'
       /** The image is not on the node, and the registry did not respond. A retry may succeed. */
       | 'registry-silent'
       /** A secret or config is not in this node's catalog. A retry may succeed. */

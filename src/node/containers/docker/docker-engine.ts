@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import { sleep } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
@@ -86,6 +87,9 @@ const stopMarginMs = 15_000
 const mountTimeoutMs = 600_000
 /** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
 const lastLineTimeoutMs = 3_000
+/** The wait for the removal of a container that has never run. */
+const removalPollMs = 50
+const maxRemovalPolls = 200
 /** More than one line is read, because Docker may interleave stdout and stderr out of order. */
 const lastLinesQuery: LogQuery = {
   stdout: true,
@@ -272,6 +276,8 @@ export class DockerEngine implements ContainerEngine {
       if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
         throw engineFault('engine/unreachable', 'an earlier create is still in progress', error)
       }
+      if (httpStatusOf(error) === 404 && /^No such image/i.test(describeFault(error)))
+        throw engineFault('engine/image-pruned', `the image ${request.image} was removed`, error)
       throw error
     }
   }
@@ -452,11 +458,17 @@ export class DockerEngine implements ContainerEngine {
   }
 
   /**
-   * Inspects a container. One that belongs to another node or to the operator counts as missing.
+   * Inspects a container. One that belongs to another node or to the operator counts as missing. One
+   * that is being pruned before its start cannot start and still holds its name, so its removal is awaited.
    */
   async #findOwned(idOrName: string): Promise<ContainerInspectInfo | null> {
-    const info = await this.#inspectAny(idOrName)
-    return info !== null && isOwnedBy(info, this.#owner) ? info : null
+    for (let polls = 0; ; polls++) {
+      const info = await this.#inspectAny(idOrName)
+      if (info === null || !isOwnedBy(info, this.#owner)) return null
+      const isBeingPruned = info.State.Status === 'removing' && !stateOf(info, null).started
+      if (!isBeingPruned || polls === maxRemovalPolls) return info
+      await sleep(this.#deps.clock, removalPollMs)
+    }
   }
 
   async #inspectTask(taskId: string): Promise<ContainerInspectInfo | null> {

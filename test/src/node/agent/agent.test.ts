@@ -501,3 +501,54 @@ test('retries a pull from an unreachable registry, and reports the wait', async 
   await fixture.flush()
   assert.deepEqual([fixture.task('t1')?.state, fixture.task('t1')?.err], ['running', ''])
 })
+
+/** Calls `onCall` before each call of a method of the engine, with the number of earlier calls. */
+function before(
+  engine: FakeEngine,
+  method: 'start' | 'inspect',
+  onCall: (id: string, earlier: number) => void,
+): void {
+  const original = engine[method].bind(engine)
+  let calls = 0
+  const wrapped = async (id: string): Promise<unknown> => {
+    onCall(id, calls++)
+    return original(id)
+  }
+  Object.assign(engine, { [method]: wrapped })
+}
+
+test('a container that is pruned between its creation and its start is created again', async () => {
+  for (const method of ['inspect', 'start'] as const) {
+    const fixture = await startAgent()
+    before(fixture.engine, method, (id) => id === 'c1' && fixture.engine.containers.delete(id))
+    await fixture.assign('t1')
+    await fixture.clock.run(100)
+    assert.deepEqual(fixture.engine.calls, ['create t1', 'create t1', 'start c2'], method)
+    assert.equal(fixture.task('t1')?.state, 'running')
+    assert.ok(!fixture.states.includes('failed'))
+  }
+})
+
+test('a task whose container is pruned before every start fails in the end', async () => {
+  const fixture = await startAgent()
+  before(fixture.engine, 'start', (id) => fixture.engine.removeExternally(id))
+  await fixture.assign('t1')
+  await fixture.clock.run(1000)
+  assert.match(fixture.task('t1')?.err ?? '', /removed outside of meshd/)
+  assert.equal(fixture.engine.calls.length, 101)
+})
+
+test('a start is repeated if its network was pruned, but not without end', async () => {
+  for (const [failures, state] of [
+    [2, 'running'],
+    [Infinity, 'failed'],
+  ] as const) {
+    const fixture = await startAgent()
+    before(fixture.engine, 'start', (_id, earlier) => {
+      if (earlier < failures) throw engineFault('engine/no-such-container', 'network n not found')
+    })
+    await fixture.assign('t1')
+    await fixture.clock.run(100)
+    assert.equal(fixture.task('t1')?.state, state)
+  }
+})
