@@ -157,6 +157,7 @@ function ipTable(
       ...markChains,
       dns_clients: dnsClients(networks),
       icmp_errors: icmpErrors(networks),
+      from_gateway: fromGateway(networks),
       ...balancers,
       ...(waiting.length > 0 && untrackedChain(waiting)),
     },
@@ -220,6 +221,11 @@ const icmpErrors = (networks: readonly OverlayNetwork[]): NftChain => ({
   ),
 })
 
+/** It takes the place of `masquerade`, which never chooses an address with the scope `link`. */
+const fromGateway = (networks: readonly OverlayNetwork[]): NftChain => ({
+  rules: networks.map(({ subnet, gateway }) => `ip daddr ${subnet} snat to ${gateway}`),
+})
+
 const paired = (value: string): string => `${value} . ${value}`
 
 const prefixSet = (elements: readonly string[]): NftTable['sets'][string] => ({
@@ -239,13 +245,21 @@ const natChains: NftTable['chains'] = {
       `iifname ${anyBridge} ip saddr @ranges ip daddr @name_servers ${toPort(53)} redirect to :${dnsPort}`,
     ],
   },
+  nat_to_bridge: {
+    hook: 'type nat hook postrouting priority 95',
+    rules: [
+      // A task that its own VIP picks would drop a packet that has its own address as the source.
+      'ct status dnat ip saddr . ip daddr @self_calls goto from_gateway',
+      // The engine's proxy has chosen the source address of the route that it did not take.
+      `oifname ${anyBridge} meta skuid 0 meta mark ${overlayMark} ct status & dnat == 0 goto from_gateway`,
+      // Without its proxy, the engine masquerades all connections of the host to a bridge.
+      `oifname ${anyBridge} ip saddr @gateways goto from_gateway`,
+      `oifname ${anyBridge} ip saddr 127.0.0.0/8 goto from_gateway`,
+    ],
+  },
   nat_postrouting: {
     hook: 'type nat hook postrouting priority 105',
     rules: [
-      // A task that its own VIP picks would drop a packet that has its own address as the source.
-      'ct status dnat ip saddr . ip daddr @self_calls masquerade',
-      // The engine's proxy has chosen the source address of the route that it did not take.
-      `oifname ${anyBridge} meta skuid 0 meta mark ${overlayMark} ct status & dnat == 0 masquerade`,
       // The engine has the same rule, but does not restore it after a flush of the ruleset.
       `iifname ${anyBridge} oifname != ${anyBridge} ip saddr @subnets masquerade`,
     ],

@@ -59,7 +59,10 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
   const addresses = bridged.flatMap(({ id, subnet, gateway }) => {
     const bridge = bridgeDevice(id)
     if (links.get(bridge)?.addr_info?.some(({ local }) => local === gateway)) return []
-    return `address add ${subnet.replace(/.*\//, `${gateway}/`)} dev ${bridge} noprefixroute`
+    // Installers take the first global address outside `docker*`, `br-*` and `veth*` for the machine's.
+    // An address of an earlier version keeps its scope, because a change would reset connections.
+    const address = subnet.replace(/.*\//, `${gateway}/`)
+    return `address add ${address} dev ${bridge} scope link noprefixroute`
   })
   const devices = new Set(bridged.flatMap(({ id }) => [bridgeDevice(id), tapDevice(id)]))
   return [

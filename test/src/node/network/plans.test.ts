@@ -125,7 +125,7 @@ test('a bridge gets its routes in a table of their own, and only then its addres
     `route replace 10.0.1.0/24 dev ${bridge} table 7947 protocol kernel`,
     `route replace 10.0.1.2 dev ${tap} table 7947 protocol kernel`,
     ...[...rulesAt(78), lastRule].map((rule) => `rule add ${rule} protocol kernel`),
-    `address add 10.0.1.1/24 dev ${bridge} noprefixroute`,
+    `address add 10.0.1.1/24 dev ${bridge} scope link noprefixroute`,
   ])
   assert.deepEqual(planRoutes(wanted, routed), [])
 })
