@@ -28,6 +28,7 @@ import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkSchedules } from '../server/version-guards.ts'
 import { checkPrograms } from './programs.ts'
 
 const maxTargets = 8
@@ -91,6 +92,7 @@ async function checkAndStore(
 ): Promise<AddedBackupTarget> {
   const { catalog } = await context.linearizableView()
   requireNew(catalog, wanted.Name)
+  checkSchedules(catalog, wanted.Schedule)
   const secret = findSecret(catalog, Secret, wanted.Address)
   const target: BackupTarget = {
     ...wanted,
@@ -140,6 +142,7 @@ async function checkAndUpdate(
   const { catalog } = await context.linearizableView()
   const former = backupTargetByName(catalog, name)
   if (former === undefined) throw notFound('backup target', name)
+  checkSchedules(catalog, wanted.Schedule)
   const {
     Address = former.Address,
     Schedule = former.Schedule,

@@ -2,6 +2,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { LabelValues } from '#model/labels/label-row.ts'
+import { isExtendedPattern } from '#model/labels/schedule-labels.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
 import { conflict } from './api-error.ts'
 
@@ -43,5 +44,22 @@ export function checkSites(catalog: CatalogReader, labels: LabelValues | undefin
     'a node label in mesh.prefer needs meshd 0.7 on every node',
     `node ${older}`,
     'upgrade that node',
+  )
+}
+
+/**
+ * Refuses `CRON_TZ=` and `@every` while a node runs 0.6. As the leader, that version would never run
+ * the job or the backup. Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkSchedules(catalog: CatalogReader, ...patterns: (string | undefined)[]): void {
+  const found = patterns.find((pattern) => pattern !== undefined && isExtendedPattern(pattern))
+  const [older] = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  throw conflict(
+    `the schedule ${found} needs meshd 0.7 on every node`,
+    `node ${older}`,
+    'write it as cron fields with a separate time zone, or upgrade that node',
   )
 }

@@ -5,6 +5,7 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
+import { backupLabel } from '#model/labels/backup-labels.ts'
 import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -37,7 +38,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { checkDays, checkSites } from '../server/version-guards.ts'
+import { checkDays, checkSchedules, checkSites } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -146,6 +147,7 @@ function draft(
   const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
   checkDays(context.view.catalog, labels)
   checkSites(context.view.catalog, spec.Labels)
+  checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

@@ -2,6 +2,7 @@
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
+import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
@@ -23,6 +24,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
     ...taskWarnings(service),
+    ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
@@ -56,6 +58,16 @@ function taskWarnings({ body, template }: ServiceView): string[] {
     )
   }
   return warnings
+}
+
+/** The labels of swarm-cronjob, a service that starts other services on a schedule. */
+function cronjobWarnings({ labels }: ServiceView): string[] {
+  const hasLabels = Object.keys(labels).some((label) => label.startsWith('swarm.cronjob.'))
+  if (!hasLabels || labels['swarm.cronjob.enable'] === 'false' || scheduleLabel in labels) return []
+  const pattern = cronPattern.parse(labels['swarm.cronjob.schedule'] ?? '') ?? 'CRON'
+  return [
+    `the labels swarm.cronjob.* have no effect unless swarm-cronjob runs; meshd runs a service on a schedule by itself, with the mode replicated-job or global-job and the label ${scheduleLabel}="${pattern}"`,
+  ]
 }
 
 /** `docker stack deploy` drops the host address of a port, which `meshctl` has stored as a label. */

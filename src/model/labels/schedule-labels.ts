@@ -2,11 +2,15 @@
 import { Cron } from 'croner'
 import QuickLRU from 'quick-lru'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { parseGoDuration } from '../formats/units.ts'
 import { oneOf, readerOf, type LabelRows, type LabelValues, type ValueParser } from './label-row.ts'
 
 /** When a job runs. */
 export interface Schedule {
-  /** A cron expression of five fields, or six with seconds first, or a name such as `@daily`. */
+  /**
+   * A cron expression of five fields, or six with seconds first, a name such as `@daily`, or
+   * `@every DURATION`. A prefix `CRON_TZ=ZONE` or `TZ=ZONE` takes precedence over `timeZone`.
+   */
   readonly pattern: string
   /** An IANA name such as `Europe/Berlin`. */
   readonly timeZone: string
@@ -26,6 +30,18 @@ export const missedAfterMs = 60_000
 export const scheduleLabel = 'mesh.schedule'
 
 const cronValues = 'a cron expression such as "30 2 * * *"'
+
+/** This prefix and `@every` are the syntax of robfig/cron, which swarm-cronjob and Ofelia use. */
+const zonePrefix = /^\s*(?:CRON_)?TZ=(\S*)\s+/
+const everyPrefix = /^@every\b\s*/
+const maxIntervalMs = 3650 * 86_400_000
+
+/** Whether a pattern names its own time zone. */
+export const hasZonePrefix = (pattern: string): boolean => zonePrefix.test(pattern)
+
+/** Whether a pattern has a time zone or is an interval, neither of which version 0.6 reads. */
+export const isExtendedPattern = (pattern: string): boolean =>
+  hasZonePrefix(pattern) || everyPrefix.test(pattern.trim())
 
 /** Accepts a cron expression that some date matches. */
 export const cronPattern: ValueParser<string> = {
@@ -48,7 +64,8 @@ const option = { section: 'Jobs', parent: scheduleLabel } as const
 const rows = {
   [scheduleLabel]: {
     section: 'Jobs',
-    description: 'When the job runs: five cron fields, six with seconds first, or @daily etc.',
+    description:
+      'When the job runs: five cron fields, six with seconds first, @daily etc., or @every 90m.',
     ...cronPattern,
   },
   'mesh.schedule.timezone': {
@@ -86,8 +103,8 @@ export function scheduleOf(labels: LabelValues | undefined): Schedule | null {
 
 /** Returns the first time of a schedule after `afterMs`, or null if there is none. */
 export function nextRunMs({ pattern, timeZone }: ScheduleTimes, afterMs: number): number | null {
-  const cron = compile(pattern, timeZone)
-  return typeof cron === 'string' ? null : (cron.nextRun(new Date(afterMs))?.getTime() ?? null)
+  const next = compile(pattern, timeZone)
+  return typeof next === 'string' ? null : next(afterMs)
 }
 
 /** How far the clocks of two managers may differ without a time of a schedule being due twice. */
@@ -105,24 +122,49 @@ export function correctedDueMs(schedule: ScheduleTimes, storedMs: number, nowMs:
   return isSkew ? storedMs : nextMs
 }
 
-/** Every task of a job has the labels, and checking a time zone takes about a millisecond. */
-const compiled = new QuickLRU<string, Cron | string>({ maxSize: 1000 })
+/** Returns the first time after `afterMs`, or null if there is none. */
+type NextRun = (afterMs: number) => number | null
 
-/** Returns the pattern, or why it is invalid. Without a function to call, `Cron` sets no timer. */
-function compile(pattern: string, timezone: string): Cron | string {
+/** Every task of a job has the labels, and checking a time zone takes about a millisecond. */
+const compiled = new QuickLRU<string, NextRun | string>({ maxSize: 1000 })
+
+/** Returns the times of a pattern, or why it is invalid. */
+function compile(text: string, defaultZone: string): NextRun | string {
+  const [prefix = '', timezone = defaultZone] = zonePrefix.exec(text) ?? []
+  const pattern = text.slice(prefix.length).trim()
   // `Cron` reads a text with a colon as a date, and an empty time zone as that of the machine.
-  if (!/^[\w\s*?,/#@+-]{1,256}$/.test(pattern)) return 'it is empty or has other characters'
+  if (!/^[\w\s*?,./#@+-]{1,256}$/.test(pattern)) return 'it is empty or has other characters'
   if (!/^[\w/+-]{1,64}$/.test(timezone)) return 'the time zone is malformed'
   const key = `${timezone} ${pattern}`
-  const result = compiled.get(key) ?? tryCompile(pattern.trim(), timezone)
+  const result = compiled.get(key) ?? compileTimes(pattern, timezone)
   compiled.set(key, result)
   return result
 }
 
-function tryCompile(pattern: string, timezone: string): Cron | string {
+function compileTimes(pattern: string, timezone: string): NextRun | string {
+  if (typeof compileCron('@daily', timezone) === 'string') return `${timezone} is no time zone`
+  if (everyPrefix.test(pattern)) return compileInterval(pattern.replace(everyPrefix, ''))
+  return pattern.includes('.') ? 'it has other characters' : compileCron(pattern, timezone)
+}
+
+/**
+ * The times are the multiples of the interval since 1970, so that they do not depend on when a
+ * leader took over or a run ended. As in robfig/cron, fractions of a second are dropped.
+ */
+function compileInterval(text: string): NextRun | string {
+  const durationMs = parseGoDuration(text, { allowDays: true }) ?? 0
+  if (durationMs < 1000 || durationMs > maxIntervalMs)
+    return '@every needs a duration from 1s to 3650d, such as 1h30m'
+  const intervalMs = Math.floor(durationMs / 1000) * 1000
+  return (afterMs) => (Math.floor(afterMs / intervalMs) + 1) * intervalMs
+}
+
+/** Without a function to call, `Cron` sets no timer. */
+function compileCron(pattern: string, timezone: string): NextRun | string {
   try {
     const cron = new Cron(pattern, { timezone, mode: '5-or-6-parts', sloppyRanges: true })
-    return cron.nextRun(new Date(0)) === null ? 'no date matches it' : cron
+    const next: NextRun = (afterMs) => cron.nextRun(new Date(afterMs))?.getTime() ?? null
+    return next(0) === null ? 'no date matches it' : next
   } catch (error) {
     return errorMessage(error).replace(/^CronPattern: |\.$/g, '')
   }

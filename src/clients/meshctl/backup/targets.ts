@@ -1,6 +1,7 @@
 // `meshctl backup target`.
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
+import { hasZonePrefix } from '#model/labels/schedule-labels.ts'
 import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -99,7 +100,7 @@ export async function listTargets({ client, io }: Session, flags: ListingOptions
   const rows = (await client.backups.targets()).map(({ Name, Address, Secret = '', ...when }) => ({
     fields: { ID: Name, Name, Address, Secret, Schedule: when.Schedule, TimeZone: when.TimeZone },
     tableOverrides: {
-      Schedule: when.IsReadOnly ? 'none (read-only)' : `${when.Schedule} (${when.TimeZone})`,
+      Schedule: when.IsReadOnly ? 'none (read-only)' : formatSchedule(when.Schedule, when.TimeZone),
     },
   }))
   printListing(io, columns, rows, flags)
@@ -113,3 +114,6 @@ export async function removeTargets(session: Session, names: readonly string[]):
     session.io.err(`The backups on ${name} remain. Restoring them needs the target's password.\n`)
   })
 }
+
+const formatSchedule = (pattern: string, timeZone: string): string =>
+  hasZonePrefix(pattern) ? pattern : `${pattern} (${timeZone})`

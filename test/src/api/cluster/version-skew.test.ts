@@ -122,3 +122,25 @@ test('a site in mesh.prefer is refused while any node runs 0.6', async () => {
   setVersions(server, '0.7.0', '0.7.0', '0.7.0')
   assert.equal((await create('web', 'node.labels.site')).status, 201)
 })
+
+test('a schedule with an interval or a time zone is refused while any node runs 0.6', async () => {
+  await using server = await startApi()
+  const create = (Name: string, Labels: object) =>
+    server.call('POST', '/services/create', {
+      Name,
+      Labels,
+      Mode: { ReplicatedJob: {} },
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+    })
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  const target = { Name: 'far', Address: 'node:n1:/backups', Schedule: '@every 6h' }
+  for (const { text } of [
+    await create('job', { 'mesh.schedule': '@every 1h' }),
+    await create('job', { 'mesh.backup': 'CRON_TZ=Asia/Tokyo @daily' }),
+    await server.call('POST', '/mesh/backup-targets', target),
+  ])
+    assert.match(text, /schedule .* needs meshd 0.7.*n3 runs 0.6.0/s)
+  assert.equal((await create('daily', { 'mesh.schedule': '@daily' })).status, 201)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.equal((await create('job', { 'mesh.schedule': '@every 1h' })).status, 201)
+})

@@ -130,3 +130,19 @@ test("reports a failed job as a paused update, which ends the wait of Docker's C
   const { State, Message } = service?.UpdateStatus ?? {}
   assert.deepEqual([State, Message], ['paused', 'job failed: task: non-zero exit (1)'])
 })
+
+test('the labels of swarm-cronjob get a hint with the label of meshd', async () => {
+  await using server = await startApi()
+  const create = async (Name: string, Labels: object): Promise<string> => {
+    const spec = { Name, Labels, TaskTemplate: { ContainerSpec: { Image: 'x' } } }
+    const { status, text } = await server.call('POST', '/services/create', spec)
+    assert.equal(status, 201)
+    return text
+  }
+  const labels = { 'swarm.cronjob.enable': 'true', 'swarm.cronjob.schedule': '@every 5m' }
+  assert.match(await create('on', labels), /replicated-job.*mesh\.schedule=.{2}@every 5m/)
+  assert.doesNotMatch(
+    await create('off', { ...labels, 'swarm.cronjob.enable': 'false' }),
+    /cronjob/,
+  )
+})

@@ -59,10 +59,37 @@ test('reads names, steps and a field for seconds', () => {
   ])
 })
 
+test('a prefix names the time zone, in place of the label', () => {
+  for (const prefix of ['CRON_TZ', 'TZ']) {
+    const pattern = `${prefix}=Asia/Tokyo 30 2 * * *`
+    assert.deepEqual(timesOf(pattern, 'Europe/Berlin', '2025-01-01T00:00Z', 1), ['01-01T17:30'])
+  }
+  assert.deepEqual(timesOf('CRON_TZ=Asia/Tokyo @midnight', 'UTC', '2025-01-01T00:00Z', 1), [
+    '01-01T15:00',
+  ])
+})
+
+test('an interval keeps its length over midnight and a change of the clocks, whenever it is asked', () => {
+  for (const pattern of ['@every 1h30m', '@every 1.5h', 'CRON_TZ=Europe/Berlin @every 90m']) {
+    for (const from of ['2025-03-29T21:00Z', '2025-03-29T22:29Z']) {
+      assert.deepEqual(timesOf(pattern, 'Europe/Berlin', from, 3), [
+        '03-29T22:30',
+        '03-30T00:00',
+        '03-30T01:30',
+      ])
+    }
+  }
+})
+
 test('names the label that is invalid', () => {
   const daily = { 'mesh.schedule': '@daily' }
   const cases: [Record<string, string>, RegExp][] = [
     [{ 'mesh.schedule': '61 * * * *' }, /^mesh.schedule=61 .*cron expression.*minute/],
+    [{ 'mesh.schedule': 'CRON_TZ=Mars/Olympus @every 1h' }, /Mars.Olympus is no time zone/],
+    [{ 'mesh.schedule': 'CRON_TZ= @daily' }, /time zone is malformed/],
+    [{ 'mesh.schedule': '@every 0s' }, /needs a duration/],
+    [{ 'mesh.schedule': '@every day' }, /needs a duration/],
+    [{ 'mesh.schedule': '1.5 * * * *' }, /other characters/],
     [{ 'mesh.schedule': '' }, /cron expression/],
     [{ 'mesh.schedule': '@reboot' }, /cron expression/],
     [{ 'mesh.schedule': '2030-01-01T00:00:00' }, /cron expression/],
