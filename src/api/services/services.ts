@@ -12,6 +12,7 @@ import type { ApiService, CreateResult, WriteResult } from '#model/responses/obj
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
+import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
@@ -238,7 +239,9 @@ export async function renewRegistryAuth(
     await context.linearizableView(),
     request.reference,
   )
-  const renewed = withRenewedRollbackAuth({ ...body, Spec: withRegistryAuth(body.Spec, auth).spec })
+  const current = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
+  const target = neededRollbackSpecOf(viewOfDraft(id, { claims, body: toJson(body) }))
+  const renewed = target === undefined ? current : withRenewedRollbackAuth(current)
   if (!jsonEqual(renewed, body)) {
     const object = { kind: 'service', id, claims, body: toJson(renewed) }
     await context.write([{ kind: 'update', object, ifVersion: version }])
