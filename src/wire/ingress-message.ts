@@ -119,6 +119,7 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   connectTimeoutMs: z.number().positive(),
   failoverTimeoutMs: z.number().positive().exactOptional(),
   idleTimeoutMs: z.number().nonnegative().nullable(),
+  outageTimeoutMs: z.number().positive().exactOptional(),
   maxConnections: count.nullable(),
   maxConnectionsPerSource: count.nullable(),
   maxRequests: count.exactOptional(),

@@ -31,6 +31,19 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
 }
 
 /**
+ * Refuses a port's `outage-timeout` while a node runs 0.6. That version would close the port. Delete
+ * this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkOutageTimeout(catalog: CatalogReader, labels: LabelValues | undefined): void {
+  const label = Object.keys(labels ?? {}).find((name) => /^mesh\..*\.outage-timeout$/.test(name))
+  const [older] = label === undefined ? [] : nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  throw conflict(`${label} needs meshd 0.7 on every node`, `node ${older}`, 'upgrade that node')
+}
+
+/**
  * Refuses `mesh.prefer=node.labels.NAME` while a node runs 0.6. That version would send traffic to
  * every site. Delete this guard in 0.9.
  *

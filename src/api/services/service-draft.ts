@@ -38,7 +38,12 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { checkDays, checkSchedules, checkSites } from '../server/version-guards.ts'
+import {
+  checkDays,
+  checkOutageTimeout,
+  checkSchedules,
+  checkSites,
+} from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -145,6 +150,7 @@ function draft(
   checkPortRanges(ports)
   checkLabels(spec, ports)
   const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
+  checkOutageTimeout(context.view.catalog, spec.Labels)
   checkDays(context.view.catalog, labels)
   checkSites(context.view.catalog, spec.Labels)
   checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])

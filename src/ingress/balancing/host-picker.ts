@@ -47,7 +47,9 @@ export class HostPicker {
     const isRemote =
       endpoint.isOffSite === true ||
       (this.#preferredNode !== null && endpoint.node !== this.#preferredNode)
-    const rank = (isEjected ? 4 : 0) + (endpoint.preferred ? 0 : 2) + (isRemote ? 1 : 0)
+    // A node whose daemon restarts, or that is only suspected, still has the state of its clients.
+    const isDegraded = !endpoint.preferred && this.#balance !== 'source-hash'
+    const rank = (isEjected ? 4 : 0) + (isDegraded ? 2 : 0) + (isRemote ? 1 : 0)
     if (this.#count > 0 && rank > this.#rank) return
     if (rank < this.#rank) this.#count = 0
     this.#rank = rank

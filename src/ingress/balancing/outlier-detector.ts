@@ -29,10 +29,16 @@ export class OutlierDetector {
   #ejections = 0
   #ejectedUntilMs = 0
   #isProbing = false
+  #lastFailure: HostFailure | null = null
 
   /** Whether the host is not ejected, or is due for a probe. */
   isAvailable(nowMs: number): boolean {
     return this.#ejections === 0 || (nowMs >= this.#ejectedUntilMs && !this.#isProbing)
+  }
+
+  /** Whether it is ejected because it does not accept connections, which no request can cause. */
+  isRefusing(nowMs: number): boolean {
+    return this.#lastFailure === 'refusal' && !this.isAvailable(nowMs)
   }
 
   /**
@@ -56,6 +62,7 @@ export class OutlierDetector {
   /** Returns true if this failure ejects the host. */
   recordFailure(nowMs: number, failure: HostFailure): boolean {
     this.#consecutiveFailures += 1
+    this.#lastFailure = failure
     const wasProbe = this.#isProbing
     this.#isProbing = false
     if (!wasProbe && this.#consecutiveFailures < failuresToEject[failure]) return false

@@ -4,6 +4,8 @@ import { IdleTimeout } from '#platform/io/idle-timeout.ts'
 import type { Conn, ConnectionHandler, ListenSpec } from '#platform/io/loop.ts'
 import type { ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
+import { keepAliveFor } from '#platform/kernel/sockets.ts'
+import { defaultOutageTimeoutMs } from '#model/labels/ingress-options.ts'
 import type { EdgeRoutes, TcpRoute } from '#model/edge/route-model.ts'
 import type { ListenerOptions } from '#wire/tables/route-table.ts'
 import { ConnectionRoutes } from '../entry-point/connection-routes.ts'
@@ -51,6 +53,7 @@ export class TcpListener implements PortListener {
   #httpConnections = 0
   #options: ListenerOptions | null = null
   #trustedProxies = new TrustedProxies([])
+  #keepAlive = keepAliveFor(defaultOutageTimeoutMs)
   readonly #onRelayFinished = (relay: Relay): void => {
     this.#relays.delete(relay)
     this.#release(relay.client)
@@ -88,6 +91,7 @@ export class TcpListener implements PortListener {
     if (options === undefined || options === this.#options) return
     this.#trustedProxies = new TrustedProxies(options.trust)
     this.#options = options
+    this.#keepAlive = keepAliveFor(options.outageTimeoutMs ?? defaultOutageTimeoutMs)
     // There is no idle timeout by default, because TCP keep-alive on both sockets finds dead peers.
     this.#relays.setIdleMs(options.idleTimeoutMs ?? 0)
   }
@@ -134,6 +138,7 @@ export class TcpListener implements PortListener {
     if (isProxy ? !this.#admitsProxy(host) : admitted === null) return null
     const traffic = listenerStats.of(listener.key)
     const stream = new DownstreamSocket(loop, conn, traffic)
+    stream.setKeepAlive(this.#keepAlive)
     // Both paths start later, because the loop first has to register the returned handler.
     if (admitted === null) this.#readProxyHeader(stream, listener)
     else

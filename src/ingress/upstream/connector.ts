@@ -162,6 +162,12 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#tryNextHost()
   }
 
+  /** Gives up the current dial without counting it against its task, and tries another host. */
+  skipHost(): void {
+    this.#cancelDial?.()
+    this.onFailed({ kind: 'gone' })
+  }
+
   /** Cancels any dial or wait, and releases the host. The owner closes a connected stream itself. */
   close(): void {
     this.#cancelDial?.()
@@ -257,7 +263,9 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const isUnused = proxyProtocol === 'none' && endpoint.node === this.#deps.routes.table?.self
     const destination = isUnused ? unusedAddress : this.#client.localAddress
     const untried = upstream.endpoints.length - (this.#excluded?.size ?? 0)
-    const canFailOver = untried > 1 && this.#failedDials < maxDialRetries
+    // A sticky client would lose its session, so a task that is slow to accept gets the full time.
+    const canFailOver =
+      untried > 1 && this.#failedDials < maxDialRetries && task !== this.stickyTask
     const connectTimeoutMs = (canFailOver && options.failoverTimeoutMs) || options.connectTimeoutMs
     const tls = tlsOf(upstream, endpoint)
     return {
@@ -266,6 +274,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
       targetPort,
       proxyProtocol,
       connectTimeoutMs,
+      outageTimeoutMs: options.outageTimeoutMs,
       client,
       destination,
       tls,

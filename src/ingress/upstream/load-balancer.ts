@@ -1,7 +1,7 @@
 import { hash32 } from '#mesh/base/hash.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
-import type { Endpoint } from '#wire/tables/route-table.ts'
+import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 
@@ -14,7 +14,7 @@ export interface LoadBalancerDeps {
 /** The load and the health of hosts, as this worker has observed them. */
 export interface HostStats extends HostCosts {
   /** An ejected host is picked only if there is no other. Without this method, none is ejected. */
-  isEjected?(task: string): boolean
+  isEjected?(task: string, balance: RouteOptions['balance']): boolean
 }
 
 /**
@@ -38,7 +38,7 @@ export class LoadBalancer {
   /**
    * @param excluded - The ids of tasks that were already tried.
    * @param source - The client's address, for `source-hash`.
-   * @param stickyTask - It is picked if it is eligible and not ejected.
+   * @param stickyTask - It is picked if it is eligible. Only the client's own dial shows that it has failed.
    * @param bucket - Only for an upstream with a split; see `previewBucket`.
    * @returns Null if no host is eligible.
    */
@@ -86,9 +86,8 @@ export class LoadBalancer {
       const { task } = endpoint
       if (isCanary !== null && (endpoint.isCanary === true) !== isCanary) continue
       if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
-      const isEjected = this.#stats.isEjected?.(task) ?? false
-      if (task === stickyTask && !isEjected) return endpoint
-      this.#picker.offer(endpoint, isEjected)
+      if (task === stickyTask) return endpoint
+      this.#picker.offer(endpoint, this.#stats.isEjected?.(task, options.balance) ?? false)
     }
     const sequence = upstream.pickSequence
     if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30

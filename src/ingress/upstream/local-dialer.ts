@@ -34,6 +34,8 @@ export interface DialRequest {
   readonly protocol?: 'udp'
   /** A route of the edge dials, so `LocalTask.edgeHost` applies. */
   readonly isEdge?: boolean
+  /** Only for a server outside the cluster; see `IngressOptions`. */
+  readonly outageTimeoutMs?: number | undefined
   /** Defaults to `defaultConnectTimeoutMs`. It is not sent to peers. */
   readonly connectTimeoutMs?: number
   readonly tls?: UpstreamTls | undefined

@@ -6,6 +6,8 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { UpstreamSocket } from '#platform/io/socket-stream.ts'
 import { lookUpHost } from '#platform/runtime/name-lookup.ts'
+import { keepAliveFor } from '#platform/kernel/sockets.ts'
+import { defaultOutageTimeoutMs } from '#model/labels/ingress-options.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { TaskFlow } from '../datagram/task-flow.ts'
@@ -71,6 +73,8 @@ export class ServerDialer implements Dialer {
           handler.onFailed(failure)
         },
       })
+      // The way to such a server may be as unreliable as that to a client.
+      socket.setKeepAlive(keepAliveFor(request.outageTimeoutMs ?? defaultOutageTimeoutMs))
       return () => socket.cancel()
     })
   }

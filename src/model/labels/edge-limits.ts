@@ -9,6 +9,7 @@ export const edgeLimits = {
   'upload-timeout': 'Maximum time for a whole upload (default none)',
   'keep-alive-timeout': 'Maximum idle time between two requests (default 11m)',
   'idle-timeout': 'Maximum silence of a response, WebSocket or TCP route (default none; UDP 1m)',
+  'outage-timeout': 'Maximum time for which an idle client may be without network (default 5m)',
   'connect-timeout': 'Maximum time for a task to accept (default 30s; 3s if another can be tried)',
   'response-timeout': "Maximum time until a task's response begins (default none)",
   'max-header-size': 'Maximum size of the head of a request or response (default 1m)',

@@ -30,6 +30,8 @@ export interface IngressOptions {
    * The time without traffic in either direction. 0: no limit. Null: none for TCP, 1 min for UDP.
    */
   readonly idleTimeoutMs: number | null
+  /** How long the peer of an idle connection may be without network. Default: `defaultOutageTimeoutMs`. */
+  readonly outageTimeoutMs?: number
   /** The limit of concurrent connections on one node, or null for no limit. */
   readonly maxConnections: number | null
   /** The same limit for one IPv4 address or one IPv6 /64. */
@@ -57,6 +59,9 @@ export interface IngressOptions {
   /** One request in this many is logged, sampled at random. Null disables the access log. */
   readonly accessLogEvery: number | null
 }
+
+/** Twice what Traefik allows. Swarm's published ports never probe a client. */
+export const defaultOutageTimeoutMs = 300_000
 
 /** The options of a port that has no labels. */
 export const defaultIngressOptions: IngressOptions = {
@@ -132,6 +137,10 @@ export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
     'idle-timeout': {
       description: 'Closes a connection after this time without data. Default: none; 1m for UDP.',
       ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
+    },
+    'outage-timeout': {
+      description: 'Maximum time for which an idle client may be without network. Default: 5m.',
+      ...timeoutOption((outageTimeoutMs) => ({ outageTimeoutMs }), {}),
     },
     'max-connections': {
       description: 'Maximum open connections or UDP flows on each node. Default: no limit.',

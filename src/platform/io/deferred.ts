@@ -1,5 +1,6 @@
 import type { Fifo } from '#mesh/base/fifo.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { clusterKeepAlive, type KeepAlive } from '../kernel/sockets.ts'
 import type { Conn } from './loop.ts'
 
 // Work that both loops postpone: actions for the end of an iteration, and enabling TCP keepalive.
@@ -19,19 +20,24 @@ const keepaliveDelayMs = 1000
  */
 export class DeferredKeepalive {
   readonly #clock: Clock
-  readonly #enable: (conn: Conn) => void
+  readonly #enable: (conn: Conn, probes: KeepAlive) => void
   readonly #conns: Conn[] = []
+  /** Those of the connection at the same index. */
+  readonly #probes: KeepAlive[] = []
 
-  constructor(clock: Clock, enable: (conn: Conn) => void) {
+  constructor(clock: Clock, enable: (conn: Conn, probes: KeepAlive) => void) {
     this.#clock = clock
     this.#enable = enable
   }
 
-  add(conn: Conn): void {
+  /** A later call for a connection overrides an earlier one. */
+  add(conn: Conn, probes: KeepAlive = clusterKeepAlive): void {
+    this.#probes.push(probes)
     if (this.#conns.push(conn) === 1) this.#clock.after(keepaliveDelayMs, () => this.#enableAll())
   }
 
   #enableAll(): void {
-    for (const conn of this.#conns.splice(0)) this.#enable(conn)
+    const probes = this.#probes.splice(0)
+    this.#conns.splice(0).forEach((conn, at) => this.#enable(conn, probes[at] ?? clusterKeepAlive))
   }
 }

@@ -1,10 +1,15 @@
 import { parseHostPort, plainHost, type HostPort } from '#mesh/base/host-port.ts'
-import type { CongestionState, ListenSpec, TransparentSource } from '../kernel/sockets.ts'
+import type {
+  CongestionState,
+  KeepAlive,
+  ListenSpec,
+  TransparentSource,
+} from '../kernel/sockets.ts'
 import type { TapQueue } from '../kernel/tap.ts'
 import type { TapHandler, TapReader } from './tap-reader.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
-export type { CongestionState, ListenSpec, TransparentSource }
+export type { CongestionState, KeepAlive, ListenSpec, TransparentSource }
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -106,6 +111,8 @@ export interface Loop {
   congestionState(conn: Conn): CongestionState | null
   /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */
   limitUnsent(conn: Conn, bytes: number): void
+  /** Replaces `clusterKeepAlive`, within a second. A connection that ends sooner costs no system call. */
+  setKeepAlive(conn: Conn, probes: KeepAlive): void
   /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */
   hasUnsent(): boolean
   remoteAddress(conn: Conn): Address

@@ -4,6 +4,7 @@ import type {
   CloseCause,
   Conn,
   ConnectionHandler,
+  KeepAlive,
   Loop,
   Slab,
   TransparentSource,
@@ -54,6 +55,11 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
 
   get ackedBytes(): number {
     return this.loop.ackedBytes(this.conn)
+  }
+
+  /** See `Loop.setKeepAlive`. */
+  setKeepAlive(probes: KeepAlive): void {
+    this.loop.setKeepAlive(this.conn, probes)
   }
 
   pause(): void {

@@ -49,13 +49,34 @@ const EAFNOSUPPORT = 97
 export const keepAliveSeconds = 15
 /** Encoded addresses are cached, because the same tasks are dialled repeatedly. */
 const maxCachedHosts = 1024
-const keepAliveIntervalSeconds = 1
-const keepAliveCount = 10
 /**
  * What may wait unsent in an accepted socket. Without a limit, a client that stalls holds 4 MiB. A
  * quarter of this value costs a fast download about 20 % more CPU time.
  */
 export const maxUnsentBytes = 1024 * 1024
+
+/** When TCP probes an idle connection, and after how many lost probes it ends it; see tcp(7). */
+export interface KeepAlive {
+  readonly idleSeconds: number
+  readonly intervalSeconds: number
+  readonly count: number
+}
+
+/** Within a cluster, a dead peer is dropped after 25 s. These are also Node's values. */
+export const clusterKeepAlive: KeepAlive = {
+  idleSeconds: keepAliveSeconds,
+  intervalSeconds: 1,
+  count: 10,
+}
+
+/** Returns probes with which an idle connection survives an outage of `outageMs`, whenever it begins. */
+export function keepAliveFor(outageMs: number): KeepAlive {
+  // Linux allows 127 probes, at most 32,767 s apart.
+  const seconds = Math.min(outageMs / 1000, 126 * 32_767)
+  const idleSeconds = Math.min(keepAliveSeconds, Math.ceil(seconds / 8))
+  const intervalSeconds = Math.max(idleSeconds, Math.ceil(seconds / 126))
+  return { idleSeconds, intervalSeconds, count: Math.ceil(seconds / intervalSeconds) + 1 }
+}
 
 /** Where and how to listen. */
 export interface ListenSpec extends HostPort {
@@ -260,11 +281,11 @@ export class Sockets {
     this.#setOption(fd, IPPROTO_TCP, TCP_NODELAY, 1)
   }
 
-  enableKeepAlive(fd: number): void {
+  enableKeepAlive(fd: number, probes: KeepAlive = clusterKeepAlive): void {
     this.#setOption(fd, SOL_SOCKET, SO_KEEPALIVE, 1)
-    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPIDLE, keepAliveSeconds)
-    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPINTVL, keepAliveIntervalSeconds)
-    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPCNT, keepAliveCount)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPIDLE, probes.idleSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPINTVL, probes.intervalSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPCNT, probes.count)
   }
 
   /** Sets SO_LINGER to zero: `close` then sends RST instead of FIN and discards unsent data. */

@@ -117,11 +117,16 @@ export type RouteOptions = Pick<
 /** The options for connections to the tasks of an upstream. */
 export type UpstreamOptions = Pick<
   IngressOptions,
-  'proxyProtocol' | 'connectTimeoutMs' | 'failoverTimeoutMs' | 'hidesClientAddress'
+  | 'proxyProtocol'
+  | 'connectTimeoutMs'
+  | 'failoverTimeoutMs'
+  | 'hidesClientAddress'
+  | 'outageTimeoutMs'
 >
 
 /** The options that apply to a client's connection, whatever route it takes. */
-export type ListenerOptions = Omit<IngressOptions, keyof RouteOptions | keyof UpstreamOptions>
+export type ListenerOptions = Omit<IngressOptions, keyof RouteOptions | keyof UpstreamOptions> &
+  Pick<IngressOptions, 'outageTimeoutMs'>
 
 /** A task that accepts connections: one host of an upstream. */
 export interface Endpoint {

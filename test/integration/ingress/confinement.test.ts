@@ -13,10 +13,10 @@ import { text } from 'node:stream/consumers'
 import { after, describe, test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { ContainerResolvers } from '#node/ingress-control/container-resolvers.ts'
-import { copyNameFiles } from '#node/ingress-control/ingress-files.ts'
+import { copyNameFiles, createSpoolDir } from '#node/ingress-control/ingress-files.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
-import type { Confinement } from '#platform/kernel/confinement.ts'
+import { spoolVariable, unnamedFileFlags, type Confinement } from '#platform/kernel/confinement.ts'
 import { probeRing } from '#platform/kernel/uring/ring-probe.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import type { LaunchPlan } from '#wire/ingress-launch.ts'
@@ -54,7 +54,7 @@ async function runConfined(script: string, env: NodeJS.ProcessEnv = {}): Promise
   const launcher = [quiet, entryScripts.ingressLauncher, JSON.stringify(plan)]
   const child = spawn(process.execPath, [...launcher, quiet, '--input-type=module', '-e', script], {
     stdio: ['ignore', 'pipe', 'inherit', 'pipe'],
-    env: { ...process.env, ...env },
+    env: { ...process.env, [spoolVariable]: createSpoolDir(dataDir) ?? '', ...env },
   })
   return JSON.parse(await text(child.stdout ?? assert.fail()))
 }
@@ -86,6 +86,9 @@ const attempts = `
     readHosts: () => fs.readFileSync('/etc/hosts'),
     readHostsCopy: () => fs.readFileSync(process.env.MESH_NAME_COPIES + '/hosts'),
     leaveCopies: () => fs.readFileSync(process.env.MESH_NAME_COPIES + '/../../key'),
+    writeUnnamedFile: () => fs.writeSync(fs.openSync(process.env.MESH_SPOOL, ${unnamedFileFlags}), 'x'),
+    writeNamedFile: () => fs.writeFileSync(process.env.MESH_SPOOL + '/file', ''),
+    leaveSpool: () => fs.readFileSync(process.env.MESH_SPOOL + '/../../key'),
     resolveName: () => lookup('localhost'),
     readOwnStatus: () => fs.readFileSync('/proc/thread-self/status'),
     readDataDir: () => fs.readFileSync('${dataDir}/key'),
@@ -164,6 +167,9 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
       readHosts: 'done',
       readHostsCopy: 'done',
       leaveCopies: 'EACCES',
+      writeUnnamedFile: 'done',
+      writeNamedFile: byLandlock,
+      leaveSpool: 'EACCES',
       resolveName: 'done',
       readOwnStatus: 'done',
       readDataDir: 'ENOENT',

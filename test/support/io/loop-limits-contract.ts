@@ -186,6 +186,17 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       },
     )
 
+    test('replaces the keepalive of a connection', { skip: !isLinux }, async () => {
+      const { port, accepted } = await listen(loop)
+      client(port)
+      const { conn } = await accepted
+      loop.setKeepAlive(conn, { idleSeconds: 600, intervalSeconds: 15, count: 3 })
+      await eventually(() => {
+        const seconds = keepAliveTimerSeconds(port, loop.remoteAddress(conn).port)
+        assert.ok(seconds !== null && seconds > 500, String(seconds))
+      })
+    })
+
     test('a client that does not read costs at most a megabyte', async () => {
       const count = 10
       const before = liveBufferBytes()

@@ -287,8 +287,13 @@ export class Exchange
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
     const host = this.#host
     const stream = this.#stream
-    if (host === null || stream?.hasResponseBegun !== false || !nodes.has(host.node)) return
-    if (!this.#upstream.balancer.hasHost(this.#route) || !this.#acquireRetry('reset')) return
+    if (host === null || !nodes.has(host.node) || !this.#upstream.balancer.hasHost(this.#route))
+      return
+    if (this.#connector.isConnecting) {
+      host.outlierDetector.recordCancel()
+      return this.#connector.skipHost()
+    }
+    if (stream?.hasResponseBegun !== false || !this.#acquireRetry('reset')) return
     stream.reset()
     host.outlierDetector.recordCancel()
     this.#resetDetail = 'the node of the task stopped responding'
@@ -450,7 +455,9 @@ export class Exchange
     if (!wasIdleClose) this.#recordLoss(host)
     this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
     if (hasNoResponse && this.#acquireRetry(reason)) {
-      this.#retry(host, wasIdleClose)
+      // One request that ends its connection must not move the session. A dead task refuses the dial.
+      const { stickyTask, endpoint } = this.#connector
+      this.#retry(host, wasIdleClose || (host.task === stickyTask && endpoint?.isCanary !== true))
     } else if (this.#hasResponded) {
       this.abort('broken-answer')
       this.#downstream.resetAfterFlush()

@@ -124,8 +124,12 @@ export class HttpUpstream implements HostStats {
     return host
   }
 
-  isEjected(task: string): boolean {
-    return this.#hosts.get(task)?.outlierDetector.isAvailable(this.#nowMs()) === false
+  /** One client's requests can cause errors, so those must not move the others off their `source-hash`. */
+  isEjected(task: string, balance: RouteOptions['balance']): boolean {
+    const detector = this.#hosts.get(task)?.outlierDetector
+    if (detector === undefined) return false
+    const nowMs = this.#nowMs()
+    return balance === 'source-hash' ? detector.isRefusing(nowMs) : !detector.isAvailable(nowMs)
   }
 
   /** Power of two choices compares peak EWMA × requests in flight. `least` compares the requests. */

@@ -1,5 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import { keepAliveSeconds } from '../../kernel/sockets.ts'
+import type { KeepAlive } from '../../kernel/sockets.ts'
 import {
   abortIfStalled,
   abortWhenFlushed,
@@ -138,9 +138,9 @@ export class NodeConnection implements HandleReader {
    * closes the sockets of a thread that hung or ran out of heap, and a FIN would then make a
    * truncated stream look complete.
    */
-  enableKeepAlive(): void {
+  enableKeepAlive({ idleSeconds, intervalSeconds, count }: KeepAlive): void {
     if (this.#cause !== null) return
-    this.#handle.setKeepAlive(true, keepAliveSeconds)
+    this.#handle.setKeepAlive(true, idleSeconds, intervalSeconds, count)
     this.#setResetOnClose(this.#fin === 'none' || this.#fin === 'requested')
   }
 

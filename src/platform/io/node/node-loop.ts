@@ -14,6 +14,7 @@ import {
   type CongestionState,
   type Conn,
   type ConnectionHandler,
+  type KeepAlive,
   type ListenerHandler,
   type ListenerId,
   type ListenSpec,
@@ -76,8 +77,8 @@ export class NodeLoop implements Loop {
       onClient: (client, target) => this.#accept(client, target),
       isHighLoad: () => this.#connections.isHighLoad,
     })
-    this.#keepalive = new DeferredKeepalive(clock, (conn) =>
-      this.#connections.find(conn)?.enableKeepAlive(),
+    this.#keepalive = new DeferredKeepalive(clock, (conn, probes) =>
+      this.#connections.find(conn)?.enableKeepAlive(probes),
     )
   }
 
@@ -233,6 +234,10 @@ export class NodeLoop implements Loop {
 
   limitUnsent(conn: Conn, bytes: number): void {
     nativeSockets()?.limitUnsent(this.#connections.find(conn)?.fd ?? -1, bytes)
+  }
+
+  setKeepAlive(conn: Conn, probes: KeepAlive): void {
+    this.#keepalive.add(conn, probes)
   }
 
   get openSockets(): number {

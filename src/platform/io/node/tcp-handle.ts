@@ -32,7 +32,12 @@ export interface TcpHandle {
   getpeername(into: SockName): number
   getsockname(into: SockName): number
   setNoDelay(isOn: boolean): number
-  setKeepAlive(isOn: boolean, delaySeconds: number): number
+  setKeepAlive(
+    isOn: boolean,
+    delaySeconds: number,
+    intervalSeconds?: number,
+    count?: number,
+  ): number
   /** Closes with RST. The handle stays open if it has no descriptor or a shutdown is pending. */
   reset(): number
   close(): void

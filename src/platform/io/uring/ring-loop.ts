@@ -23,6 +23,7 @@ import {
   type CongestionState,
   type Conn,
   type ConnectionHandler,
+  type KeepAlive,
   type ListenerHandler,
   type ListenerId,
   type ListenSpec,
@@ -66,7 +67,9 @@ export class RingLoop implements Loop, RingEvents {
 
   /** @param balancer - Balances accepted connections with the rings of other threads. */
   constructor(clock: Clock, balancer: ConnectionBalancer | null = null) {
-    this.#keepalive = new DeferredKeepalive(clock, (conn) => this.#enableKeepAlive(conn))
+    this.#keepalive = new DeferredKeepalive(clock, (conn, probes) =>
+      this.#enableKeepAlive(conn, probes),
+    )
     this.#ring = new Ring(slabCounts, this)
     this.#scheduler = new RingScheduler({
       poll: (mayWait) => this.#poll(mayWait),
@@ -295,6 +298,10 @@ export class RingLoop implements Loop, RingEvents {
     this.#sockets.limitUnsent(connection.fd, bytes)
   }
 
+  setKeepAlive(conn: Conn, probes: KeepAlive): void {
+    this.#keepalive.add(conn, probes)
+  }
+
   get openSockets(): number {
     return this.#connections.openSockets
   }
@@ -434,8 +441,9 @@ export class RingLoop implements Loop, RingEvents {
     this.#receiver.receive(connection)
   }
 
-  #enableKeepAlive(conn: Conn): void {
+  #enableKeepAlive(conn: Conn, probes: KeepAlive): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null && connection.fd >= 0) this.#sockets.enableKeepAlive(connection.fd)
+    if (connection !== null && connection.fd >= 0)
+      this.#sockets.enableKeepAlive(connection.fd, probes)
   }
 }

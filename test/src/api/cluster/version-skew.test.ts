@@ -76,6 +76,21 @@ test('a snapshot is restored only when every manager has the version that took i
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
 })
 
+test('outage-timeout is refused while a node of 0.6 would close the port', async () => {
+  await using server = await startApi()
+  const create = () =>
+    server.call('POST', '/services/create', {
+      Name: 'web',
+      Labels: { 'mesh.ingress.8000.outage-timeout': '1h' },
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+      EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8000 }] },
+    })
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  assert.match((await create()).text, /outage-timeout needs meshd 0.7 on every node/)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.equal((await create()).status, 201)
+})
+
 test('days that 0.6 cannot read are refused while any node runs it', async () => {
   await using server = await startApi()
   let count = 0

@@ -169,3 +169,10 @@ test('source-hash: keeps a client on its task, and moves only the clients of a r
     if (before[at] !== 'b') assert.equal(taskOf(source, without), before[at])
   })
 })
+
+test('source-hash keeps a client on a task whose node is degraded', () => {
+  const healthy = ['a', 'b', 'c'].map((task) => endpoint(task))
+  const own = pickHost(request(healthy, { balance: 'source-hash' }))?.task
+  const degraded = healthy.map(({ task }) => endpoint(task, { preferred: task !== own }))
+  assert.equal(pickHost(request(degraded, { balance: 'source-hash' }))?.task, own)
+})

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type Server } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect, type AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -173,6 +173,73 @@ test('keeps a client on the task of its cookie until that task drains', async ()
   assert.match(moved.setCookie, /^_1a2b3=/)
   assert.notEqual(moved.setCookie, setCookie)
   await eventually(() => assert.equal(edge.node.openConnections(task), 0))
+})
+
+/** Starts a task that responds with its name. It fails for `/500`, and closes the connection for `/crash`. */
+async function serveBuggy(name: string): Promise<{ address: string; stop: () => void }> {
+  let own: Server | undefined
+  const address = await edge.serve(
+    ({ url, socket }, response) => {
+      if (url === '/crash') socket.destroy()
+      else response.writeHead(url === '/500' ? 500 : 200).end(name)
+    },
+    (server) => (own = server),
+  )
+  return { address, stop: () => own?.close().closeAllConnections() }
+}
+
+for (const affinity of ['cookie', 'source-hash'] as const) {
+  test(`failing requests move no client with a ${affinity}, but a task that refuses does`, async () => {
+    const servers = { a: await serveBuggy('a'), b: await serveBuggy('b') }
+    const tasks = { [`${affinity}-a`]: servers.a.address, [`${affinity}-b`]: servers.b.address }
+    const cookie = affinity === 'cookie' && { stickyCookie: { name: 's', attributes: '' } }
+    const action = {
+      kind: 'forward',
+      upstream: 'buggy',
+      passesHostHeader: true,
+      ...cookie,
+    } as const
+    const options = { balance: cookie ? 'p2c' : 'source-hash' } as const
+    edge.route({
+      http: [httpRoute('a.test', '', { action })],
+      upstreams: { buggy: { tasks, options } },
+    })
+    const first = await edge.send('/')
+    const own = String(first.body) as 'a' | 'b'
+    const headers = { cookie: first.headers['set-cookie']?.join() ?? '' }
+    const visit = async (): Promise<string> => String((await edge.send('/', { headers })).body)
+    for (const [path, method, status] of [
+      ['/500', 'GET', 500],
+      ['/crash', 'POST', 502],
+    ] as const) {
+      for (let count = 0; count < 8; count++)
+        assert.equal(await edge.statusOf(path, { method, headers }), status)
+      assert.equal(await visit(), own)
+    }
+    servers[own].stop()
+    assert.equal(await visit(), own === 'a' ? 'b' : 'a')
+  })
+}
+
+test('a sticky request whose connection is closed is retried on its own task', async () => {
+  let seen = 0
+  const flaky = await edge.serve(({ url, socket }, response) => {
+    if (url === '/once' && ++seen === 1) socket.destroy()
+    else response.setHeader('connection', 'close').end('flaky')
+  })
+  const stickyCookie = { name: 's', attributes: '' }
+  const action = {
+    kind: 'forward',
+    upstream: 'some',
+    passesHostHeader: true,
+    stickyCookie,
+  } as const
+  const http = [httpRoute('a.test', '', { action })]
+  edge.route({ http, upstreams: { some: { tasks: { flaky } } } })
+  const cookie = (await edge.send('/')).headers['set-cookie']?.join() ?? ''
+  edge.route({ http, upstreams: { some: { tasks: { flaky, other: pair.one } } } })
+  const { body, headers } = await edge.send('/once', { headers: { cookie } })
+  assert.deepEqual([String(body), headers['set-cookie'], seen], ['flaky', undefined, 2])
 })
 
 test('retries the rewritten request, and logs and counts it under its route', async () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readAddress, writeAddress } from '#platform/kernel/sockets.ts'
+import { keepAliveFor, readAddress, writeAddress } from '#platform/kernel/sockets.ts'
 
 test('IPv4 and IPv6 addresses round-trip through a sockaddr', () => {
   const memory = new Uint8Array(28)
@@ -15,5 +15,14 @@ test('IPv4 and IPv6 addresses round-trip through a sockaddr', () => {
   ] as const) {
     assert.equal(writeAddress(memory, { host, port: 54_321 }), length)
     assert.deepEqual(readAddress(memory), { host, port: 54_321 })
+  }
+})
+
+test('keepalive probes outlast an outage that begins just before the first, within the limits of Linux', () => {
+  for (const seconds of [0.001, 1, 20, 300, 3600, 86_400, 40 * 86_400]) {
+    const { idleSeconds, intervalSeconds, count } = keepAliveFor(seconds * 1000)
+    assert.ok((count - 1) * intervalSeconds >= seconds, `${seconds} s`)
+    assert.ok((count - 2) * intervalSeconds < seconds, `${seconds} s`)
+    assert.ok(idleSeconds >= 1 && idleSeconds <= 15 && intervalSeconds <= 32_767 && count <= 127)
   }
 })
