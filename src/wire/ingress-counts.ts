@@ -3,7 +3,8 @@
 
 import * as z from 'zod'
 import { maxFigure } from '#model/stats/sum-counts.ts'
-import { latencyBuckets } from '#model/traffic/figures.ts'
+import { clientCells } from '#model/traffic/client-groups.ts'
+import { emptyVersionCount, latencyBuckets } from '#model/traffic/figures.ts'
 import {
   capacityBounds,
   dropReasons,
@@ -121,7 +122,18 @@ const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
 
 /** Validates a list of `VersionCount`. */
 export const versionCountsSchema = seriesList(
-  z.object({ id, requests: count, errors: count, latencies: counts(latencyBuckets) }),
+  z.object({
+    id,
+    requests: count,
+    errors: count,
+    latencies: counts(latencyBuckets),
+    // Version 0.6 sends none of these.
+    refused: count.default(0),
+    rejected: count.default(0),
+    noResponse: count.default(0),
+    late: count.default(0),
+    clients: counts(clientCells).default(emptyVersionCount('').clients),
+  }),
   maxSeries.versions,
 )
 

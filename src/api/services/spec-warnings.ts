@@ -7,6 +7,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { findPushedImage, pushedImageNotice } from '#model/images/image.ts'
 import { trafficWarnings } from '#model/traffic/conflicts.ts'
+import { coverageWarnings } from '#model/traffic/coverage.ts'
 import { isLabelDescriptor } from '#manager/scheduler/spread.ts'
 import { isZeroValue } from '../server/go-input.ts'
 
@@ -26,6 +27,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
     ...taskWarnings(service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
+    ...coverageWarnings(catalog, service, serviceById(catalog, service.id)),
     ...listenWarnings(service, serviceById(catalog, service.id)),
     ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
   ]

@@ -5,6 +5,7 @@ import type { ApiCanary, ApiTraffic } from '#model/responses/traffic.ts'
 import type { ServiceView } from '#model/service.ts'
 import { canaryOnTrial, isAsleep, trafficStateOf, type CanaryState } from '#model/traffic/state.ts'
 import { describeCanary, stepOf } from '#model/traffic/canary.ts'
+import { describeCoverage } from '#model/traffic/coverage.ts'
 import { hasOwnCount } from './replicas.ts'
 
 /** Returns undefined for a service that has neither such a label nor a decision. */
@@ -19,7 +20,7 @@ export function renderTraffic(
     return undefined
   const canary = canaryOnTrial(state, service)
   return {
-    ...(canary && { Canary: renderCanary(canary, service) }),
+    ...(canary && { Canary: renderCanary(catalog, canary, service) }),
     ...(hasOwnCount(service) && mode.kind === 'replicated' && { SpecReplicas: mode.replicas }),
     ...(isAsleep(state, service) && { IsAsleep: true }),
     ...(Rebalance?.IsRequested && { IsRebalancing: true }),
@@ -27,8 +28,13 @@ export function renderTraffic(
   }
 }
 
-function renderCanary(canary: CanaryState, service: ServiceView): ApiCanary {
-  const { Version, Step, Percent, StartedAt } = canary
+function renderCanary(
+  catalog: CatalogReader,
+  canary: CanaryState,
+  service: ServiceView,
+): ApiCanary {
+  const { Version, Step, Percent, StartedAt, Hold } = canary
+  const Coverage = describeCoverage(catalog, service)
   const durationMs = stepOf(canary, service)?.durationMs
   return {
     Version,
@@ -36,7 +42,8 @@ function renderCanary(canary: CanaryState, service: ServiceView): ApiCanary {
     Steps: service.mesh.traffic.canary?.steps.length ?? 0,
     Percent,
     ...(StartedAt !== undefined && { StartedAt }),
-    ...(durationMs && { Seconds: durationMs / 1000 }),
+    ...(Hold === undefined ? durationMs && { Seconds: durationMs / 1000 } : { Hold }),
+    ...(Coverage !== null && { Coverage }),
     Message: describeCanary(canary, service),
   }
 }

@@ -66,9 +66,19 @@ export function versionMetrics(
   return [
     counter(
       'meshd_canary_requests_total',
-      'Requests and connections that one version of a service got during a canary.',
+      'Requests and connections with an outcome that one version of a service got during a canary.',
       ({ requests }) => requests,
     ),
     counter('meshd_canary_errors_total', 'Those of them that failed.', ({ errors }) => errors),
+    counter(
+      'meshd_canary_rejected_total',
+      'Those of them that got a response with 4xx.',
+      ({ rejected }) => rejected,
+    ),
+    counter(
+      'meshd_canary_no_response_total',
+      'Requests to one version that their client abandoned, or that had no response in time.',
+      ({ noResponse }) => noResponse,
+    ),
   ].filter(({ samples }) => samples.length > 0)
 }

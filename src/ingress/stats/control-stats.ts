@@ -1,37 +1,8 @@
 // The counters of the upstreams whose traffic the orchestrator acts on. Other upstreams have none.
-import {
-  latencyBucketOf,
-  latencyBuckets,
-  noLoad,
-  versionSeriesId,
-  type ServiceLoad,
-  type VersionCount,
-} from '#model/traffic/figures.ts'
+import { noLoad, type ServiceLoad } from '#model/traffic/figures.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type { UpstreamControl } from '#wire/tables/route-table.ts'
-
-/** The attempts that one version of a service got. See `VersionCount` for the fields. */
-class VersionStats {
-  #requests = 0
-  #errors = 0
-  readonly #latencies = new Float64Array(latencyBuckets)
-
-  /** @param latencyMs - Null for a connection. */
-  record(isError: boolean, latencyMs: number | null): void {
-    this.#requests += 1
-    if (isError) this.#errors += 1
-    if (isError || latencyMs === null) return
-    const bucket = latencyBucketOf(latencyMs)
-    this.#latencies[bucket] = (this.#latencies[bucket] ?? 0) + 1
-  }
-
-  snapshot(id: string): VersionCount {
-    return { id, requests: this.#requests, errors: this.#errors, latencies: [...this.#latencies] }
-  }
-}
-
-/** The counters of one canary. */
-export type SplitStats = Readonly<Record<'stable' | 'canary', VersionStats>>
+import { SplitStats } from './canary-attempt.ts'
 
 /** The load of one service. */
 export class ServiceLoadStats {
@@ -84,10 +55,7 @@ export class ControlStats {
   }
 
   counts(): Pick<IngressCounts, 'versions' | 'loads'> {
-    const versions = [...this.#splits].flatMap(([id, { stable, canary }]) => [
-      stable.snapshot(versionSeriesId(id, 'stable')),
-      canary.snapshot(versionSeriesId(id, 'canary')),
-    ])
+    const versions = [...this.#splits].flatMap(([id, stats]) => stats.counts(id))
     const loads = [...this.#loads.values()].map((load) => load.snapshot())
     return { ...(versions.length > 0 && { versions }), ...(loads.length > 0 && { loads }) }
   }
@@ -95,7 +63,4 @@ export class ControlStats {
 
 const createLoad = (id: string): ServiceLoadStats => new ServiceLoadStats(id)
 
-const createSplitStats = (): SplitStats => ({
-  stable: new VersionStats(),
-  canary: new VersionStats(),
-})
+const createSplitStats = (): SplitStats => new SplitStats()

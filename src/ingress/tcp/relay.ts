@@ -124,7 +124,7 @@ export class Relay
   }
 
   onConnected(upstream: ByteStream): void {
-    this.#connector.recordAttempt(false)
+    this.#connector.attempt?.finish('accepted')
     this.#copy = new BidirectionalCopy({ left: this.client.stream, right: upstream }, this)
     this.#copy.start()
   }

@@ -1,9 +1,12 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { sourceKeyOf } from '#mesh/base/ip-address.ts'
+import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
 import type { ClientStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
-import type { ServiceLoadStats, SplitStats } from '../stats/control-stats.ts'
+import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
+import type { ServiceLoadStats } from '../stats/control-stats.ts'
 import { previewBucket, type LoadBalancer } from './load-balancer.ts'
 import type { CancelDial, DialRequest, UpstreamTls } from './local-dialer.ts'
 import type { Route, RouteIndex, Upstream } from './route-index.ts'
@@ -34,9 +37,7 @@ export interface StreamDialHandler<Stream> {
 }
 
 /** The protocol-specific part of connecting. `Stream` is the protocol's type of upstream connection. */
-export interface ConnectorHandler<Stream> {
-  /** It connects one HTTP request, and not a TCP connection or a UDP flow. */
-  readonly isRequest?: boolean
+export interface ConnectorHandler<Stream> extends AttemptOwner {
   /**
    * Counts the client against a picked host. Returns a pooled connection, or null to dial.
    *
@@ -88,6 +89,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   bucket: number | null = null
   /** False for a request of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
   isTraffic = true
+  /** Takes the outcome of the attempt at `endpoint`. Null unless that is evidence about a canary. */
+  attempt: CanaryAttempt | null = null
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -95,6 +98,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   #balancer: LoadBalancer | null = null
   /** Null unless the attempts are evidence for or against a canary. */
   #splitStats: SplitStats | null = null
+  #clientRow = 0
   /** Set while the client counts as load of its service, and while it is held for a wake. */
   #load: ServiceLoadStats | null = null
   #heldIn: ServiceLoadStats | null = null
@@ -144,16 +148,6 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#tryNextHost()
   }
 
-  /**
-   * Counts the outcome of the attempt against the version of its host. A failed dial counts by itself.
-   *
-   * @param latencyMs - Only for a response.
-   */
-  recordAttempt(isError: boolean, latencyMs: number | null = null): void {
-    if (this.#splitStats === null || this.endpoint === null) return
-    this.#splitStats[this.endpoint.isCanary ? 'canary' : 'stable'].record(isError, latencyMs)
-  }
-
   /** Replaces a connection that was lost. The exclusions and limits of `connect` continue to apply. */
   reconnect(allowsSameHost: boolean): void {
     if (this.endpoint !== null && !allowsSameHost) this.#exclude(this.endpoint.task, false)
@@ -173,6 +167,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#cancelDial?.()
     this.#cancelDial = null
     this.#stopConnecting()
+    this.attempt?.abandon()
     this.#releaseHost()
     this.#endLoad()
   }
@@ -186,7 +181,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   onFailed(failure: DialFailure): void {
     this.#cancelDial = null
     if (this.endpoint === null) return
-    if (failure.kind === 'failed') this.recordAttempt(true)
+    if (failure.kind === 'failed') this.attempt?.fail()
     // A task that timed out has used up the client's time, so it is not dialled again.
     const hasTimedOut = failure.kind === 'failed' && failure.cause === 'timed-out'
     this.#exclude(this.endpoint.task, !hasTimedOut)
@@ -207,6 +202,9 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
       this.#beganAtMs = clock.monotonicMs()
     }
     if (control.split === undefined) return
+    const isPinned =
+      (this.bucket ?? this.stickyTask) !== null || route.options.balance === 'source-hash'
+    this.#clientRow = clientRowOf(clientGroupOf(sourceKeyOf(this.#source)), isPinned)
     this.bucket ??= balancer.pickBucket(route, this.#source)
     if (route.upstream.protocol === 'tcp' && this.bucket !== previewBucket)
       this.#splitStats = routes.controlStats.ofSplit(control.split.id)
@@ -235,11 +233,17 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     )
     if (endpoint === null) return this.#waitForHost()
     this.endpoint = endpoint
+    if (this.#splitStats !== null) this.#beginAttempt(this.#splitStats, endpoint)
     const pooled = this.#handler.acquireHost(endpoint, showsClient(upstream, endpoint))
     if (pooled !== null) return this.onOpen(pooled)
     const cancel = this.#handler.dial(endpoint, this.#buildDialRequest(endpoint, upstream), this)
     // The dial may already have a result, and then there is nothing to cancel.
     if (this.isConnecting && this.endpoint === endpoint) this.#cancelDial ??= cancel
+  }
+
+  #beginAttempt(stats: SplitStats, { isCanary }: Endpoint): void {
+    const client = { row: this.#clientRow, owner: this.#handler }
+    this.attempt = new CanaryAttempt(stats, isCanary === true, client, this.#deps.clock)
   }
 
   #buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
@@ -353,6 +357,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   }
 
   #releaseHost(): void {
+    this.attempt?.discard()
+    this.attempt = null
     if (this.endpoint !== null) this.#handler.releaseHost(this.endpoint)
     this.endpoint = null
   }

@@ -20,6 +20,7 @@ import {
   tasksOfService,
   type TaskView,
 } from '#model/task.ts'
+import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { decideRestart, minStableRunMs } from '../orchestrator/restart.ts'
 import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
@@ -81,6 +82,7 @@ export function* serviceConditions(facts: ServiceFacts): Generator<AlertConditio
     yield problems === null
       ? [
           ...failedUpdate(service),
+          ...heldCanary(view, service),
           ...failing(context, service, tasks),
           ...unplaced(context, service, tasks),
         ]
@@ -134,6 +136,24 @@ function failedUpdate(service: ServiceView): AlertCondition[] {
     Detail: `${subject} ${isPaused ? 'paused' : 'rolled back'} ${reason}`,
     Remedy: `see ${listTasks(service)} and \`meshctl service logs ${name}\`, then deploy a correction`,
     Occurrence: updateStatus?.StartedAt ?? '',
+    holdMs: 0,
+  })
+  return [condition]
+}
+
+/** It is over when the step ends, or the canary. */
+function heldCanary({ catalog }: ClusterView, service: ServiceView): AlertCondition[] {
+  const { id, name } = service
+  const canary = canaryOnTrial(trafficStateOf(catalog, id), service)
+  if (canary?.Hold === undefined) return []
+  const condition = present(id, {
+    Kind: 'canary-held',
+    Subject: name,
+    Severity: 'warning',
+    Title: `The canary of service ${name} waits for an operator`,
+    Detail: `step ${canary.Step + 1} stays at ${canary.Percent}% of the traffic, because ${canary.Hold}`,
+    Remedy: `read \`meshctl service logs ${name}\`, then run \`meshctl service rollback ${name}\` or \`meshctl service promote ${name}\``,
+    Occurrence: `${canary.Version}/${canary.Step}`,
     holdMs: 0,
   })
   return [condition]

@@ -1,13 +1,19 @@
 // Decides whether a canary has failed, and when its step is over.
 import type { CanaryStep } from '#model/labels/traffic-labels.ts'
-import { addVersionCounts, emptyVersionCount } from '#model/traffic/figures.ts'
+import { findDoubt, type CanaryDoubt } from './canary-doubt.ts'
 import {
   addPairs,
-  CanaryTest,
   describePair,
+  listSingleClients,
+  noCounts,
   sumPairs,
+  type ClientRows,
+} from './canary-outcomes.ts'
+import {
+  CanaryTest,
   type CanaryConditions,
   type CanaryFigures,
+  type CanaryFinding,
 } from './canary-test.ts'
 
 /** One round of figures about a canary. */
@@ -16,17 +22,24 @@ export interface CanaryRound extends CanaryConditions {
   readonly nodes: readonly (CanaryFigures & { readonly id: string; readonly name: string })[]
   /** Every node has reported. */
   readonly isComplete: boolean
+  /** The step already waits for an operator. */
+  readonly isHeld: boolean
   /** Null while the tasks of the step start. `ageMs` is by the wall clock. */
   readonly step: (CanaryStep & { readonly index: number; readonly ageMs: number }) | null
 }
 
-/** What to do with a canary. `reason` has the figures. */
-export type CanaryResult = { readonly kind: 'fail' | 'end-step'; readonly reason: string } | null
+/** What to do with a canary. With `hold`, its step waits for an operator. `reason` has the figures. */
+export type CanaryResult = {
+  readonly kind: 'fail' | 'hold' | 'end-step'
+  readonly reason: string
+} | null
 
 /** A new leader watches a step for this long, even if its time is over. */
 const minWatchMs = 30_000
+/** A doubt that has lasted this long is reported without waiting for the end of the step. */
+const maxDoubtMs = 30_000
 
-const noFigures: CanaryFigures = { counts: sumPairs([]), baseline: emptyVersionCount('') }
+const noFigures: CanaryFigures = { counts: noCounts, totals: noCounts }
 
 /**
  * Judges one canary. It must pass with the figures of the cluster, with those of each node, and with
@@ -37,59 +50,79 @@ export class CanaryJudge {
   readonly #ofCluster = new CanaryTest('cluster')
   /** By node id. */
   readonly #ofNodes = new Map<string, Readonly<Record<'alone' | 'without', CanaryTest>>>()
-  #step = { index: -1, counts: noFigures.counts, watchedMs: 0 }
+  #step = { index: -1, counts: noCounts, watchedMs: 0 }
+  #doubtMs = 0
   #failure: string | null = null
 
-  /** Takes the next round. A failure is final. */
+  /** Takes the next round. A failure is final, and is also found while the step is held. */
   judge(round: CanaryRound): CanaryResult {
-    if (round.checks !== 'none' && round.percent > 0) this.#failure ??= this.#test(round)
-    if (this.#failure !== null) return { kind: 'fail', reason: this.#failure }
-    return this.#followStep(round)
-  }
-
-  #test(round: CanaryRound): string | null {
-    const { nodes } = round
     // A subtraction from the total would lose the others' counts beside a very large one.
     const sumsFromEnd = [noFigures]
-    for (const node of nodes.toReversed())
+    for (const node of round.nodes.toReversed())
       sumsFromEnd.push(addFigures(sumsFromEnd.at(-1) ?? noFigures, node))
-    const failure = this.#ofCluster.test({ ...round, ...(sumsFromEnd.pop() ?? noFigures) })
-    if (failure !== null) return failure
+    const singleClients = listSingleClients(sumsFromEnd.at(-1)?.totals ?? noCounts)
+    const findings = round.percent > 0 ? this.#test({ ...round, singleClients }, sumsFromEnd) : []
+    this.#failure ??= findings.find(({ kind }) => kind === 'fail')?.reason ?? null
+    if (this.#failure !== null) return { kind: 'fail', reason: this.#failure }
+    if (round.isHeld) return null
+    const isOver = this.#followStep(round)
+    const { counts } = this.#step
+    // The good responses of an earlier step must not hide what has happened in this one.
+    const ofStep = findDoubt(counts, { ...round, singleClients, isPart: false })
+    const doubts: CanaryDoubt[] = findings.filter((finding) => finding.kind === 'doubt')
+    if (ofStep !== null) doubts.push(ofStep)
+    const lasting = doubts.find(({ isLasting }) => isLasting)
+    this.#doubtMs = lasting === undefined ? 0 : this.#doubtMs + round.elapsedMs
+    const isDue = isOver || (round.step !== null && this.#doubtMs >= maxDoubtMs)
+    const doubt = lasting ?? doubts[0]
+    if (isDue && doubt !== undefined) return { kind: 'hold', reason: doubt.reason }
+    return isOver ? { kind: 'end-step', reason: describePair(counts) } : null
+  }
+
+  /** @param sumsFromEnd - The figures of no node, of the last one, of the last two, and so on. */
+  #test(
+    round: CanaryRound & { readonly singleClients: readonly ClientRows[] },
+    sumsFromEnd: CanaryFigures[],
+  ): CanaryFinding[] {
+    const findings: CanaryFinding[] = []
+    const run = (test: CanaryTest, figures: CanaryFigures, place: string): void => {
+      const finding = test.test({ ...round, ...figures })
+      if (finding !== null) findings.push({ ...finding, reason: `${place}${finding.reason}` })
+    }
+    run(this.#ofCluster, sumsFromEnd.pop() ?? noFigures, '')
     let earlier = noFigures
-    for (const node of nodes) {
+    for (const node of round.nodes) {
       const { alone, without } = this.#ofNodes.getOrInsertComputed(node.id, () => ({
         alone: new CanaryTest('part'),
         without: new CanaryTest('part'),
       }))
-      const onNode = alone.test({ ...round, ...node })
-      if (onNode !== null) return `on ${node.name}, ${onNode}`
+      run(alone, node, `on ${node.name}, `)
       const others = addFigures(earlier, sumsFromEnd.pop() ?? noFigures)
-      const onOthers = without.test({ ...round, ...others })
-      if (onOthers !== null) return `on the nodes other than ${node.name}, ${onOthers}`
+      run(without, others, `on the nodes other than ${node.name}, `)
       earlier = addFigures(earlier, node)
     }
-    return null
+    return findings
   }
 
-  #followStep({ step, nodes, elapsedMs, isComplete, checks, tasks }: CanaryRound): CanaryResult {
-    if (step === null) return null
+  /** Adds the round to its step, and returns whether the time of that is over. */
+  #followStep({ step, nodes, elapsedMs, isComplete, checks, tasks }: CanaryRound): boolean {
+    if (step === null) return false
     const { index, durationMs, ageMs } = step
     // The time before the first round of a step is not known to belong to it.
     if (this.#step.index !== index) {
-      this.#step = { index, counts: noFigures.counts, watchedMs: 0 }
-      return null
+      this.#step = { index, counts: noCounts, watchedMs: 0 }
+      return false
     }
     const isWatched = (isComplete || checks === 'none') && tasks.length > 0
     const watchedMs = this.#step.watchedMs + (isWatched ? elapsedMs : 0)
     const counts = sumPairs([this.#step, ...nodes].map((each) => each.counts))
     this.#step = { index, counts, watchedMs }
-    if (durationMs === null || !isWatched) return null
-    const isOver = watchedMs >= durationMs || (ageMs >= durationMs && watchedMs >= minWatchMs)
-    return isOver ? { kind: 'end-step', reason: describePair(this.#step.counts) } : null
+    if (durationMs === null || !isWatched) return false
+    return watchedMs >= durationMs || (ageMs >= durationMs && watchedMs >= minWatchMs)
   }
 }
 
 const addFigures = (left: CanaryFigures, right: CanaryFigures): CanaryFigures => ({
   counts: addPairs(left.counts, right.counts),
-  baseline: addVersionCounts(left.baseline, right.baseline),
+  totals: addPairs(left.totals, right.totals),
 })

@@ -1,25 +1,28 @@
 // Decides from one stream of figures whether a canary is worse than the stable version.
 import type { CanarySettings } from '#model/labels/traffic-labels.ts'
+import { alignLatencyBucket } from '#model/traffic/client-groups.ts'
+import { latencyBucketOf, latencyBuckets, latencyQuantileMs } from '#model/traffic/figures.ts'
+import { findDoubt, mayIgnoreClient, type CanaryDoubt } from './canary-doubt.ts'
 import {
-  addVersionCounts,
-  compareFigures,
-  countResponses,
-  emptyVersionCount,
-  latencyBucketOf,
-  latencyQuantileMs,
-  toVersionFigures,
-  type VersionCount,
-} from '#model/traffic/figures.ts'
-
-/** The counts of both versions for one period. */
-export type VersionPair = Readonly<Record<'stable' | 'canary', VersionCount>>
+  addPairs,
+  countMissing,
+  countSent,
+  describePair,
+  minRequests,
+  noCounts,
+  outcomesOfPair,
+  type ClientRows,
+  type OutcomeCounts,
+  type OutcomePair,
+  type VersionPair,
+} from './canary-outcomes.ts'
 
 /** What one node, or several together, have counted. */
 export interface CanaryFigures {
   /** Since the last round. */
   readonly counts: VersionPair
-  /** The totals of the stable version since the canary began. */
-  readonly baseline: VersionCount
+  /** Since the canary began, also under an earlier leader. */
+  readonly totals: VersionPair
 }
 
 /** The state of a canary in one round. */
@@ -33,24 +36,30 @@ export interface CanaryConditions {
   readonly tasks: readonly string[]
 }
 
-type TestRound = CanaryConditions & CanaryFigures
+/** What a test has found. `reason` has the figures. */
+export type CanaryFinding =
+  | { readonly kind: 'fail'; readonly reason: string }
+  | ({ readonly kind: 'doubt' } & CanaryDoubt)
+
+type TestRound = CanaryConditions &
+  CanaryFigures & { readonly singleClients: readonly ClientRows[] }
 
 const windowMs = 5000
 /** One window adds at most `maxStep`, so it takes five bad ones, and no single burst decides. */
 const maxStep = 2
 const rollbackScore = 9
+/** The part of a score that one group of clients may account for. */
+const maxScoreOfClient = 6
 /** A canary may be this much worse, as a share of its requests, however good the stable version is. */
 const tolerances = { errors: 0.002, latency: 0.03 }
 /** A slow response takes twice the stable version's p90, and at least this much longer. */
 const minSlowdownMs = 50
 /** The latency of a new task counts only after this time and this many requests. */
 const warmUp = { durationMs: 60_000, requests: 30 }
-/** A canary that fails nearly everything is not given five windows. */
-const outright = { afterMs: 10_000, minErrors: 10, minCanaryRate: 0.8, maxStableRate: 0.1 }
+/** A canary that fails nearly everything is not given five windows. Its first responses may take long. */
+const outright = { afterMs: 10_000, silentAfterMs: 20_000, minCanaryRate: 0.8, maxStableRate: 0.1 }
 /** The bad requests in each window that the test of a part of the cluster ascribes to a single client. */
 const forgivenPerWindow = 2
-
-const noCounts: VersionPair = { stable: emptyVersionCount(''), canary: emptyVersionCount('') }
 
 /** The requests of one version in a window, and the bad ones among them. */
 interface Outcomes {
@@ -58,10 +67,43 @@ interface Outcomes {
   readonly bad: number
 }
 
+/** One way in which a canary may be worse. */
+interface Comparison {
+  readonly text: string
+  readonly outcomesOf: (counts: OutcomeCounts, isCanary: boolean) => Outcomes
+}
+
+const comparisons = {
+  errors: {
+    text: 'the canary had more errors than the old version',
+    outcomesOf: ({ requests, errors }) => ({ all: requests, bad: errors }),
+  },
+  // A late response makes up for a missing one, because a slow start is no failure. The stable version
+  // gets no such credit: its long polls end as fast as they begin, while those of a new task only begin.
+  noResponse: {
+    text: 'the canary left more requests without a response than the old version',
+    outcomesOf: (counts, isCanary) => {
+      const bad = isCanary ? countMissing(counts) : counts.noResponse
+      return { all: Math.max(bad, countSent(counts)), bad }
+    },
+  },
+  latency: {
+    text: 'the canary was slower than the old version',
+    outcomesOf: ({ responses, slow }) => ({ all: responses, bad: slow }),
+  },
+} satisfies Record<string, Comparison>
+
+/** A test that the figures of all clients have failed. */
+interface Failure {
+  readonly text: string
+  /** The clients without which the canary would pass. */
+  readonly suspects: readonly ClientRows[]
+}
+
 /**
- * A CUSUM test (Page 1954) for errors and one for slow responses. A z-test at each look would roll
- * back half of all good releases, and a fixed limit all those that share an outage with the stable
- * version.
+ * A CUSUM test (Page 1954) for each of errors, missing responses and slow responses. A z-test at each
+ * look would roll back half of all good releases, and a fixed limit all those that share an outage with
+ * the stable version. Each test also runs without each group of clients, so no single one decides.
  */
 export class CanaryTest {
   readonly #isPart: boolean
@@ -70,25 +112,48 @@ export class CanaryTest {
   #exposure = { counts: noCounts, durationMs: 0 }
   /** The requests that the canary should have had in that time, by those of the stable version. */
   #expectedRequests = 0
-  readonly #scores = { errors: 0, latency: 0 }
+  /** The score of all clients, and then that without each of `singleClients`. */
+  readonly #scores = new Map<Comparison, number[]>()
   #tasks: ReadonlySet<string> = new Set()
   #cold = { durationMs: 0, requests: 0 }
 
   /**
    * @param scope - The test of a `part` of the cluster needs more evidence. There are many of them, and
-   *   one client may be most of the traffic of a node.
+   *   a few clients may be most of the traffic of a node.
    */
   constructor(scope: 'cluster' | 'part') {
     this.#isPart = scope === 'part'
   }
 
-  /** Takes the next round. Returns why the canary has failed, with the figures, or null. */
-  test(round: TestRound): string | null {
-    const { counts, elapsedMs, percent } = round
+  /** Takes the next round. */
+  test(round: TestRound): CanaryFinding | null {
+    const scope = { ...round, isPart: this.#isPart }
+    const failures = round.checks === 'none' ? [] : this.#compare(round)
+    const figures = (): string => `(${describePair(this.#exposure.counts)})`
+    const proven = failures.find(({ suspects }) => suspects.length === 0)
+    if (proven !== undefined) return { kind: 'fail', reason: `${proven.text} ${figures()}` }
+    const open = failures.find(({ suspects }) =>
+      suspects.every((rows) => !mayIgnoreClient(round.totals, rows, scope)),
+    )
+    if (open !== undefined) {
+      const reason = `${open.text}, but mostly for one client address ${figures()}`
+      // Unless that address is much of the traffic, other clients may still come.
+      const isLasting = open.suspects.every(
+        (rows) => !mayIgnoreClient(round.totals, rows, { isPart: true }),
+      )
+      return { kind: 'doubt', reason, isLasting }
+    }
+    const doubt = findDoubt(round.totals, scope)
+    return doubt && { kind: 'doubt', ...doubt }
+  }
+
+  #compare(round: TestRound): Failure[] {
+    const { counts, totals, elapsedMs, percent, singleClients } = round
+    const sent = counts.canary.requests + counts.canary.noResponse
     // At 100 % the stable version is idle. A round then counts once, so that no burst decides.
     this.#expectedRequests +=
       percent === 100
-        ? Math.min(1, counts.canary.requests, round.baseline.requests)
+        ? Math.min(1, sent, totals.stable.requests)
         : (counts.stable.requests * percent) / (100 - percent)
     const extend = (period: { counts: VersionPair; durationMs: number }) => ({
       counts: addPairs(period.counts, counts),
@@ -97,22 +162,15 @@ export class CanaryTest {
     this.#exposure = extend(this.#exposure)
     this.#window = extend(this.#window)
     const isWarm = this.#warmUp(round)
-    const figures = (): string => `(${describePair(this.#exposure.counts)})`
-    if (this.#failsOutright(round)) return `nearly all requests to the canary failed ${figures()}`
-    if (this.#window.durationMs < windowMs) return null
-    const window = this.#window.counts
-    this.#window = { counts: noCounts, durationMs: 0 }
-    if (this.#score('errors', round, window, errorsOf))
-      return `the canary had more errors than the old version ${figures()}`
-    const p90Ms = latencyQuantileMs(round.baseline, 0.9)
-    if (round.checks === 'errors' || !isWarm || p90Ms === null) return null
-    const firstSlow = latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
-    const slowOf = (count: VersionCount) => ({
-      all: countResponses(count),
-      bad: countResponses(count, firstSlow),
-    })
-    if (!this.#score('latency', round, window, slowOf)) return null
-    return `the canary was slower than the old version ${figures()}`
+    if (this.#window.durationMs >= windowMs) this.#scoreWindow(round, isWarm)
+    const failures = this.#failOutright(round)
+    for (const [{ text }, [score = 0, ...others]] of this.#scores) {
+      if (score < rollbackScore) continue
+      // The others confirm it. The longer a client goes on failing, the more they need, up to the limit.
+      const limit = Math.min(rollbackScore, score - maxScoreOfClient)
+      failures.push({ text, suspects: singleClients.filter((_, at) => (others[at] ?? 0) < limit) })
+    }
+    return failures
   }
 
   /** Returns whether all tasks were warm during the current window. */
@@ -131,43 +189,92 @@ export class CanaryTest {
     return false
   }
 
-  #failsOutright({ percent, baseline }: TestRound): boolean {
+  #failOutright(round: TestRound): Failure[] {
     const { counts, durationMs } = this.#exposure
-    const { canary } = counts
-    const stable = percent === 100 ? baseline : counts.stable
+    if (durationMs < outright.afterMs) return []
+    const pair = withBaseline(counts, round)
+    const all = outcomesOfPair(pair)
+    const { canary } = all
     // The errors of one client add to a node's requests. A broken canary also lacks the successes.
     const expected = this.#expectedRequests
     const lacksSuccesses =
-      expected >= outright.minErrors &&
-      (percent === 100 || canary.requests - canary.errors < (1 - outright.minCanaryRate) * expected)
-    return (
-      (lacksSuccesses || !this.#isPart) &&
-      durationMs >= outright.afterMs &&
-      canary.errors >= outright.minErrors &&
-      canary.errors > outright.minCanaryRate * canary.requests &&
-      stable.errors <= outright.maxStableRate * stable.requests
-    )
+      expected >= minRequests &&
+      (round.percent === 100 ||
+        canary.requests - canary.errors < (1 - outright.minCanaryRate) * expected)
+    if (this.#isPart && !lacksSuccesses) return []
+    const rules = [{ text: 'nearly all requests to the canary failed', badOf: errorsOf }]
+    // Without a response of the stable version, it is not known how long one should take.
+    if (durationMs >= outright.silentAfterMs && all.stable.responses > 0)
+      rules.push({ text: 'nearly all requests to the canary got no response', badOf: failuresOf })
+    return rules.flatMap(({ text, badOf }) => {
+      if (!failsNearlyAll(all, badOf, minRequests)) return []
+      const suspects = round.singleClients.filter(
+        (rows) => !failsNearlyAll(outcomesOfPair(pair, rows), badOf, minRequests / 2),
+      )
+      return { text, suspects }
+    })
   }
 
-  /** Adds a window to a score, and returns whether that has reached the limit. */
-  #score(
-    check: keyof typeof tolerances,
-    { percent, baseline }: TestRound,
-    window: VersionPair,
-    outcomesOf: (count: VersionCount) => Outcomes,
-  ): boolean {
-    const canary = outcomesOf(window.canary)
-    // At 100 % the stable version is idle, so its past stands in for it.
-    const stable =
-      percent === 100 ? scaled(outcomesOf(baseline), canary.all) : outcomesOf(window.stable)
-    if (canary.all === 0 || stable.all === 0) return false
+  #scoreWindow(round: TestRound, isWarm: boolean): void {
+    const pair = withBaseline(this.#window.counts, round)
+    this.#window = { counts: noCounts, durationMs: 0 }
+    const p90Ms = latencyQuantileMs(round.totals.stable, 0.9)
+    const firstSlow =
+      p90Ms === null
+        ? latencyBuckets
+        : latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
+    const windows = [
+      outcomesOfPair(pair, [], firstSlow),
+      ...round.singleClients.map((rows) =>
+        outcomesOfPair(pair, rows, alignLatencyBucket(firstSlow)),
+      ),
+    ]
+    const score = (comparison: Comparison, tolerance: number): void => {
+      const before = this.#scores.get(comparison)
+      const after = windows.map((window, at) =>
+        Math.max(0, (before?.[at] ?? 0) + this.#stepOf(comparison, window, round, tolerance)),
+      )
+      this.#scores.set(comparison, after)
+    }
+    score(comparisons.errors, tolerances.errors)
+    // More clients give up on a task that is still slow.
+    score(comparisons.noResponse, isWarm ? tolerances.errors : tolerances.latency)
+    if (round.checks !== 'errors' && isWarm && p90Ms !== null)
+      score(comparisons.latency, tolerances.latency)
+  }
+
+  /** Returns what a window adds to a score. */
+  #stepOf(
+    { outcomesOf }: Comparison,
+    window: OutcomePair,
+    { percent }: TestRound,
+    tolerance: number,
+  ): number {
+    const canary = outcomesOf(window.canary, true)
+    const measured = outcomesOf(window.stable, false)
+    const stable = percent === 100 ? scaled(measured, canary.all) : measured
+    if (canary.all === 0 || stable.all === 0) return 0
     const bad = canary.bad - (this.#isPart ? forgivenPerWindow : 0)
-    const step = logLikelihoodRatio(stable, { ...canary, bad }, tolerances[check])
-    const bounded = Math.min(maxStep, Math.max(-maxStep, step))
-    this.#scores[check] = Math.max(0, this.#scores[check] + bounded)
-    return this.#scores[check] >= rollbackScore
+    const step = logLikelihoodRatio(stable, { ...canary, bad }, tolerance)
+    return Math.min(maxStep, Math.max(-maxStep, step))
   }
 }
+
+/** At 100 % the stable version is idle, so its past stands in for it. */
+const withBaseline = (counts: VersionPair, { percent, totals }: TestRound): VersionPair =>
+  percent === 100 ? { ...counts, stable: totals.stable } : counts
+
+const errorsOf = ({ errors }: OutcomeCounts): number => errors
+const failuresOf = (outcomes: OutcomeCounts): number => outcomes.errors + countMissing(outcomes)
+
+const failsNearlyAll = (
+  { stable, canary }: OutcomePair,
+  badOf: (outcomes: OutcomeCounts) => number,
+  minBad: number,
+): boolean =>
+  badOf(canary) >= minBad &&
+  badOf(canary) > outright.minCanaryRate * countSent(canary) &&
+  badOf(stable) <= outright.maxStableRate * countSent(stable)
 
 /** Weighs "6 times as bad as the stable version" against "1.5 times as bad". */
 function logLikelihoodRatio(stable: Outcomes, canary: Outcomes, tolerance: number): number {
@@ -176,21 +283,5 @@ function logLikelihoodRatio(stable: Outcomes, canary: Outcomes, tolerance: numbe
   return canary.bad * Math.log(4) - bad * Math.log(ratio)
 }
 
-const errorsOf = ({ requests, errors }: VersionCount): Outcomes => ({ all: requests, bad: errors })
-
 const scaled = ({ all, bad }: Outcomes, to: number): Outcomes =>
   all === 0 ? { all, bad } : { all: to, bad: (bad * to) / all }
-
-/** Adds the counts of two nodes or periods. */
-export const addPairs = (left: VersionPair, right: VersionPair): VersionPair => ({
-  stable: addVersionCounts(left.stable, right.stable),
-  canary: addVersionCounts(left.canary, right.canary),
-})
-
-/** Adds the counts of several nodes or periods. */
-export const sumPairs = (pairs: readonly VersionPair[]): VersionPair =>
-  pairs.reduce(addPairs, noCounts)
-
-/** Formats the figures of both versions. */
-export const describePair = ({ stable, canary }: VersionPair): string =>
-  compareFigures(toVersionFigures(canary), toVersionFigures(stable))

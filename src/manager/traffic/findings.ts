@@ -73,6 +73,10 @@ function stalledCanary(state: TrafficState, service: ServiceView, nowMs: number)
   const { name } = service
   const subject = `step ${canary.Step + 1} of the canary of ${name}`
   const commands = `\`meshctl service promote ${name}\` or \`meshctl service rollback ${name}\``
+  if (canary.Hold !== undefined) {
+    const Problem = `${subject} waits for an operator, because ${canary.Hold}`
+    return { Problem, Remedy: `read \`meshctl service logs ${name}\`, then run ${commands}` }
+  }
   if (step.durationMs === null) {
     if (ageMs < hourMs) return null
     const Problem = `${subject} has waited for an operator for ${formatGoDuration(ageMs)}`

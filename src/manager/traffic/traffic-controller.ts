@@ -6,7 +6,7 @@ import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
-import { endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
+import { endStep, failCanary, holdCanary, stepOf } from '#model/traffic/canary.ts'
 import {
   canaryIdOf,
   emptyVersionCount,
@@ -30,7 +30,7 @@ import {
 import { isUpdating } from '../orchestrator/update-progress.ts'
 import { Autoscaler } from './autoscaler.ts'
 import { CanaryJudge } from './canary-judge.ts'
-import { sumPairs, type VersionPair } from './canary-test.ts'
+import { sumPairs, type VersionPair } from './canary-outcomes.ts'
 import { ClusterFigures, type ControlRound, type FigureRound } from './cluster-figures.ts'
 import { Rebalancer } from './rebalancer.ts'
 import { isPausedWithOldTasks, Sleeper } from './sleeper.ts'
@@ -142,9 +142,10 @@ export class TrafficController {
         id,
         name,
         counts: pairOf(versions, service, canary),
-        baseline: pairOf(versionTotals, service, canary).stable,
+        totals: pairOf(versionTotals, service, canary),
       })),
       isComplete: figures.isComplete,
+      isHeld: canary.Hold !== undefined,
       checks: settings.checks,
       percent: canary.Percent,
       step:
@@ -154,6 +155,7 @@ export class TrafficController {
       ),
     })
     if (result === null) return state
+    if (result.kind === 'hold') return holdCanary(state, canary, result.reason, nowMs)
     return result.kind === 'fail'
       ? failCanary(state, canary, result.reason, nowMs)
       : endStep(state, canary, service, { reason: result.reason, nowMs })

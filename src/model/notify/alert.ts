@@ -9,6 +9,7 @@ export type AlertKind =
   | 'no-quorum'
   | 'controller'
   | 'update-failed'
+  | 'canary-held'
   | 'service-failing'
   | 'service-unplaced'
   | 'job-failed'

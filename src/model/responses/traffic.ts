@@ -28,6 +28,10 @@ export interface ApiCanary {
   readonly StartedAt?: string
   /** Absent if the step waits for `POST /services/{id}/promote`. */
   readonly Seconds?: number
+  /** Why a step waits for that request although it has a time. */
+  readonly Hold?: string
+  /** What is and is not judged. Absent if all traffic is judged by its responses. */
+  readonly Coverage?: string
   /** The same as `UpdateStatus.Message`. */
   readonly Message: string
 }

@@ -31,7 +31,7 @@ export function endStep(
   service: ServiceView,
   { reason, nowMs, isFull = false }: CanaryAdvance,
 ): TrafficState {
-  const { StartedAt: _ended, ...rest } = canary
+  const { StartedAt: _ended, Hold: _lifted, ...rest } = canary
   const next = { ...rest, Step: canary.Step + 1 }
   if (!isFull && stepOf(next, service) !== undefined) {
     const text = `canary step ${canary.Step + 1} ended: ${reason}`
@@ -39,6 +39,17 @@ export function endStep(
   }
   const promoted = { ...state, Canary: { ...rest, IsPromoted: true } as const }
   return withDecision(promoted, 'canary-promoted', `canary promoted: ${reason}`, nowMs)
+}
+
+/** Makes the current step wait for `service promote`. The canary keeps its share, and may still fail. */
+export function holdCanary(
+  state: TrafficState,
+  canary: CanaryState,
+  Hold: string,
+  nowMs: number,
+): TrafficState {
+  const text = `canary step ${canary.Step + 1} waits for an operator, because ${Hold}`
+  return withDecision({ ...state, Canary: { ...canary, Hold } }, 'canary-held', text, nowMs)
 }
 
 /** Takes all traffic from a canary. The orchestrator then rolls the service back. */
@@ -60,8 +71,9 @@ export function describeCanary(canary: CanaryState, service: ServiceView): strin
   const position = `canary step ${canary.Step + 1} of ${service.mesh.traffic.canary?.steps.length}`
   if (canary.StartedAt === undefined) return `${position}: starting tasks for ${step.percent}%`
   const end =
-    step.durationMs === null
+    step.durationMs === null || canary.Hold !== undefined
       ? `until \`meshctl service promote ${service.name}\``
       : `for ${formatGoDuration(step.durationMs)}`
-  return `${position}: ${canary.Percent}% of the traffic ${end}`
+  const reason = canary.Hold === undefined ? '' : `, because ${canary.Hold}`
+  return `${position}: ${canary.Percent}% of the traffic ${end}${reason}`
 }

@@ -1,15 +1,28 @@
 // The figures from which the leader decides. All field names are wire names.
+import { clientCells } from './client-groups.ts'
 
-/** The requests and connections that one version of a service got during a canary. */
+/**
+ * The requests and TCP connections that one version of a service got during a canary. They are
+ * attempts: a request that is retried counts against each version that it was sent to. Version 0.6
+ * reports only `requests`, `errors` and `latencies`, and the others are then 0.
+ */
 export interface VersionCount {
   /** See `versionSeriesId`. */
   readonly id: string
-  /** Attempts: a request that is retried counts against each version that it was sent to. */
+  /** The attempts that have an `AttemptOutcome`. */
   readonly requests: number
-  /** Responses with 5xx, and failures that the client did not cause. */
+  /** Those with the outcome `error` or `refused`. */
   readonly errors: number
-  /** The other responses, by the `latencyBucketOf` of the time to their headers. */
+  readonly refused: number
+  /** Those with the outcome `ok` or `rejected`, by the `latencyBucketOf` of the time to their headers. */
   readonly latencies: readonly number[]
+  readonly rejected: number
+  /** The requests whose client gave up waiting for the task, or that have waited for too long. */
+  readonly noResponse: number
+  /** Those of `noResponse` that got an outcome after all. */
+  readonly late: number
+  /** The same counts by client; see `client-groups.ts`. */
+  readonly clients: readonly number[]
 }
 
 /** The traffic that the ingress carries to a service with `mesh.sleep` or `mesh.scale`. */
@@ -88,28 +101,51 @@ export const latencyBuckets: number = 16 * bucketsPerDoubling + 1
 export const latencyBucketOf = (latencyMs: number): number =>
   Math.min(latencyBuckets - 1, Math.ceil(Math.log2(Math.max(1, latencyMs)) * bucketsPerDoubling))
 
+const noLatencies: readonly number[] = Array.from({ length: latencyBuckets }, () => 0)
+const noClients: readonly number[] = Array.from({ length: clientCells }, () => 0)
+
 /** Returns a count without any request. */
 export const emptyVersionCount = (id: string): VersionCount => ({
   id,
   requests: 0,
   errors: 0,
-  latencies: Array.from({ length: latencyBuckets }, () => 0),
+  refused: 0,
+  latencies: noLatencies,
+  rejected: 0,
+  noResponse: 0,
+  late: 0,
+  clients: noClients,
 })
 
 /** Adds two counts. The judge does so many times for each node, so one without requests costs nothing. */
 export function addVersionCounts(left: VersionCount, right: VersionCount): VersionCount {
-  if (left.requests === 0 || right.requests === 0) return left.requests === 0 ? right : left
+  if (left.requests + left.noResponse === 0) return right
+  if (right.requests + right.noResponse === 0) return left
   return {
     id: left.id,
     requests: left.requests + right.requests,
     errors: left.errors + right.errors,
-    latencies: left.latencies.map((count, bucket) => count + (right.latencies[bucket] ?? 0)),
+    refused: left.refused + right.refused,
+    latencies: addLists(left.latencies, right.latencies),
+    rejected: left.rejected + right.rejected,
+    noResponse: left.noResponse + right.noResponse,
+    late: left.late + right.late,
+    clients: addLists(left.clients, right.clients),
   }
 }
 
+function addLists(left: readonly number[], right: readonly number[]): number[] {
+  const sums = left.slice()
+  for (let at = 0; at < sums.length; at++) sums[at] = (sums[at] ?? 0) + (right[at] ?? 0)
+  return sums
+}
+
 /** Counts the responses from `bucket` on. */
-export const countResponses = ({ latencies }: VersionCount, bucket = 0): number =>
-  latencies.slice(bucket).reduce((sum, count) => sum + count, 0)
+export function countResponses({ latencies }: VersionCount, bucket = 0): number {
+  let sum = 0
+  for (let at = bucket; at < latencies.length; at++) sum += latencies[at] ?? 0
+  return sum
+}
 
 /** Returns the upper bound of a quantile, such as 0.9, of the latency. Null without responses. */
 export function latencyQuantileMs(count: VersionCount, quantile: number): number | null {
@@ -119,28 +155,72 @@ export function latencyQuantileMs(count: VersionCount, quantile: number): number
   return 2 ** (bucket / bucketsPerDoubling)
 }
 
-/** A `VersionCount` as the API shows it. */
+/** A `VersionCount` as the API shows it. A leader of version 0.6 sends only the first three fields. */
 export interface VersionFigures {
+  /** HTTP requests, and those of them that got 5xx, a broken response or a gRPC error. */
   readonly Requests: number
   readonly Errors: number
   /** Null without HTTP responses. */
   readonly P90Ms: number | null
+  /** The requests that were abandoned or still wait, and those that got 4xx. */
+  readonly NoResponse?: number
+  readonly Rejected?: number
+  /** TCP connections, and those of them that no task accepted. */
+  readonly Connections?: number
+  readonly Refused?: number
 }
+
+const whole = (figure: number): number => Math.max(0, Math.round(figure))
 
 /** Sums up a count for people. */
-export function toVersionFigures(count: VersionCount): VersionFigures {
+export function toVersionFigures(count: VersionCount): Required<VersionFigures> {
   const p90Ms = latencyQuantileMs(count, 0.9)
-  return { Requests: count.requests, Errors: count.errors, P90Ms: p90Ms && Math.round(p90Ms) }
+  const Errors = whole(count.errors - count.refused)
+  const NoResponse = whole(count.noResponse - count.late)
+  const concluded = whole(countResponses(count)) + Errors
+  const Connections = whole(count.requests - concluded)
+  return {
+    Requests: concluded + NoResponse,
+    Errors,
+    P90Ms: p90Ms && Math.round(p90Ms),
+    NoResponse,
+    Rejected: Math.min(whole(count.rejected), concluded),
+    Connections,
+    Refused: Math.min(count.refused, Connections),
+  }
 }
 
-/** Formats figures as in `1512 requests, 20.3% errors, p90 12 ms`. */
-export function describeFigures({ Requests, Errors, P90Ms }: VersionFigures): string {
-  if (Requests === 0) return 'no requests'
-  const errors = `${Number(((100 * Errors) / Requests).toFixed(1))}% errors`
-  const requests = `${Requests} request${Requests === 1 ? '' : 's'}`
-  return `${requests}, ${errors}${P90Ms === null ? '' : `, p90 ${P90Ms} ms`}`
+const amountOf = (count: number, noun: string): string =>
+  `${count} ${noun}${count === 1 ? '' : 's'}`
+
+function percentOf(part: number, all: number): string {
+  const percent = Number(((100 * part) / all).toFixed(1))
+  return percent === 0 && part > 0 ? '<0.1%' : `${percent}%`
 }
 
-/** Formats the figures of both versions. */
-export const compareFigures = (canary: VersionFigures, stable: VersionFigures): string =>
-  `new: ${describeFigures(canary)}; old: ${describeFigures(stable)}`
+/** Formats figures as in `1512 requests, 20.3% errors, p90 12 ms`. It is empty without traffic. */
+function describeFigures(figures: VersionFigures): string {
+  const { Requests, Errors, P90Ms } = figures
+  const { NoResponse = 0, Rejected = 0, Connections = 0, Refused = 0 } = figures
+  // "0% errors" would read as good news beside requests that have failed in another way.
+  const namesErrors = Errors > 0 || (NoResponse === 0 && Rejected < Requests / 2)
+  return [
+    Requests > 0 && amountOf(Requests, 'request'),
+    namesErrors && `${percentOf(Errors, Requests)} errors`,
+    NoResponse > 0 && `${percentOf(NoResponse, Requests)} without a response`,
+    Rejected > 0 && Requests > 0 && `${percentOf(Rejected, Requests)} with 4xx`,
+    P90Ms !== null && `p90 ${P90Ms} ms`,
+    Connections > 0 && `${amountOf(Connections, 'connection')}, ${Refused || 'none'} refused`,
+  ]
+    .filter(Boolean)
+    .join(', ')
+}
+
+/** Formats the figures of both versions. Without traffic for the new one, it states no rate at all. */
+export function compareFigures(canary: VersionFigures, stable: VersionFigures): string {
+  const next = describeFigures(canary)
+  const old = describeFigures(stable)
+  if (next !== '') return `new: ${next}; old: ${old || 'no traffic'}`
+  const target = old === '' ? 'either version' : 'the new version'
+  return `the ingress saw no traffic for ${target}, so nothing was judged`
+}

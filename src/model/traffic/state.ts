@@ -40,6 +40,8 @@ export interface CanaryState {
   readonly Percent: number
   /** When the step got its share. Absent while its tasks start. */
   readonly StartedAt?: string | undefined
+  /** Why the step waits for an operator, whatever its time is. It completes the sentence "…, because …". */
+  readonly Hold?: string
   /** It has passed its steps, and the remaining tasks are being replaced. */
   readonly IsPromoted?: true
   /** Why it is rolled back. It completes the sentence "update rolled back because …". */
@@ -91,6 +93,7 @@ export interface TaskMove {
 /** The values of the event attribute and of the metric label `decision`. */
 export type DecisionKind =
   | 'canary-step'
+  | 'canary-held'
   | 'canary-promoted'
   | 'canary-failed'
   | 'sleep'

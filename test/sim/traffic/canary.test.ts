@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { maxFigure } from '#model/stats/sum-counts.ts'
+import { clientRowOf } from '#model/traffic/client-groups.ts'
 import { emptyVersionCount, latencyBucketOf, type VersionCount } from '#model/traffic/figures.ts'
 import {
   badRelease,
@@ -14,8 +15,11 @@ import {
 
 const releases = Number(process.env['RELEASES'] ?? 25)
 
+/** Busy releases cost more, and differ less from each other. */
 const simulate = (situation: Situation, rate: number): ReleaseOutcome[] =>
-  Array.from({ length: releases }, (_, seed) => simulateRelease(situation, rate, seed + 1))
+  Array.from({ length: rate < 50 ? releases : Math.ceil(releases / 4) }, (_, seed) =>
+    simulateRelease(situation, rate, seed + 1),
+  )
 
 /** Returns the share that was rolled back, and the median time until then. */
 function summarize(outcomes: readonly ReleaseOutcome[]): { share: number; seconds: number } {
@@ -23,13 +27,19 @@ function summarize(outcomes: readonly ReleaseOutcome[]): { share: number; second
   return { share: times.length / outcomes.length, seconds: times[times.length >> 1] ?? Infinity }
 }
 
+const heldShareOf = (outcomes: readonly ReleaseOutcome[]): number =>
+  outcomes.filter(({ heldAtSeconds }) => heldAtSeconds !== null).length / outcomes.length
+
 for (const [name, situation] of Object.entries(goodSituations)) {
   test(`keeps a good release: ${name}`, (t) => {
-    const quiet = summarize(simulate(situation, 5))
-    const busy = summarize(simulate(situation, 500))
-    t.diagnostic(`rolled back at 5 and 500 requests/s: ${quiet.share}, ${busy.share}`)
-    assert.equal(busy.share, 0)
-    assert.ok(quiet.share <= 0.2, `${quiet.share} at 5 requests/s`)
+    const outcomes = [simulate(situation, 5), simulate(situation, 500)]
+    const [quiet = 1, busy] = outcomes.map((each) => summarize(each).share)
+    const [quietHeld = 1, busyHeld] = outcomes.map(heldShareOf)
+    t.diagnostic(`at 5 and 500 requests/s, rolled back: ${quiet}, ${busy}`)
+    t.diagnostic(`held: ${quietHeld}, ${busyHeld}`)
+    assert.deepEqual([busy, busyHeld], [0, 0])
+    assert.ok(quiet <= (name.includes('bursts') ? 0.04 : 0), `${quiet} at 5 requests/s`)
+    assert.ok(quietHeld <= 0.02, `${quietHeld} held at 5 requests/s`)
   })
 }
 
@@ -39,6 +49,9 @@ const faults = [
   { name: '5 % fail', behaviour: { errorRate: 0.05 }, seconds: 30, quietShare: 0 },
   { name: '2 % fail', behaviour: { errorRate: 0.02 }, seconds: 42, quietShare: 0 },
   { name: '3 times slower', behaviour: { slowdown: 3 }, seconds: 100, quietShare: 0.5 },
+  { name: 'no request gets a response', behaviour: { silentRate: 1 }, seconds: 22, quietShare: 1 },
+  { name: '20 % get no response', behaviour: { silentRate: 0.2 }, seconds: 30, quietShare: 0.9 },
+  { name: '2 % get no response', behaviour: { silentRate: 0.02 }, seconds: 100, quietShare: 0 },
 ]
 
 for (const { name, behaviour, seconds, quietShare } of faults) {
@@ -50,6 +63,28 @@ for (const { name, behaviour, seconds, quietShare } of faults) {
     assert.ok(quiet.share >= quietShare, JSON.stringify(quiet))
   })
 }
+
+test('holds a release that responds only with 4xx', (t) => {
+  for (const rate of [5, 500]) {
+    const outcomes = simulate(badRelease({ rejectedRate: 1 }), rate)
+    const times = outcomes
+      .map(({ heldAtSeconds }) => heldAtSeconds ?? Infinity)
+      .sort((a, b) => a - b)
+    t.diagnostic(`at ${rate} requests/s: ${times[times.length >> 1]} s`)
+    assert.ok(Math.max(...times) <= 60, times.join())
+  }
+})
+
+test('with one address for all clients, a bad release is rolled back, or held if cookies chose it', () => {
+  for (const isPinned of [false, true]) {
+    const onlyRow = clientRowOf(3, isPinned)
+    const situation: Situation =
+      () =>
+      ({ isCanary }) => ({ onlyRow, ...(isCanary && { errorRate: 0.2 }) })
+    const outcomes = simulate(situation, 50)
+    assert.deepEqual([summarize(outcomes).share, heldShareOf(outcomes)], isPinned ? [0, 1] : [1, 0])
+  }
+})
 
 test('a release that fails 20 % of 500 requests/s costs 2 % of the errors of a rolling update', (t) => {
   const errors = simulate(badRelease({ errorRate: 0.2 }), 500).map((one) => one.canaryErrors)

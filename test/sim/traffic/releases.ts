@@ -1,11 +1,12 @@
 // Simulates releases with `mesh.canary=auto`, and passes their traffic to the product's judge.
 import { SeededRandom } from '#mesh/base/random.ts'
 import { CanaryJudge } from '#manager/traffic/canary-judge.ts'
-import { sumPairs, type VersionPair } from '#manager/traffic/canary-test.ts'
+import { addPairs, noCounts, sumPairs, type VersionPair } from '#manager/traffic/canary-outcomes.ts'
 import { controlPeriodMs } from '#manager/traffic/traffic-controller.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
-import { addCounts } from '#model/stats/sum-counts.ts'
-import { emptyVersionCount, latencyBucketOf, type VersionCount } from '#model/traffic/figures.ts'
+import { clientGroups, clientRowOf } from '#model/traffic/client-groups.ts'
+import type { VersionCount } from '#model/traffic/figures.ts'
+import { VersionCounter } from '#model/traffic/version-counter.ts'
 
 /** Random numbers for one simulated run. */
 export class Chance {
@@ -46,9 +47,26 @@ interface Moment {
 interface Behaviour {
   readonly errorRate?: number
   readonly slowdown?: number
-  /** Further requests, which all fail. */
-  readonly failingRequests?: number
+  /** The share of the requests that get no response, and that of the responses with 4xx. */
+  readonly silentRate?: number
+  readonly rejectedRate?: number
+  /** The share of the requests that get their response only after a minute. */
+  readonly longPollRate?: number
+  /** Clients give up after this time on average. */
+  readonly meanTimeoutMs?: number
+  /** All requests have one address, as behind a proxy that is not trusted. */
+  readonly onlyRow?: number
+  readonly client?: SingleClient | undefined
 }
+
+/** Further requests of one address, which all end alike. */
+interface SingleClient {
+  readonly row: number
+  readonly requests: number
+  readonly outcome: 'error' | 'rejected' | 'abandoned' | 'slow'
+}
+
+const pinnedRowOf = (unit: number): number => clientRowOf(Math.floor(unit * clientGroups), true)
 
 /** Chooses the incidents of one release, such as the time of an outage. */
 export type Situation = (chance: Chance) => (moment: Moment) => Behaviour
@@ -76,7 +94,9 @@ export const goodSituations: Readonly<Record<string, Situation>> = {
     const bursts = new Map([...incidents(chance, 30, 1)].map((at) => [at, chance.unit()]))
     return ({ second, isCanary, share }) => {
       const bucket = bursts.get(second) ?? Number.NaN
-      return (isCanary ? bucket < share : bucket >= 1 - share) ? { failingRequests: 20 } : {}
+      const row = pinnedRowOf((bucket * 1000) % 1)
+      const isHit = isCanary ? bucket < share : bucket >= 1 - share
+      return isHit ? { client: { row, requests: 20, outcome: 'error' } } : {}
     }
   },
   'a task fails for 1 to 4 s': (chance) => {
@@ -97,9 +117,30 @@ export const goodSituations: Readonly<Record<string, Situation>> = {
     const bucket = chance.unit()
     return ({ second, isCanary, share }) =>
       second % 5 === 0 && (isCanary ? bucket < share : bucket >= 1 - share)
-        ? { failingRequests: 1 }
+        ? { client: { row: pinnedRowOf(bucket), requests: 1, outcome: 'error' } }
         : {}
   },
+  'a cold start whose clients give up after 5 s on average':
+    () =>
+    ({ isCanary, taskAgeSeconds }) => ({
+      meanTimeoutMs: 5000,
+      slowdown: isCanary ? 1 + 9 * Math.exp(-taskAgeSeconds / 15) : 1,
+    }),
+  'both versions hang for 20 s': (chance) => {
+    const start = 220 * chance.unit()
+    return ({ second }) => (second >= start && second < start + 20 ? { silentRate: 1 } : {})
+  },
+  '10 % of the requests are long polls': () => () => ({ longPollRate: 0.1 }),
+  'both versions respond to 90 % with 4xx': () => () => ({ rejectedRate: 0.9 }),
+  ...Object.fromEntries(
+    (['error', 'abandoned', 'slow', 'rejected'] as const).map((outcome): [string, Situation] => [
+      `one client chooses the canary for 20 requests a second: ${outcome}`,
+      (chance) => {
+        const client = { row: pinnedRowOf(chance.unit()), requests: 20, outcome }
+        return ({ isCanary }) => (isCanary ? { client } : {})
+      },
+    ]),
+  ),
 }
 
 /** A release whose new version behaves like this. */
@@ -111,8 +152,10 @@ export const badRelease =
 
 /** What became of a release. */
 export interface ReleaseOutcome {
-  /** Null if it was promoted. */
+  /** Null unless it was rolled back. */
   readonly rolledBackAtSeconds: number | null
+  /** Null unless a step still waits for an operator after four minutes. */
+  readonly heldAtSeconds: number | null
   readonly canaryErrors: number
 }
 
@@ -140,7 +183,9 @@ export function simulateRelease(
   const behaviourAt = situation(chance)
   const steps = trafficSettingsOf({ 'mesh.canary': 'auto' }).canary?.steps ?? []
   const judge = new CanaryJudge()
-  const baselines: VersionCount[] = []
+  const totals: VersionPair[] = []
+  const polls = { stable: new Map<string, number>(), canary: new Map<string, number>() }
+  let heldAtSeconds: number | null = null
   let second = 0
   let canaryErrors = 0
   for (const [index, step] of steps.entries()) {
@@ -157,8 +202,18 @@ export function simulateRelease(
           taskAgeSeconds: second + at - startedAt,
         }),
       )
-      const own = node === 0 ? moments : moments.map((one) => ({ ...one, failingRequests: 0 }))
-      return sample(chance, rate * share * (shares[node] ?? 0), own)
+      const own = node === 0 ? moments : moments.map((one) => ({ ...one, client: undefined }))
+      const counter = new VersionCounter()
+      const ownRate = rate * share * (shares[node] ?? 0)
+      for (const behaviour of own) sample(counter, chance, ownRate, behaviour)
+      const begun = chance.poisson(ownRate * seconds * (own[0]?.longPollRate ?? 0))
+      const open = polls[isCanary ? 'canary' : 'stable'].set(`${node}/${second}`, begun)
+      // The old version has had its polls since before the release.
+      const earlier = open.get(`${node}/${second - 60}`) ?? (isCanary ? 0 : begun)
+      counter.add('noResponse', 0, begun)
+      counter.add('late', 0, earlier)
+      counter.addOutcome('ok', 0, 60_000, earlier)
+      return counter.snapshot('')
     }
     for (;;) {
       const seconds = controlPeriodMs / 1000
@@ -169,43 +224,55 @@ export function simulateRelease(
       second += seconds
       canaryErrors += sumPairs(real).canary.errors
       const nodes = [...real, ...(invented ? [invented] : [])].map((counts, node) => {
-        const baseline = addCounts(baselines[node] ?? emptyVersionCount(''), counts.stable)
-        baselines[node] = baseline
-        return { id: `n${node}`, name: `n${node}`, counts, baseline }
+        totals[node] = addPairs(totals[node] ?? noCounts, counts)
+        return { id: `n${node}`, name: `n${node}`, counts, totals: totals[node] }
       })
       const result = judge.judge({
         elapsedMs: controlPeriodMs,
         nodes,
         isComplete: true,
+        isHeld: heldAtSeconds !== null,
         checks: 'errors,latency',
         percent,
         step: { ...step, index, ageMs: (second - startedAt) * 1000 },
         tasks,
       })
       if (result?.kind === 'end-step') break
-      if (result === null) continue
+      if (result?.kind === 'hold') heldAtSeconds = second
+      if (heldAtSeconds !== null && second >= 240)
+        return { rolledBackAtSeconds: null, heldAtSeconds, canaryErrors }
+      if (result?.kind !== 'fail') continue
       for (const node of shares.keys()) canaryErrors += countOf(true, reactionSeconds, node).errors
-      return { rolledBackAtSeconds: second, canaryErrors }
+      return { rolledBackAtSeconds: second, heldAtSeconds: null, canaryErrors }
     }
   }
-  return { rolledBackAtSeconds: null, canaryErrors }
+  return { rolledBackAtSeconds: null, heldAtSeconds, canaryErrors }
 }
 
-/** @param seconds - The behaviour in each second of the period. */
-function sample(chance: Chance, rate: number, seconds: readonly Behaviour[]): VersionCount {
-  const latencies = [...emptyVersionCount('').latencies]
-  let requests = 0
-  let errors = 0
-  for (const { errorRate = 0.001, slowdown = 1, failingRequests = 0 } of seconds) {
-    const failed = chance.poisson(rate * errorRate) + failingRequests
-    const served = chance.poisson(rate * (1 - errorRate))
-    requests += served + failed
-    errors += failed
-    const samples = Math.min(served, maxSamples)
-    for (let at = 0; at < samples; at++) {
-      const bucket = latencyBucketOf(40 * slowdown * Math.exp(0.6 * chance.normal()))
-      latencies[bucket] = (latencies[bucket] ?? 0) + served / samples
-    }
+/** Counts one second of one version. */
+function sample(counter: VersionCounter, chance: Chance, rate: number, behaviour: Behaviour): void {
+  const { errorRate = 0.001, silentRate = 0, rejectedRate = 0, slowdown = 1 } = behaviour
+  const { meanTimeoutMs = Infinity, onlyRow, client } = behaviour
+  const spread = (mean: number, add: (row: number, count: number) => void): void => {
+    const requests = chance.poisson(mean)
+    const samples = Math.min(requests, maxSamples)
+    for (let at = 0; at < samples; at++)
+      add(onlyRow ?? Math.floor(chance.unit() * 2 * clientGroups), requests / samples)
   }
-  return { id: '', requests, errors, latencies }
+  const served = rate * (1 - errorRate) * (1 - silentRate)
+  // A client that leaves within 50 ms is not counted.
+  const impatient = (served * Math.max(0, 48 * slowdown - 35)) / meanTimeoutMs
+  spread(rate * errorRate, (row, count) => counter.addOutcome('error', row, 0, count))
+  spread(rate * (1 - errorRate) * silentRate + impatient, (row, count) =>
+    counter.add('noResponse', row, count),
+  )
+  spread(served - impatient, (row, count) => {
+    const outcome = chance.unit() < rejectedRate ? 'rejected' : 'ok'
+    counter.addOutcome(outcome, row, 40 * slowdown * Math.exp(0.6 * chance.normal()), count)
+  })
+  if (client === undefined) return
+  const { outcome, row, requests } = client
+  if (outcome === 'abandoned') counter.add('noResponse', row, requests)
+  else if (outcome === 'slow') counter.addOutcome('ok', row, 900, requests)
+  else counter.addOutcome(outcome, row, 40, requests)
 }

@@ -10,6 +10,7 @@ export function canaryLines({ Canary, Versions, Missing }: ApiTrafficStatus): st
   return [
     Canary.Message,
     ...(Versions === undefined ? [] : [compareFigures(Versions.Canary, Versions.Stable)]),
+    ...(Canary.Coverage === undefined ? [] : [Canary.Coverage]),
     ...missingLines(Missing),
   ]
 }

@@ -56,6 +56,7 @@ import type { ConnectionPool } from './connection-pool.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
+import { OutcomeReader } from './outcome-reader.ts'
 import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeouts.ts'
@@ -90,6 +91,8 @@ export class Exchange
   #pool: ConnectionPool | null = null
   /** Null unless the listener is an entry point of the edge. */
   #edge: EdgeFilter | null = null
+  /** Null unless the service has a canary. */
+  #outcome: OutcomeReader | null = null
   #stream: UpstreamStream | null = null
   /** Null unless a request is in flight. */
   #head: EncodedHead | null = null
@@ -165,6 +168,7 @@ export class Exchange
     const { control } = this.#route.upstream
     this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
     const asleepReply = control?.sleep ? asleepReplyOf(head, control.sleep) : null
+    this.#outcome = control?.split ? new OutcomeReader(head, this.#connector) : null
     this.#connector.isTraffic = asleepReply === null
     if (asleepReply !== null && control?.sleep?.isAsleep) return this.#sendLocalReply(asleepReply)
     if (request?.buffering) this.#buffer(request, request.buffering)
@@ -225,6 +229,11 @@ export class Exchange
 
   onDownstreamDrained(): void {
     if (this.#edge?.isBacklogged !== true) (this.#download ?? this.#stream)?.resume()
+  }
+
+  /** The client has sent FIN, which is how one of HTTP/1.1 gives up. */
+  onHalfClosed(): void {
+    this.#connector.attempt?.onHalfClosed()
   }
 
   /** Call this once when the downstream stream has ended, after `abort` if that was a failure. */
@@ -314,6 +323,11 @@ export class Exchange
 
   // Called by the connector.
 
+  get awaitsTask(): boolean {
+    const state = this.#waitState
+    return state !== 'request-body' && state !== 'downstream-drain'
+  }
+
   acquireHost(endpoint: Endpoint, isClientShown: boolean): UpstreamStream | null {
     const { affinity } = this.#downstream.peer
     if (this.#isBound) affinity.bind(this.#upstream.key, endpoint.task)
@@ -398,6 +412,7 @@ export class Exchange
   }
 
   onResponseHead(head: ResponseHead): BodyFormat {
+    this.#outcome?.onHead(head)
     if (head.status === 401) this.#bindOnChallenge(head)
     if (this.#edge?.showErrorPage(head.status) === true) return this.#dropResponse(head.status)
     this.#recordResponse(head.status)
@@ -411,6 +426,7 @@ export class Exchange
 
   onResponseData(slab: Slab, body: BodyData): void {
     this.#record.responseBytes = body.dataBytes
+    this.#outcome?.onData(this.#context.deps.loop.bytesOf(slab), body)
     if (!(this.#edge ?? this.#downstream).sendData(slab, body))
       (this.#download ?? this.#stream)?.pause()
     this.#downstream.restartTimeout()
@@ -423,6 +439,7 @@ export class Exchange
   }
 
   onResponseEnd(): void {
+    this.#outcome?.onEnd()
     if (this.#stream) this.#releaseStream(this.#stream)
     this.#finish()
     this.#endRecord(true)
@@ -432,6 +449,7 @@ export class Exchange
 
   /** The request counts as in flight until `onDownstreamClosed`. */
   onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
+    this.#outcome?.onHead(head)
     this.#recordResponse(head.status)
     this.#stream = null
     const edited = this.#edge?.editHead(head, this.#requireHost().task) ?? head
@@ -465,6 +483,8 @@ export class Exchange
       const reply =
         reason === 'malformed' ? localReplies.malformedResponse : localReplies.upstreamReset
       this.#logGatewayError(reply, this.#resetDetail)
+      // The client gets an error, even if the connection had been idle.
+      this.#connector.attempt?.fail()
       this.#reject(reply)
     }
   }
@@ -668,12 +688,11 @@ export class Exchange
   #recordHostResponse(status: number): void {
     const { elapsedMs } = this.#record
     this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs)
-    if (this.#connector.bucket !== null) this.#connector.recordAttempt(status >= 500, elapsedMs)
   }
 
   #recordLoss(host: UpstreamHost): void {
     this.#upstream.recordHostFailure(host, 'loss')
-    this.#connector.recordAttempt(true)
+    this.#connector.attempt?.fail()
   }
 
   #recordFailure(kind: FailureKind): void {

@@ -168,6 +168,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   onEnd(): void {
     this.isHalfClosed = true
+    this.#exchange.onHalfClosed()
     this.#process()
   }
 

@@ -44,3 +44,22 @@ test('promote and preview need a canary', async () => {
   for (const action of ['promote', 'preview'])
     assert.equal((await api.call('POST', `/services/web/${action}`)).status, 409)
 })
+
+test('a deploy says what a canary does not judge', async () => {
+  await using api = await startApi()
+  const warningsOf = async (port: number, Protocol: string | null, labels = {}) => {
+    const Ports = Protocol === null ? [] : [{ Protocol, PublishedPort: port, TargetPort: 80 }]
+    const Labels = { 'mesh.canary': 'auto', ...labels }
+    const spec = { Name: `web${port}`, Labels, ...container({}), EndpointSpec: { Ports } }
+    return JSON.stringify(await api.call('POST', '/services/create', spec))
+  }
+  assert.match(
+    await warningsOf(81, 'tcp'),
+    /judged: failed tasks and refused connections on port 81; not judged: responses on port 81/,
+  )
+  assert.match(await warningsOf(82, 'udp'), /not judged: traffic through port 82\/udp/)
+  assert.match(await warningsOf(83, null), /judged: failed tasks; not judged: any traffic/)
+  assert.doesNotMatch(await warningsOf(84, 'tcp', { 'mesh.ingress.84.protocol': 'http' }), /judged/)
+  assert.doesNotMatch(await warningsOf(85, 'tcp', { 'mesh.canary.check': 'none' }), /judged/)
+  assert.doesNotMatch(await warningsOf(86, null, { 'mesh.route': 'a.test:80' }), /judged/)
+})

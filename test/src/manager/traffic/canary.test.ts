@@ -8,6 +8,8 @@ import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { project } from '#model/kinds.ts'
 import { storeTrafficState } from '#model/traffic/state.ts'
 import { endStep } from '#model/traffic/canary.ts'
+import { clientRowOf } from '#model/traffic/client-groups.ts'
+import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
@@ -70,9 +72,9 @@ test('goes through its steps beside the old tasks, and then replaces them', () =
   assert.deepEqual(cluster.service('web').body.SpecVersion, SpecVersion)
   assert.deepEqual(cluster.decisions, [
     'canary step 1 of 2: 10% of the traffic for 20s',
-    'canary step 1 ended: new: no requests; old: no requests',
+    'canary step 1 ended: the ingress saw no traffic for either version, so nothing was judged',
     'canary step 2 of 2: 50% of the traffic for 20s',
-    'canary promoted: new: no requests; old: no requests',
+    'canary promoted: the ingress saw no traffic for either version, so nothing was judged',
   ])
 })
 
@@ -108,13 +110,102 @@ test('errors roll it back whatever the failure action is, and the old tasks are 
   )
   assert.match(
     cluster.service('web').updateStatus?.Message ?? '',
-    /rolled back because the canary had more errors than the old version \(new: \d+ requests, 20% errors; old: \d+ requests, 0% errors\)/,
+    /rolled back because the canary had more errors than the old version \(new: \d+ requests, 20% errors, p90 1 ms; old: \d+ requests, 0% errors, p90 1 ms\)/,
   )
   assert.match(problemsOf(cluster), /the last update of web was rolled back because/)
   assert.match(
     alertsOf(cluster),
     /^update-failed: update rolled back because the canary had more errors .*; old: \d+ requests, 0% errors.*\)$/,
   )
+})
+
+test('a version that responds to nothing is rolled back', () => {
+  const cluster = inCanary('50%:1m')
+  cluster.run(26, () => {
+    cluster.countRequests('stable', 4)
+    cluster.counterOf('canary').add('noResponse', 0, 4)
+  })
+  assert.equal(imageOf(cluster), 'v1')
+  assert.match(
+    alertsOf(cluster),
+    /got no response \(new: \d+ requests, 100% without a response; old/,
+  )
+})
+
+for (const checks of ['errors', 'none']) {
+  test(`one request without a response holds the step, also under a new leader; checks: ${checks}`, () => {
+    const cluster = new TrafficCluster({ 'mesh.canary': '50%:20s', 'mesh.canary.check': checks }, 2)
+    cluster.setImage('web', 'v2')
+    cluster.run(6)
+    cluster.counterOf('canary').add('noResponse', 0)
+    cluster.run(4)
+    cluster.controller = new TrafficController()
+    cluster.run(60)
+    assert.deepEqual(shapeOf(cluster), [2, 1, 50])
+    assert.match(alertsOf(cluster), /^canary-held: .*served none of its requests \(new: 1 request,/)
+  })
+}
+
+test('nearly all 4xx holds a step until it is promoted, and the next step is judged again', () => {
+  const cluster = inCanary('10%:1h,50%:20s')
+  const send = (): void => {
+    cluster.countRequests('stable', 90)
+    cluster.counterOf('canary').addOutcome('rejected', 0, 1, 10)
+  }
+  cluster.run(40, send)
+  assert.deepEqual(shapeOf(cluster), [4, 1, 10])
+  assert.match(alertsOf(cluster), /^canary-held: .*are 4xx \(new: \d+ requests, 100% with 4xx, p90/)
+  assert.match(problemsOf(cluster), /step 1 of the canary of web waits for an operator/)
+  assert.equal(cluster.state.Counts?.['canary-held'], 1)
+  promote(cluster)
+  assert.equal(alertsOf(cluster), '')
+  cluster.run(60, send)
+  assert.deepEqual([...shapeOf(cluster), cluster.state.Counts?.['canary-held']], [4, 2, 50, 2])
+})
+
+const singleClients = [
+  ['with a cookie, beside others at its address', clientRowOf(0, true), 20, 'canary-promoted'],
+  ['with a cookie, and no other', clientRowOf(0, true), 0, 'canary-held'],
+  ['without a cookie, beside another address', clientRowOf(1, false), 20, 'canary-promoted'],
+] as const
+
+for (const [name, row, others, decision] of singleClients) {
+  test(`the errors of one client roll nothing back: ${name}`, () => {
+    const cluster = inCanary('50%:1m')
+    cluster.run(70, () => {
+      cluster.countRequests('stable', others)
+      cluster.countRequests('canary', others)
+      cluster.counterOf('canary').addOutcome('error', row, 1, 500)
+    })
+    assert.equal(cluster.state.Decisions?.at(-1)?.Kind, decision)
+  })
+}
+
+test('a step states no rate that it has not seen, and calls connections by that name', () => {
+  const cluster = inCanary()
+  cluster.run(22, () => cluster.countRequests('stable', 5))
+  cluster.run(30, () => {
+    for (const version of ['stable', 'canary'] as const)
+      cluster.counterOf(version).addOutcome('accepted', 0, 0, 5)
+  })
+  assert.match(cluster.decisions[1] ?? '', /no traffic for the new version, so nothing was judged$/)
+  assert.match(
+    cluster.decisions[3] ?? '',
+    /promoted: new: \d+ connections, none refused; old: \d+ connections, none refused$/,
+  )
+})
+
+test('a node of version 0.6 still has its errors judged', () => {
+  const cluster = inCanary('auto')
+  cluster.alterReport = (_node, report) =>
+    trafficReportSchema.parse({
+      ...report,
+      versions: report.versions.map(({ id, requests, errors, latencies }) => {
+        return { id, requests, errors, latencies }
+      }),
+    })
+  cluster.run(40, sendErrors(cluster))
+  assert.equal(imageOf(cluster), 'v1')
 })
 
 test('a task that fails rolls it back, also long after the monitor period', () => {

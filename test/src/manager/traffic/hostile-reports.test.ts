@@ -45,6 +45,11 @@ function corrupt(cluster: TrafficCluster, seed: number): void {
     id: versionSeriesId(canaryIdOf(id, cluster.state.Canary?.Version ?? 0), version),
     requests: figure(`${version} requests`),
     errors: figure(`${version} errors`),
+    refused: figure(`${version} refused`),
+    rejected: figure(`${version} rejected`),
+    noResponse: figure(`${version} noResponse`),
+    late: figure(`${version} late`),
+    clients: emptyVersionCount('').clients.map(() => figure(`${version} clients`)),
     latencies: emptyVersionCount('').latencies.with(40, figure(`${version} latencies`)),
   })
   cluster.alterReport = (node, report): TrafficReport => {
@@ -153,10 +158,28 @@ test('a canary whose requests fail is rolled back', () => {
     cluster.converge()
     corrupt(cluster, seed)
     cluster.run(44, () => {
-      cluster.countRequests('stable', 50)
-      cluster.countRequests('canary', 50, seed % 3 === 0 ? 50 : 10)
+      for (const group of [0, 1]) {
+        cluster.countRequests('stable', 25, 0, group)
+        cluster.countRequests('canary', 25, seed % 3 === 0 ? 25 : 5, group)
+      }
     })
     assert.equal(cluster.service('web').template.image, 'v1', `seed ${seed}`)
+    assert.doesNotMatch(cluster.decisions.join(), /NaN|Infinity|promoted/, `seed ${seed}`)
+  }
+})
+
+// The node can invent other clients, and so turn the rollback into a wait for an operator.
+test('a canary that fails its only client is not promoted', () => {
+  for (const seed of seeds) {
+    const cluster = withEmptyNode({ 'mesh.canary': '50%:40s' }, 2)
+    cluster.setImage('web', 'v2')
+    cluster.converge()
+    corrupt(cluster, seed)
+    cluster.run(50, () => {
+      cluster.countRequests('stable', 50)
+      if (seed % 3 === 0) cluster.counterOf('canary').add('noResponse', 0, 50)
+      else cluster.countRequests('canary', 50, 10)
+    })
     assert.doesNotMatch(cluster.decisions.join(), /NaN|Infinity|promoted/, `seed ${seed}`)
   }
 })

@@ -6,14 +6,14 @@ import type { TaskView } from '#model/task.ts'
 import { trafficStateOf, type TrafficState } from '#model/traffic/state.ts'
 import {
   canaryIdOf,
-  emptyVersionCount,
   versionSeriesId,
   noLoad,
   type ServiceLoad,
   type TaskLoad,
   type TrafficReport,
-  type VersionCount,
 } from '#model/traffic/figures.ts'
+import { clientRowOf } from '#model/traffic/client-groups.ts'
+import { VersionCounter } from '#model/traffic/version-counter.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
@@ -24,7 +24,7 @@ export class TrafficCluster extends FakeCluster {
   /** Their daemons do not respond to the leader. */
   readonly silent = new Set<NodeId>()
   /** The totals of the first node, which gets all traffic. */
-  readonly #versions = new Map<string, VersionCount>()
+  readonly #versions = new Map<string, VersionCounter>()
   readonly #loads = new Map<string, ServiceLoad>()
   /** What the nodes report of every task. */
   taskLoad: Omit<TaskLoad, 'id'> = {
@@ -67,12 +67,18 @@ export class TrafficCluster extends FakeCluster {
     return this.running.filter((task) => task.spec.image === image)
   }
 
-  /** Adds requests to the counters of the current canary. */
-  countRequests(version: 'stable' | 'canary', requests: number, errors = 0): void {
+  /** Returns the counters of a version of the current canary. */
+  counterOf(version: 'stable' | 'canary'): VersionCounter {
     const canaryId = canaryIdOf(this.service('web').id, this.state.Canary?.Version ?? 0)
     const id = versionSeriesId(canaryId, version)
-    const total = this.#versions.get(id) ?? emptyVersionCount(id)
-    this.#versions.set(id, addCounts(total, { ...emptyVersionCount(id), requests, errors }))
+    return this.#versions.getOrInsertComputed(id, () => new VersionCounter())
+  }
+
+  /** Adds requests of one client without a cookie. */
+  countRequests(version: 'stable' | 'canary', requests: number, errors = 0, group = 0): void {
+    const row = clientRowOf(group, false)
+    this.counterOf(version).addOutcome('ok', row, 1, requests - errors)
+    this.counterOf(version).addOutcome('error', row, 1, errors)
   }
 
   /** Adds to the counters of a service. That includes its gauges. */
@@ -106,7 +112,7 @@ export class TrafficCluster extends FakeCluster {
     return {
       epoch: node,
       isComplete: true,
-      versions: isFirst ? [...this.#versions.values()] : [],
+      versions: isFirst ? [...this.#versions].map(([id, counter]) => counter.snapshot(id)) : [],
       loads: isFirst ? [...this.#loads.values()] : [],
       tasks: this.running.flatMap((task) =>
         task.node === node ? { ...this.taskLoad, id: task.id } : [],

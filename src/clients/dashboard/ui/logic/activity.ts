@@ -60,7 +60,7 @@ function describeServiceEvent({ Action, Actor: { Attributes } }: ApiEvent): Heal
 
 /** Describes a decision that followed from the traffic of a service. */
 export const describeDecision = (kind: string, text: string): HealthLabel => ({
-  tone: kind.endsWith('failed') ? 'bad' : 'busy',
+  tone: kind.endsWith('failed') ? 'bad' : kind === 'canary-held' ? 'warn' : 'busy',
   text: text.charAt(0).toUpperCase() + text.slice(1),
 })
 

@@ -70,31 +70,66 @@ function Changes(props: { changes: readonly string[]; deferred: string | undefin
 
 type VersionRow = VersionFigures & { readonly name: string; readonly percent: number }
 
-const columns: readonly TableColumn<VersionRow>[] = [
+const versionColumns: readonly TableColumn<VersionRow>[] = [
   { title: 'Version', cell: ({ name }) => name },
   { title: 'Share', class: 'number', cell: ({ percent }) => `${percent}%` },
+]
+
+const shareColumn = (
+  title: string,
+  part: 'Errors' | 'NoResponse' | 'Rejected' | 'Refused',
+  whole: 'Requests' | 'Connections' = 'Requests',
+): TableColumn<VersionRow> => ({
+  title,
+  class: 'number',
+  cell: (row) => formatPercent(row[whole] ? (row[part] ?? 0) / row[whole] : null),
+})
+
+const requestColumns: readonly TableColumn<VersionRow>[] = [
   { title: 'Requests', class: 'number', cell: ({ Requests }) => formatNumber(Requests) },
-  {
-    title: 'Errors',
-    class: 'number',
-    cell: ({ Requests, Errors }) => formatPercent(Requests === 0 ? null : Errors / Requests),
-  },
+  shareColumn('Errors', 'Errors'),
+  shareColumn('No response', 'NoResponse'),
+  shareColumn('4xx', 'Rejected'),
   { title: 'p90 latency', class: 'number', cell: ({ P90Ms }) => formatLatency(P90Ms) },
 ]
 
+const connectionColumns: readonly TableColumn<VersionRow>[] = [
+  { title: 'Connections', class: 'number', cell: (row) => formatNumber(row.Connections ?? 0) },
+  shareColumn('Refused', 'Refused', 'Connections'),
+]
+
+/** It has columns only for the kinds of traffic that the ingress has seen. */
+function Versions({ rows }: { rows: readonly VersionRow[] }) {
+  const columns = [
+    ...versionColumns,
+    ...(rows.some(({ Requests }) => Requests > 0) ? requestColumns : []),
+    ...(rows.some(({ Connections = 0 }) => Connections > 0) ? connectionColumns : []),
+  ]
+  return (
+    <>
+      <Table label="Versions" columns={columns} rows={rows} keyOf={({ name }) => name} />
+      {columns.length === versionColumns.length && (
+        <p class="note">The ingress has seen no traffic, so nothing was judged.</p>
+      )}
+    </>
+  )
+}
+
 function Canary(props: { canary: ApiCanary; versions: ApiTrafficStatus['Versions'] }) {
   const { canary, versions } = props
+  const tone = canary.Hold === undefined ? 'busy' : 'warn'
   const rows = versions && [
     { ...versions.Canary, name: 'New', percent: canary.Percent },
     { ...versions.Stable, name: 'Old', percent: 100 - canary.Percent },
   ]
   return (
     <Panel title="Canary">
-      <Notice tone="busy" title="An update is on trial.">
+      <Notice tone={tone} title="An update is on trial.">
         <WithCode text={describeDecision('', canary.Message).text} />
-        <Bar share={canary.Percent / 100} tone="busy" />
+        <Bar share={canary.Percent / 100} tone={tone} />
       </Notice>
-      {rows && <Table label="Versions" columns={columns} rows={rows} keyOf={({ name }) => name} />}
+      {rows && <Versions rows={rows} />}
+      {canary.Coverage && <p class="note">{describeDecision('', canary.Coverage).text}.</p>}
     </Panel>
   )
 }

@@ -14,7 +14,12 @@ function metadataOf(key: string, value: string): grpc.Metadata {
   return metadata
 }
 
-const unary: grpc.handleUnaryCall<string, string> = ({ request, metadata }, respond) => {
+const unary: grpc.handleUnaryCall<string, string> = (unaryCall, respond) => {
+  const { request, metadata } = unaryCall
+  if (request === 'fail late') {
+    unaryCall.sendMetadata(new grpc.Metadata())
+    return respond({ code: grpc.status.INTERNAL })
+  }
   const trailers = metadataOf('x-user', String(metadata.get('x-user')[0]))
   if (request === 'fail') respond({ code: grpc.status.NOT_FOUND, details: 'no such é' })
   else respond(null, request.toUpperCase(), trailers)
@@ -105,4 +110,12 @@ test('passes a cancellation on to the server', async (t) => {
   await once(chat, 'data')
   chat.cancel()
   await cancelled
+})
+
+test('a canary counts a call by its status, in the headers or in the trailers', async (t) => {
+  const { client, fixture } = await open(t, { canaryId: 'svc/1' })
+  for (const request of ['hello', 'fail', 'fail late']) await call(client, '/test/Unary', request)
+  await call(client, '/test/Missing', '')
+  const [, canary] = fixture.listener.routes.controlStats.counts().versions ?? []
+  assert.deepEqual([canary?.requests, canary?.errors, canary?.rejected], [4, 2, 1])
 })

@@ -22,6 +22,8 @@ export interface SiteSpec {
   readonly scheme?: 'http' | 'h2c'
   readonly options?: Partial<IngressOptions>
   readonly middlewares?: readonly Middleware[]
+  /** All tasks belong to this canary, which has all traffic. */
+  readonly canaryId?: string
 }
 
 /** An entry point whose clients all speak one HTTP version, with its tasks. All end with the test. */
@@ -58,7 +60,13 @@ export class Http2Fixture {
       upstreams: { site: { tasks, scheme, options } },
       options,
     })
-    routes.replace(table)
+    const split = { id: site.canaryId ?? '', percent: 100, previews: [] }
+    const edgeUpstreams = (table.edgeUpstreams ?? []).map((upstream) => ({
+      ...upstream,
+      control: { serviceId: upstream.serviceId, split },
+      endpoints: upstream.endpoints.map((one) => ({ ...one, isCanary: true }) as const),
+    }))
+    routes.replace(site.canaryId === undefined ? table : { ...table, edgeUpstreams })
     manager.onRoutesChanged()
   }
 

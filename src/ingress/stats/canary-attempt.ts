@@ -1,0 +1,136 @@
+// Follows each attempt during a canary until it has an outcome, so that none escapes the counters.
+import type { Clock } from '#mesh/base/clock.ts'
+import { latencyQuantileMs, versionSeriesId, type VersionCount } from '#model/traffic/figures.ts'
+import { VersionCounter, type AttemptOutcome } from '#model/traffic/version-counter.ts'
+
+/** A client that leaves sooner has given no version the time to respond. */
+const minWaitMs = 50
+/** A task is stalled after this long without progress, or after twice the stable version's p90. */
+const minStallMs = 1000
+
+/** The request or the connection for which an attempt is made. */
+export interface AttemptOwner {
+  /** It is one HTTP request, and not a TCP connection or a UDP flow. */
+  readonly isRequest?: boolean
+  /** The next step is the task's, and not that of a client that is slow to send or to read. */
+  readonly awaitsTask?: boolean
+}
+
+/** One worker's counters of one canary. */
+export class SplitStats {
+  readonly stable = new VersionCounter()
+  readonly canary = new VersionCounter()
+  /** The attempts without an outcome. The limits on connections and requests bound their number. */
+  readonly open = new Set<CanaryAttempt>()
+
+  /**
+   * Counts the attempts that have stalled since the last call, and returns both versions.
+   *
+   * @param id - That of a `TrafficSplit`.
+   */
+  counts(id: string): VersionCount[] {
+    const p90Ms = latencyQuantileMs(this.stable.snapshot(id), 0.9) ?? 0
+    for (const attempt of this.open) attempt.checkStall(Math.max(minStallMs, 2 * p90Ms))
+    return [
+      this.stable.snapshot(versionSeriesId(id, 'stable')),
+      this.canary.snapshot(versionSeriesId(id, 'canary')),
+    ]
+  }
+}
+
+/** The time from the pick of a host to the end of its response. Only its first outcome counts. */
+export class CanaryAttempt {
+  readonly #open: Set<CanaryAttempt>
+  readonly #counter: VersionCounter
+  readonly #row: number
+  readonly #owner: AttemptOwner
+  readonly #clock: Clock
+  readonly #beganAtMs: number
+  #progressAtMs: number
+  /** Null until the response has begun. */
+  #latencyMs: number | null = null
+  #isStream = false
+  #isStalled = false
+  /** It was counted as `ok` before its end. A failure then counts as one more attempt. */
+  #isProvisional = false
+
+  /** @param client - Its `row` is a result of `clientRowOf`. */
+  constructor(
+    stats: SplitStats,
+    isCanary: boolean,
+    client: { readonly row: number; readonly owner: AttemptOwner },
+    clock: Clock,
+  ) {
+    this.#open = stats.open.add(this)
+    this.#counter = isCanary ? stats.canary : stats.stable
+    this.#row = client.row
+    this.#owner = client.owner
+    this.#clock = clock
+    this.#beganAtMs = clock.monotonicMs()
+    this.#progressAtMs = this.#beganAtMs
+  }
+
+  /**
+   * The head or a part of the response has arrived.
+   *
+   * @param isStream - From now on, the task may be silent for any time.
+   */
+  onProgress(isStream: boolean): void {
+    this.#progressAtMs = this.#clock.monotonicMs()
+    this.#latencyMs ??= this.#progressAtMs - this.#beganAtMs
+    this.#isStream = isStream
+  }
+
+  finish(outcome: AttemptOutcome): void {
+    const isOpen = this.#open.delete(this)
+    if (isOpen && this.#isStalled) this.#counter.add('late', this.#row)
+    if (isOpen || (this.#isProvisional && outcome === 'error'))
+      this.#counter.addOutcome(outcome, this.#row, this.#latencyMs ?? 0)
+    this.#isProvisional = false
+  }
+
+  /** The task has not accepted the connection, or has broken it. */
+  fail(): void {
+    this.finish(this.#owner.isRequest === true ? 'error' : 'refused')
+  }
+
+  /** Ends an attempt that says nothing about its task. */
+  discard(): void {
+    this.#open.delete(this)
+  }
+
+  /** The client has left. */
+  abandon(): void {
+    if (!this.#open.has(this)) return
+    const hasBegun = this.#latencyMs !== null
+    if (this.#hasWaited(hasBegun ? minStallMs : minWaitMs)) this.#countStall()
+    else if (hasBegun) this.finish('ok')
+    this.discard()
+  }
+
+  /** The client has sent FIN. One that does so right after its request still waits for the response. */
+  onHalfClosed(): void {
+    if (this.#hasWaited(minWaitMs)) this.abandon()
+  }
+
+  /** Counts a request that waits for too long, and a response that is healthy but does not end. */
+  checkStall(stallMs: number): void {
+    if (this.#owner.awaitsTask !== true) this.#progressAtMs = this.#clock.monotonicMs()
+    if (this.#hasWaited(stallMs)) return this.#countStall()
+    if (this.#latencyMs === null) return
+    const healthyUntilMs = this.#isStream ? this.#clock.monotonicMs() : this.#progressAtMs
+    if (healthyUntilMs - this.#beganAtMs - this.#latencyMs < stallMs) return
+    this.finish('ok')
+    this.#isProvisional = true
+  }
+
+  #hasWaited(durationMs: number): boolean {
+    if (this.#isStream || this.#owner.awaitsTask !== true) return false
+    return this.#clock.monotonicMs() - this.#progressAtMs >= durationMs
+  }
+
+  #countStall(): void {
+    if (!this.#isStalled) this.#counter.add('noResponse', this.#row)
+    this.#isStalled = true
+  }
+}

@@ -1,0 +1,107 @@
+// Finds figures that do not prove a canary bad, but with which only an operator may promote it.
+import type { CanarySettings } from '#model/labels/traffic-labels.ts'
+import { toVersionFigures } from '#model/traffic/figures.ts'
+import {
+  countMissing,
+  countSent,
+  describePair,
+  minRequests,
+  outcomesOfPair,
+  type ClientRows,
+  type OutcomeCounts,
+  type OutcomePair,
+  type VersionPair,
+} from './canary-outcomes.ts'
+
+/** Why a step must not end by itself. */
+export interface CanaryDoubt {
+  /** It has the figures, and completes the sentence "the step waits, because …". */
+  readonly reason: string
+  /** False if the next response may end it. It then counts only at the end of the step. */
+  readonly isLasting: boolean
+}
+
+/** How to read the figures of the cluster or of a part of it. */
+export interface DoubtScope {
+  readonly checks: CanarySettings['checks']
+  /** The result of `listSingleClients`. */
+  readonly singleClients: readonly ClientRows[]
+  /** A part of the cluster may have few requests, and all from one client. */
+  readonly isPart: boolean
+}
+
+/** The share that means "nearly all", and the one that must remain without any single client. */
+const shares = { nearlyAll: 0.8, withoutClient: 0.5, minDifference: 0.25 }
+/** How often the stable version would cause the same figures. */
+const maxChance = 0.001
+
+/** Returns the doubt that the counts of a period raise, or null. */
+export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt | null {
+  const all = outcomesOfPair(counts)
+  const applies = (
+    rule: (pair: OutcomePair, minShare: number) => boolean,
+    within = scope,
+  ): boolean =>
+    rule(all, shares.nearlyAll) &&
+    !scope.singleClients.some(
+      (rows) =>
+        !rule(outcomesOfPair(counts, rows), shares.withoutClient) &&
+        mayIgnoreClient(counts, rows, within),
+    )
+  const doubt = (text: string, isLasting: boolean): CanaryDoubt => ({
+    reason: `${text} (${describePair(counts)})`,
+    isLasting,
+  })
+  const { Requests, Connections, Refused } = toVersionFigures(counts.canary)
+  const minSent = scope.isPart ? minRequests : 1
+  if (
+    Requests > 0 &&
+    applies(({ canary }) => canary.responses === 0 && countSent(canary) >= minSent)
+  )
+    return doubt('the new version has served none of its requests', false)
+  if (Connections >= minSent && Refused === Connections)
+    return doubt('the new version has accepted none of its connections', false)
+  if (scope.checks === 'none') return null
+  if (applies(isMostly(rejectedOf))) {
+    // If they are those of one client, others may still come.
+    const isLasting = applies(isMostly(rejectedOf), { ...scope, isPart: true })
+    return doubt('nearly all responses of the new version are 4xx', isLasting)
+  }
+  if (applies(isMostly(failedOf)))
+    return doubt('nearly all requests to the new version failed or got no response', false)
+  return null
+}
+
+/**
+ * Whether a canary may be promoted although it has failed one client. Other clients must have used it,
+ * and that address must not be over a quarter of the stable version's traffic, as that of a proxy would be.
+ */
+export function mayIgnoreClient(
+  counts: VersionPair,
+  rows: ClientRows,
+  { isPart }: Pick<DoubtScope, 'isPart'>,
+): boolean {
+  const others = outcomesOfPair(counts, rows)
+  const own = countSent(outcomesOfPair(counts).stable) - countSent(others.stable)
+  if (own >= minRequests && 3 * own > countSent(others.stable)) return false
+  return isPart || others.canary.responses >= minRequests
+}
+
+type BadShare = (outcomes: OutcomeCounts) => readonly [bad: number, all: number]
+
+const rejectedOf: BadShare = ({ rejected, responses }) => [rejected, responses]
+
+const failedOf: BadShare = (outcomes) => [
+  outcomes.errors + countMissing(outcomes),
+  countSent(outcomes),
+]
+
+/** The stable version's share follows Laplace's rule of succession, so it is 1/2 without requests. */
+const isMostly =
+  (shareOf: BadShare) =>
+  ({ stable, canary }: OutcomePair, minShare: number): boolean => {
+    const [bad, all] = shareOf(canary)
+    const [stableBad, stableAll] = shareOf(stable)
+    const usual = (stableBad + 1) / (stableAll + 2)
+    return bad >= all * Math.max(minShare, usual + shares.minDifference) && usual ** bad < maxChance
+  }

@@ -1,0 +1,43 @@
+// Counts what became of the attempts that one version of a service got.
+import { clientColumns, clientRowLength, latencyColumnOf } from './client-groups.ts'
+import { emptyVersionCount, latencyBucketOf, type VersionCount } from './figures.ts'
+
+/**
+ * - `ok`, `rejected`: a response without a failure, and one with 4xx or its equivalent.
+ * - `error`: a response with 5xx or its equivalent, or one that is broken.
+ * - `accepted`, `refused`: a TCP connection, whose responses the ingress does not see.
+ */
+export type AttemptOutcome = 'ok' | 'rejected' | 'error' | 'accepted' | 'refused'
+
+/** A `VersionCount` that grows. `row` is a result of `clientRowOf`, and `count` a number of attempts. */
+export class VersionCounter {
+  readonly #totals = { requests: 0, errors: 0, refused: 0, rejected: 0, noResponse: 0, late: 0 }
+  readonly #latencies = [...emptyVersionCount('').latencies]
+  readonly #clients = [...emptyVersionCount('').clients]
+
+  /** @param latencyMs - The time to the headers of a response. */
+  addOutcome(outcome: AttemptOutcome, row: number, latencyMs: number, count = 1): void {
+    this.add('requests', row, count)
+    if (outcome === 'accepted') return
+    if (outcome === 'refused') this.#totals.refused += count
+    if (outcome === 'error' || outcome === 'refused') return this.add('errors', row, count)
+    if (outcome === 'rejected') this.add('rejected', row, count)
+    const bucket = latencyBucketOf(latencyMs)
+    this.#latencies[bucket] = (this.#latencies[bucket] ?? 0) + count
+    this.#addToRow(row, latencyColumnOf(bucket), count)
+  }
+
+  add(field: keyof typeof clientColumns, row: number, count = 1): void {
+    this.#totals[field] += count
+    this.#addToRow(row, clientColumns[field], count)
+  }
+
+  snapshot(id: string): VersionCount {
+    return { id, ...this.#totals, latencies: [...this.#latencies], clients: [...this.#clients] }
+  }
+
+  #addToRow(row: number, column: number, count: number): void {
+    const at = row * clientRowLength + column
+    this.#clients[at] = (this.#clients[at] ?? 0) + count
+  }
+}
