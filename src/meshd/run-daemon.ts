@@ -194,7 +194,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
       forceNewCluster: config.forceNewCluster,
       autolock: config.autolock,
       isRestoring: state !== null,
-      maxLogBytes: config.maxLogBytes,
+      maxLogBytes: config.maxRaftBytes,
     },
     {
       disk,

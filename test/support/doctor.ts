@@ -1,4 +1,4 @@
-// Runs `meshctl doctor` and `meshctl debug bundle` against a real daemon.
+// Runs `meshctl doctor` and `meshctl doctor --bundle` against a real daemon.
 import assert from 'node:assert/strict'
 import { globSync, mkdtempSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -38,7 +38,7 @@ export async function expectFindings(
 export async function saveBundle(daemon: Daemon) {
   const dir = mkdtempSync(join(daemon.options.dir, 'bundle-'))
   const archive = `${dir}.tar.gz`
-  const { code, stdout, stderr } = await daemon.meshctl('debug', 'bundle', '-o', archive)
+  const { code, stdout, stderr } = await daemon.meshctl('doctor', '--bundle', archive)
   assert.equal(code, 0, stderr)
   assert.equal(statSync(archive).mode & 0o777, 0o600)
   const unpacked = await runProgram('tar', ['-xzf', archive, '-C', dir, '--strip-components=1'])

@@ -108,7 +108,7 @@ export function mergeSwarmSpec(current: JsonObject, submitted: SubmittedSwarmSpe
 }
 
 const reasonsForNoEffect: Readonly<Record<string, string>> = {
-  Raft: 'meshd fixes its Raft timing, and takes snapshots by the size of the log (--max-log-bytes)',
+  Raft: 'meshd fixes its Raft timing, and takes snapshots by the size of the log (--max-raft-bytes)',
   TaskDefaults: "set a log driver on the service, or in the engine's daemon.json",
 }
 

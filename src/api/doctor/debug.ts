@@ -1,4 +1,4 @@
-// Handlers for `/mesh/debug`, the parts of `meshctl debug bundle`.
+// Handlers for `/mesh/debug`, the parts of `meshctl doctor --bundle`.
 import * as z from 'zod'
 import { redactObject } from '#model/diagnosis/redaction.ts'
 import { kindsWhere } from '#model/kinds.ts'

@@ -40,8 +40,8 @@ const knownServices: readonly (readonly [RegExp, MessageFormat])[] = [
  */
 export function formatOf(url: URL, requested: MessageFormat | undefined): MessageFormat {
   if (requested !== undefined && (requested === 'email') !== isMailUrl(url)) {
-    const why = 'the format email needs smtp:// or smtps://, and all others need HTTP'
-    throw badRequest(`the format ${requested} does not fit the URL`, why, 'leave out --format')
+    const why = 'the type email needs smtp:// or smtps://, and all others need HTTP'
+    throw badRequest(`the type ${requested} does not fit the URL`, why, 'leave out --type')
   }
   const text = url.hostname + url.pathname + url.search
   const known = knownServices.find(([pattern]) => pattern.test(text))?.[1]

@@ -83,7 +83,7 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
 function requireManagersFor(catalog: CatalogReader, format: MessageFormat): void {
   const [older] = nodesOlderThan(catalog, '0.7', 'manager')
   if (older === undefined || ['json', 'slack', 'ntfy'].includes(format)) return
-  throw conflict(`the format ${format} needs meshd 0.7`, older, 'upgrade all managers first')
+  throw conflict(`the type ${format} needs meshd 0.7`, older, 'upgrade all managers first')
 }
 
 function freeName(catalog: CatalogReader, stem: string): string {
@@ -147,6 +147,6 @@ export async function testReceiver(context: ApiContext, request: RequestContext)
     code: 'api/receiver-failed',
     what: `receiver ${receiver.Name} did not accept the sample`,
     why: error,
-    hint: `check the URL and the format (${receiver.Format}), and that ${sender} reaches ${receiver.Address}`,
+    hint: `check the URL and the type (${receiver.Format}), and that ${sender} reaches ${receiver.Address}`,
   })
 }

@@ -18,7 +18,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
   return [
     ...denied.map(
       (label) =>
-        `${label} is ignored, because the cluster does not allow it; run \`meshctl swarm update --allow-privileged\`, then update the service with --force`,
+        `${label} is ignored, because the cluster does not allow it; run \`meshctl cluster update --allow-privileged\`, then update the service with --force`,
     ),
     ...spreads.map(
       (key) =>

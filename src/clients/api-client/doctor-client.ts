@@ -6,7 +6,7 @@ import type { HttpClient } from './http-client.ts'
 /** Longer than the daemon waits for a quorum and for other nodes. */
 const timeoutMs = 120_000
 
-/** The calls of `meshctl doctor` and `meshctl debug bundle`. They reject with `ClientError`. */
+/** The calls of `meshctl doctor` and `meshctl doctor --bundle`. They reject with `ClientError`. */
 export class DoctorClient {
   readonly #http: HttpClient
 

@@ -4,21 +4,23 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { openClient, type ConnectionFlags, type LocalSession } from './session/connection.ts'
 import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.ts'
 import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
+import { warnOfFormerSpellings } from './flags/former-spellings.ts'
+import { overview } from './overview.ts'
 import { nameLister } from './name-lister.ts'
 import type { CliIo, SessionAction, WithSession } from './session/session.ts'
 
 type AddCommands = (program: Command, withSession: WithSession, local: LocalSession) => void
 type CommandModule = readonly [names: readonly string[], load: () => Promise<AddCommands>]
 
-/** The top-level commands, in the order of the help. A command loads only its own module. */
+/** The top-level commands, in the order of the reference. A command loads only its own module. */
 const commandModules: readonly CommandModule[] = [
   [['node'], async () => (await import('./node/commands.ts')).addNodeCommands],
   [['service'], async () => (await import('./service/commands.ts')).addServiceCommands],
   [['stack'], async () => (await import('./stack/commands.ts')).addStackCommands],
   [['image'], async () => (await import('./image/commands.ts')).addImageCommands],
   [['network'], async () => (await import('./network/commands.ts')).addNetworkCommands],
-  [['volume'], async () => (await import('./volume/commands.ts')).addVolumeCommands],
   [['backup'], async () => (await import('./backup/commands.ts')).addBackupCommands],
+  [['volume', 'backup'], async () => (await import('./volume/commands.ts')).addVolumeCommands],
   [['notify'], async () => (await import('./notify/commands.ts')).addNotifyCommands],
   [['secret', 'config'], async () => (await import('./data/commands.ts')).addDataCommands],
   [['swarm'], async () => (await import('./swarm/commands.ts')).addSwarmCommands],
@@ -93,6 +95,8 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
       addCommands(program, withSession, { io, connection })
     }
   }
+  program.helpInformation = () => overview
+  warnOfFormerSpellings(program, (text) => io.err(text))
   addDockerAliases(program)
   addConnectionFlags(program, connection)
   return program

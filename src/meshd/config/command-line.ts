@@ -78,9 +78,10 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     )
     .option('--data-dir <dir>', "Directory for the node's state (default: /var/lib/meshd)")
     .option(
-      '--max-log-bytes <n>',
+      '--max-raft-bytes <n>',
       "Maximum size of a manager's Raft log, not counting two snapshots (default: 67108864)",
     )
+    .addOption(new Option('--max-log-bytes <n>').hideHelp())
     .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
     .optionsGroup('Network:')
     .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)')
@@ -108,10 +109,9 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)')
     .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
     .optionsGroup('Tasks and ingress:')
-    .option(
-      '--runtime <docker|process>',
-      'Run tasks as Docker containers or as plain processes (default: docker)',
-    )
+    // `meshd dev` and the tests start nodes with these two.
+    .addOption(new Option('--runtime <docker|process>').hideHelp())
+    .addOption(new Option('--host-commands <allow|deny>').hideHelp())
     .option(
       '--docker-socket <path>',
       'Unix socket of the Docker engine (default: /var/run/docker.sock)',
@@ -123,10 +123,6 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option(
       '--secrets-dir <path>',
       'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
-    )
-    .option(
-      '--host-commands <allow|deny>',
-      'Whether --runtime process may run commands other than the built-in image (default: allow)',
     )
     .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)')
     .option(

@@ -16,7 +16,15 @@ type RawSettings = Readonly<Record<string, unknown>>
 /**
  * The settings that `parseConfig` converts or renames. All others pass into `Config` as they are.
  */
-type ConvertedName = 'socket' | 'port' | 'join' | 'label' | 'publishAddr' | 'logFormat'
+type ConvertedName =
+  | 'socket'
+  | 'port'
+  | 'join'
+  | 'label'
+  | 'publishAddr'
+  | 'logFormat'
+  | 'maxRaftBytes'
+  | 'maxLogBytes'
 
 /** The settings of `meshd up`, validated and with all defaults applied. */
 export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSettings'>> {
@@ -31,6 +39,7 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   /** The path of that file, if it has a join token and other users can read it. */
   readonly exposedTokenFile: string | null
   readonly socketPath: string
+  readonly maxRaftBytes: number
   readonly controlPort: number
   /** The cluster to join on the first start. */
   readonly join: JoinSetting | null
@@ -53,6 +62,9 @@ const integer = (min: number, max: number) =>
     .transform(Number)
     .pipe(z.int().min(min).max(max))
 const port = integer(1, 65_535)
+const raftBytes = integer(16 << 20, 999_999_999)
+  .nullable()
+  .default(null)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 const ownIp = ip.refine((address) => !isWildcard(address), 'must be an address of this machine')
 
@@ -95,7 +107,9 @@ const settings = z.strictObject({
   /** Enable autolock. It applies only when this start creates a cluster. */
   autolock: toggle,
   /** Disk quota of a manager's Raft log, not counting its two snapshots. */
-  maxLogBytes: integer(16 << 20, 999_999_999).default(64 << 20),
+  maxRaftBytes: raftBytes,
+  /** The name of `maxRaftBytes` in 0.6. */
+  maxLogBytes: raftBytes,
   /** Bind address of the control, gossip and data path ports. */
   listenAddr: ip.default('0.0.0.0'),
   publishAddr: ip
@@ -198,7 +212,15 @@ export function parseConfig(sources: ConfigSources): Config {
   const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit || key in file)))
   const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
-  const { socket, port: controlPort, join, label, resetSettings: _, ...values } = result.data
+  const {
+    socket,
+    port: controlPort,
+    join,
+    label,
+    maxLogBytes,
+    resetSettings: _,
+    ...values
+  } = result.data
   if (new Set([controlPort, values.gossipPort, values.dataPathPort]).size < 3) {
     throw invalid('--port, --gossip-port and --data-path-port must differ')
   }
@@ -220,6 +242,7 @@ export function parseConfig(sources: ConfigSources): Config {
     file,
     exposedTokenFile: sources.exposedTokenFile ?? null,
     socketPath: socket,
+    maxRaftBytes: values.maxRaftBytes ?? maxLogBytes ?? 64 << 20,
     controlPort,
     join: join === null ? null : parseJoin(join),
     labels: keyValueMap(label),

@@ -150,6 +150,10 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
     !state.hasPublishAddr,
     `this machine does not have the address ${config.publishAddr} of --publish-addr: published ports stay closed and host-mode tasks fail until it does; --publish-addr :: selects all addresses`,
   )
+  warnIf(
+    'maxLogBytes' in config.explicit || 'maxLogBytes' in config.file,
+    '--max-log-bytes is deprecated; use --max-raft-bytes',
+  )
   if (!state.isResumed) return warnings
   warnIf(
     config.join !== null,

@@ -49,8 +49,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   'daemon/engine-missing': (field) => ({
     error: 'cannot reach the Docker engine',
     why: `${field('socket')}: ${field('reason')}`,
-    remedy:
-      'start Docker or set --docker-socket; to try meshd without Docker, use --runtime process',
+    remedy: 'start Docker or set --docker-socket; to try meshd without Docker, run meshd dev',
   }),
   'daemon/engine-in-swarm': (field) => ({
     error: `cannot listen on port ${field('port')}`,

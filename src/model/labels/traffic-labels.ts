@@ -161,7 +161,7 @@ const rows = {
   [rebalanceLabel]: {
     section,
     description:
-      "With true, tasks move to emptier nodes by themselves. Default: the cluster's --rebalance, which is off.",
+      'With true, tasks move to emptier nodes by themselves. Default: as cluster update --rebalance has set it, at first false.',
     ...trueOrFalse,
   },
 } satisfies LabelRows

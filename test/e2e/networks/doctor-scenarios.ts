@@ -1,4 +1,4 @@
-// `meshctl doctor` and `debug bundle` on real engines. test/long/doctor breaks every check in turn.
+// `meshctl doctor` and `doctor --bundle` on real engines. test/long/doctor breaks every check in turn.
 import assert from 'node:assert/strict'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import { expectFindings, findLeaks, saveBundle } from '#test/support/doctor.ts'

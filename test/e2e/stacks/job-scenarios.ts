@@ -146,7 +146,7 @@ const appliesLabels: Scenario = {
     assert.match(files, /198\.18\.\d+\.1\s+outside/)
     assert.doesNotMatch(files, /^own$/m)
 
-    await ok(fixture.machines[0], 'swarm', 'update', '--allow-privileged')
+    await ok(fixture.machines[0], 'cluster', 'update', '--allow-privileged')
     await docker(...words('service update -d --label-add mesh.container.shm-size=4m tuned'))
     const second = await successorOf(fixture, first)
     assert.equal(

@@ -266,7 +266,10 @@ const parity: Scenario = {
         JSON.stringify([own, Spec.TaskTemplate]),
       )
     }
-    assert.equal(await outputOf(n1.daemon.meshctl('stack', 'diff', ...flags)), 'no changes\n')
+    assert.equal(
+      await outputOf(n1.daemon.meshctl('stack', 'deploy', '--dry-run', ...flags)),
+      'no changes\n',
+    )
     await dockerOn(n1)('stack', 'rm', '--detach=false', 'parity')
     await assertStackIsGone(fixture, 'parity')
   },
@@ -361,7 +364,18 @@ const digests: Scenario = {
     const text = `services: {app: {image: "${image}", command: sleep 1000, stop_signal: SIGKILL, deploy: {mode: global}}}`
     const file = join(await folderWith(fixture, 'pinned', { 'stack.yml': text }), 'stack.yml')
     const diff = (when: string) =>
-      outputOf(n1.daemon.meshctl('stack', 'diff', '--resolve-image', when, '-c', file, 'pinned'))
+      outputOf(
+        n1.daemon.meshctl(
+          'stack',
+          'deploy',
+          '--dry-run',
+          '--resolve-image',
+          when,
+          '-c',
+          file,
+          'pinned',
+        ),
+      )
     await pushImage(fixture, image)
     await ok(n1, 'stack', 'deploy', '--with-registry-auth', '-c', file, 'pinned')
     const ids = idsOf(await runningTasksOf(fixture, 'pinned_app'))

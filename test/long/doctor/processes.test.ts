@@ -1,4 +1,4 @@
-// The checks of `meshctl doctor` that need no engine, and the secrets of `meshctl debug bundle`.
+// The checks of `meshctl doctor` that need no engine, and the secrets of `meshctl doctor --bundle`.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'

@@ -91,7 +91,7 @@ test('the threads of a node share its rate limit, and meshctl sums the nodes', a
   const format = '{{.Route}} {{.Requests}} {{.Status2xx}} {{.Status4xx}}'
   await eventually(
     async () => {
-      const rows = await lines(manager, 'ingress', 'routes', '--format', format)
+      const rows = await lines(manager, 'route', 'ls', '--traffic', '--format', format)
       assert.ok(rows.includes('limit@websecure 32 10 22'), rows.join('\n'))
     },
     30_000,

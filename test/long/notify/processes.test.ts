@@ -26,7 +26,7 @@ before(async () => {
   topic = `http://${address}/MARKER`
   await eventually(published)
   await ok(nodes[0], 'notify', 'add', webhook.url)
-  await ok(nodes[0], 'notify', 'add', '--format', 'ntfy', topic)
+  await ok(nodes[0], 'notify', 'add', '--type', 'ntfy', topic)
   await ok(nodes[0], 'notify', 'add', '--name', 'dead', 'http://127.0.0.1:1/MARKER')
 })
 

@@ -19,5 +19,6 @@
 # Serve Prometheus metrics, without TLS or authentication.
 #metrics-addr: 127.0.0.1:9323
 
-#log-format: json
+# The default is pretty in the journal and on a terminal, and otherwise json.
+#log-format: pretty
 #log-level: info

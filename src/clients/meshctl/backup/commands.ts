@@ -14,9 +14,18 @@ Examples:
   meshctl backup target add nas sftp:backup@nas.example.com:/srv/backups --secret ssh_key
   meshctl backup target add spare node:n3 --schedule '30 2 * * *'`
 
+const waysBack = `
+To get data back:
+  meshctl volume restore VOLUME      One volume; also written backup restore
+  meshctl cluster snapshot restore   Services and settings of a running cluster
+  meshctl cluster recover ADDRESS    Everything, after the cluster was lost`
+
 /** Declares `backup`. */
 export function addBackupCommands(program: Command, withSession: WithSession): void {
-  const backup = program.command('backup').description("Back up volumes and the cluster's state")
+  const backup = program
+    .command('backup')
+    .description("Back up volumes and the cluster's state")
+    .addHelpText('after', waysBack)
   const target = backup.command('target').description('Manage the places that hold backups')
   target
     .command('add <name> <address>')

@@ -2,7 +2,7 @@
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
 import {
@@ -14,6 +14,7 @@ import {
   type Session,
 } from '../session/session.ts'
 
+/** `cert add`. A file that begins with a brace is an `acme.json`. */
 export async function addCertificate(
   session: Session,
   chainFile: string,
@@ -21,6 +22,14 @@ export async function addCertificate(
   flags: { readonly default?: boolean },
 ): Promise<void> {
   const ChainPem = await readText(chainFile, session.io)
+  if (ChainPem.trimStart().startsWith('{')) {
+    if (keyFile !== undefined || flags.default === true)
+      throw usageError(
+        'an acme.json has its own keys, and no default certificate',
+        'name only the file',
+      )
+    return addFromAcmeJson(session, chainFile, ChainPem)
+  }
   const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)
   const IsDefault = flags.default === true
   const { ID } = await session.client.addCertificate({ ChainPem, KeyPem, IsDefault })
@@ -29,10 +38,14 @@ export async function addCertificate(
 
 const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
 
+/** The former `cert import`. */
+export const importCertificates = async (session: Session, file: string): Promise<void> =>
+  addFromAcmeJson(session, file, await readText(file, session.io))
+
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
-export async function importCertificates(session: Session, file: string): Promise<void> {
+async function addFromAcmeJson(session: Session, file: string, text: string): Promise<void> {
   const { client, io } = session
-  const entries = parseAcmeJson(await readText(file, session.io))
+  const entries = parseAcmeJson(text)
   if (entries === null) {
     const hint = "give the file that Traefik's option acme.storage names"
     throw new CommandError(exitCodes.error, {

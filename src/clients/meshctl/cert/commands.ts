@@ -9,20 +9,28 @@ import {
   removeCertificates,
   renewCertificates,
 } from './cert.ts'
+import { formerCommand } from '../flags/former-spellings.ts'
+
+const addHelp = `
+One PEM file may hold both the certificate and its key. It replaces your earlier
+certificate for the same names. meshd renews only those of an acme.json.
+
+Examples:
+  meshctl cert add fullchain.pem privkey.pem
+  meshctl cert add acme.json`
 
 /** Declares `cert`. */
 export function addCertCommands(program: Command, withSession: WithSession): void {
   const cert = program.command('cert').description('Manage the TLS certificates of the edge')
   cert
     .command('add <certificate> [key]')
-    .description('Add or replace your own certificate, from PEM files or one file with both')
+    .description(
+      "Add your own certificate from PEM files, or take over those of Traefik's acme.json",
+    )
     .option('--default', 'Also serve it for names without a certificate')
-    .addHelpText('after', '\nExample:\n  meshctl cert add fullchain.pem privkey.pem')
+    .addHelpText('after', addHelp)
     .action(withSession(addCertificate))
-  cert
-    .command('import <acme.json>')
-    .description("Import the certificates of Traefik's acme.json; meshd then renews them")
-    .action(withSession(importCertificates))
+  formerCommand(cert, 'import <acme.json>', 'cert add').action(withSession(importCertificates))
   cert
     .command('ls')
     .description('List certificates and orders, with issuer, expiry and the last error')

@@ -1,9 +1,11 @@
 import type { Command } from 'commander'
 import { recoverCluster } from './recover.ts'
 import { backupTimeHelp } from '../flags/backup-time.ts'
-import { listFormatHelp } from '../flags/common-flags.ts'
+import { withOptions, listFormatHelp } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
+import { clusterOptions } from '../flags/cluster-flags.ts'
+import { updateCluster } from './update.ts'
 
 const restoreHelp = `
 Restored: services, networks, secrets, configs, certificates, cluster settings,
@@ -26,7 +28,12 @@ Example:
 
 /** Declares `cluster`. */
 export function addClusterCommands(program: Command, withSession: WithSession): void {
-  const cluster = program.command('cluster').description('Back up and restore the cluster')
+  const cluster = program
+    .command('cluster')
+    .description("Manage meshd's own settings, and restore the cluster")
+  withOptions(cluster.command('update'), clusterOptions())
+    .description("Change the settings that only meshd has; `swarm update` has Swarm's")
+    .action(withSession(updateCluster))
   const snapshot = cluster
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')

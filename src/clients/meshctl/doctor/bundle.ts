@@ -15,7 +15,7 @@ const concurrency = 16
 type BundleFile = readonly [path: string, text: string]
 
 /**
- * `debug bundle`. A node that does not respond is named in a warning, and in its folder.
+ * `doctor --bundle`. A node that does not respond is named in a warning, and in its folder.
  *
  * @throws CommandError if the file cannot be written.
  */

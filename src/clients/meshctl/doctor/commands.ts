@@ -1,6 +1,7 @@
 import { Option, type Command } from 'commander'
 import type { WithSession } from '../session/session.ts'
 import type { DoctorFlags } from './doctor.ts'
+import { formerCommand } from '../flags/former-spellings.ts'
 
 const doctorHelp = `
 Checks engines, kernels, the cluster ports between all nodes, clocks, disks, Raft,
@@ -13,33 +14,35 @@ Exit codes:
   8  errors were found, or with --strict warnings`
 
 const bundleHelp = `
-The archive holds each node's recent logs, versions, settings, tables and metrics,
-the cluster's objects, and the report of \`meshctl doctor\`. It holds no secrets,
-keys, environment values or arguments, but it does hold names and addresses.`
+A bundle holds each node's recent logs, versions, settings, tables and metrics,
+the cluster's objects, and the report. It holds no secrets, keys, environment
+values or arguments, but it does hold names and addresses.`
 
-/** Declares `doctor` and `debug bundle`. Their code is loaded only when they run. */
+/** Declares `doctor`. Its code is loaded only when it runs. */
 export function addDoctorCommands(program: Command, withSession: WithSession): void {
+  const saveBundle = withSession(async (session, flags: { readonly output?: string }) =>
+    (await import('./bundle.ts')).saveBundle(session, flags),
+  )
+  const runDoctor = withSession(async (session, flags: DoctorFlags) =>
+    (await import('./doctor.ts')).runDoctor(session, flags),
+  )
+  const bundleOption = new Option(
+    '--bundle [file]',
+    'Save the report, logs and state for a bug report (default meshd-debug-TIME.tar.gz)',
+  )
   program
     .command('doctor')
     .description('Check every node, and explain how to repair what is wrong')
     .addOption(new Option('--format <format>', 'Output format').choices(['text', 'json']))
     .option('--strict', 'Exit with 8 after warnings too')
-    .addHelpText('after', doctorHelp)
-    .action(
-      withSession(async (session, flags: DoctorFlags) =>
-        (await import('./doctor.ts')).runDoctor(session, flags),
-      ),
+    .addOption(bundleOption.conflicts(['format', 'strict']))
+    .addHelpText('after', `${doctorHelp}\n${bundleHelp}`)
+    .action(({ bundle, ...flags }: DoctorFlags & { readonly bundle?: string | true }) =>
+      bundle === undefined
+        ? runDoctor(flags)
+        : saveBundle(bundle === true ? {} : { output: bundle }),
     )
-  program
-    .command('debug')
-    .description('Collect information for a bug report')
-    .command('bundle')
-    .description('Save the logs and state of all nodes, without secrets, as a .tar.gz')
-    .option('-o, --output <file>', 'The file to write (default meshd-debug-TIME.tar.gz)')
-    .addHelpText('after', bundleHelp)
-    .action(
-      withSession(async (session, flags: { readonly output?: string }) =>
-        (await import('./bundle.ts')).saveBundle(session, flags),
-      ),
-    )
+  formerCommand(program.command('debug', { hidden: true }), 'bundle', 'doctor --bundle')
+    .option('-o, --output <file>', 'The file to write')
+    .action(saveBundle)
 }

@@ -14,6 +14,7 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import { parseFilterFlags, printWarnings, readText, type Session } from '../session/session.ts'
+import { listRouteTraffic } from '../output/route-traffic.ts'
 
 const switches = {
   'redirect-https': 'RedirectHttps',
@@ -138,7 +139,10 @@ const columns = {
 }
 
 /** `route ls`: one row for each router, and one for the other problems of a service. */
-export async function listRoutes(session: Session, flags: ListingOptions): Promise<void> {
+export async function listRoutes(
+  session: Session,
+  flags: ListingOptions & { readonly traffic?: boolean },
+): Promise<void> {
   const { service, name, ...unknown } = parseFilterFlags(flags.filter)
   const [key] = Object.keys(unknown)
   if (key !== undefined) throw invalidValue('--filter', key, 'filter by service or name')
@@ -146,8 +150,15 @@ export async function listRoutes(session: Session, flags: ListingOptions): Promi
   if (routers.length === 0 && !(await session.client.edge()).Enabled) {
     session.io.err('warning: the edge is disabled; run `meshctl edge enable`\n')
   }
-  const rows = routers
-    .filter((router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name))
+  const selected = routers.filter(
+    (router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name),
+  )
+  if (flags.traffic === true) {
+    const names = new Set(selected.map(({ Name }) => Name))
+    const isFiltered = (service ?? name) !== undefined
+    return listRouteTraffic(session, flags, (route) => !isFiltered || names.has(route))
+  }
+  const rows = selected
     .filter((router) => flags.quiet !== true || router.Name !== undefined)
     .sort((left, right) => left.ServiceName.localeCompare(right.ServiceName))
     .map(rowOf)

@@ -2,6 +2,7 @@ import { parseMeshRoutes, routeLabel, siteOf, type MeshRoute } from '#model/edge
 import { invalidValue } from '../session/command-error.ts'
 import { withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption } from './flag-values.ts'
+import { formerOption } from './former-spellings.ts'
 
 const syntax = '<host[/prefix]:port>'
 
@@ -11,7 +12,7 @@ export const routeFlags: FlagSpec = {
     verb === 'create'
       ? [repeatedOption(`--route ${syntax}`, 'Serve a target port at this name through the edge')]
       : [
-          repeatedOption(`--route ${syntax}`, 'Replace all routes of the service'),
+          formerOption(repeatedOption(`--route ${syntax}`, 'Replace all routes'), '--route-add'),
           repeatedOption(`--route-add ${syntax}`, 'Add a route, or change its port'),
           repeatedOption('--route-rm <host[/prefix]>', 'Remove a route'),
         ],

@@ -1,21 +1,22 @@
 import type { Command } from 'commander'
 import { listFormatHelp } from '../flags/common-flags.ts'
+import type { ListingOptions } from '../output/listing.ts'
 import type { WithSession } from '../session/session.ts'
-import { listIngress, listRouteTraffic } from './ingress.ts'
+import { listIngress } from './ingress.ts'
+import { formerCommand } from '../flags/former-spellings.ts'
+import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** Declares `ingress`. */
 export function addIngressCommands(program: Command, withSession: WithSession): void {
-  const ingress = program.command('ingress').description('Inspect published ports and traffic')
+  const ingress = program.command('ingress').description('Inspect published ports')
   ingress
     .command('ls')
     .description('List the published ports of every node, with any problems')
     .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
-  ingress
-    .command('routes')
-    .description("Show the requests of the edge's routes, summed over all nodes")
+  formerCommand(ingress, 'routes', 'route ls --traffic')
     .option('-q, --quiet', 'Print only the names of routes')
     .option('--format <format>', listFormatHelp)
-    .action(withSession(listRouteTraffic))
+    .action(withSession((session, flags: ListingOptions) => listRouteTraffic(session, flags)))
 }

@@ -3,6 +3,7 @@ import { messageFormats } from '#model/notify/receiver.ts'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { addReceiver, listReceivers, removeReceivers, testReceivers } from './notify.ts'
+import { formerOption } from '../flags/former-spellings.ts'
 
 const examples = `
 The URL is a secret. With - in its place, it is read from the terminal or from standard input.
@@ -16,12 +17,14 @@ Examples:
 /** Declares `notify`. */
 export function addNotifyCommands(program: Command, withSession: WithSession): void {
   const notify = program.command('notify').description('Get a message when something goes wrong')
-  const formatHelp = 'The format of the messages (default: by the URL, else json)'
+  const typeHelp =
+    'The kind of receiver, which decides the form of its messages (default: by the URL, else json)'
   notify
     .command('add <url>')
     .description('Send a message to a URL when something needs a person, and when it is over')
-    .option('--name <name>', 'The name of the receiver (default: its format)')
-    .addOption(new Option('--format <format>', formatHelp).choices(messageFormats))
+    .option('--name <name>', 'The name of the receiver (default: its type)')
+    .addOption(new Option('--type <type>', typeHelp).choices(messageFormats))
+    .addOption(formerOption(new Option('--format <type>').choices(messageFormats), '--type'))
     .option('--ca-file <file>', 'Trust this CA for the URL, in place of the public ones')
     .addHelpText('after', examples)
     .action(withSession(addReceiver))

@@ -13,6 +13,8 @@ import {
 
 interface ReceiverFlags {
   readonly name?: string
+  readonly type?: MessageFormat
+  /** The former name of `type`. */
   readonly format?: MessageFormat
   readonly caFile?: string
 }
@@ -21,12 +23,12 @@ interface ReceiverFlags {
 export async function addReceiver(
   session: Session,
   url: string,
-  { name, format, caFile }: ReceiverFlags,
+  { name, format, type = format, caFile }: ReceiverFlags,
 ): Promise<void> {
   const { client, io } = session
   const CaPem = caFile === undefined ? undefined : await readText(caFile)
   const Url = (url === '-' ? await io.readSecret('URL: ') : url).trim()
-  const added = await client.notifications.add({ Url, Name: name, Format: format, CaPem })
+  const added = await client.notifications.add({ Url, Name: name, Format: type, CaPem })
   const { Name, Format, Address, SigningKey } = added
   io.out(`Added receiver ${Name} (${Format}, ${Address}).\n`)
   if (SigningKey !== undefined) {
@@ -39,7 +41,7 @@ export async function addReceiver(
 
 const receiverColumns = {
   Name: 'NAME',
-  Format: 'FORMAT',
+  Type: 'TYPE',
   Address: 'ADDRESS',
   Status: 'STATUS',
   LastSent: 'LAST SENT',
@@ -72,6 +74,7 @@ export async function listReceivers(
     fields: {
       ID: Name,
       Name,
+      Type: Format,
       Format,
       Address,
       Status,

@@ -3,6 +3,7 @@ import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
 import { listFormatHelp, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, planOptions, removeOptions } from './flags.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
+import { formerCommand } from '../flags/former-spellings.ts'
 
 /** Declares `stack`. Its actions are imported on demand, because the Compose parser is large. */
 export function addStackCommands(program: Command, withSession: WithSession): void {
@@ -22,7 +23,8 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
       '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
     )
     .action(lazy(async () => (await import('./deploy.ts')).deployStack))
-  withFiles('diff [stack]', 'Show what a deployment would change', planOptions).action(
+  const diff = formerCommand(stack, 'diff [stack]', 'stack deploy --dry-run')
+  withOptions(diff, [...fileOptions, ...planOptions]).action(
     lazy(async () => (await import('./deploy.ts')).diffStack),
   )
   withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(

@@ -1,4 +1,4 @@
-// `stack deploy` and `stack diff`: read the cluster, plan, and apply the plan.
+// `stack deploy`: reads the cluster, plans, and applies the plan.
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { imageLabel, namespaceLabel } from '#model/service.ts'
@@ -27,6 +27,7 @@ import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { validatePlan } from './validate-plan.ts'
 
+/** The former `stack diff`. */
 export const diffStack = (
   session: Session,
   name: string | undefined,

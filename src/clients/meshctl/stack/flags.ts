@@ -37,7 +37,7 @@ export const deployOptions: readonly Option[] = [
     '--build',
     'Build the images of the services that have a build key, and push them to the cluster',
   ),
-  ...booleanOptions('--dry-run', 'Print the plan and change nothing'),
+  ...booleanOptions('--dry-run', 'Show what the deployment would change, and change nothing'),
   ...booleanOptions(
     '--with-registry-auth',
     'Pass your registry credentials to the nodes that pull the images',

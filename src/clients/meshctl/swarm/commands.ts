@@ -1,5 +1,7 @@
-import { Option, type Command } from 'commander'
-import { collect } from '../flags/common-flags.ts'
+import type { Command, Option } from 'commander'
+import { clusterOptions, switchOption } from '../flags/cluster-flags.ts'
+import { collect, withOptions } from '../flags/common-flags.ts'
+import { formerOption } from '../flags/former-spellings.ts'
 import { initSwarm, joinSwarm, updateSwarm } from './swarm-settings.ts'
 import {
   leaveSwarm,
@@ -27,9 +29,11 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
   withJoinOptions(swarm.command('join <host:port>').description('Join a swarm through a manager'))
     .requiredOption('--token <token>', 'Join token; it decides whether this node becomes a manager')
     .action(withSession(joinSwarm))
-  withSpecOptions(swarm.command('update').description('Change swarm settings')).action(
-    withSession(updateSwarm),
-  )
+  withSpecOptions(
+    swarm
+      .command('update')
+      .description("Change Swarm's settings; `cluster update` has those that only meshd has"),
+  ).action(withSession(updateSwarm))
   swarm
     .command('join-token <role>')
     .description('Print the command that joins a node as a manager or worker')
@@ -57,8 +61,9 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
     .option('-d, --detach', 'Return without waiting for the rotation to finish')
     .option('-q, --quiet', 'Do not print progress')
     .action(withSession(showOrRotateCa))
+  // The key is rotated every 12 hours, and whenever a node is removed. This remains for scripts.
   swarm
-    .command('rotate-gossip-key')
+    .command('rotate-gossip-key', { hidden: true })
     .description('Rotate the gossip encryption key now (automatic every 12 hours)')
     .action(withSession(rotateGossipKey))
   swarm
@@ -84,21 +89,12 @@ const withCaOptions = (command: Command): Command =>
       collect,
     )
 
-const switchOption = (flag: string, help: string): Option =>
-  new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
+const formerOptions = (): Option[] =>
+  clusterOptions().map((option) => formerOption(option, `cluster update ${option.long}`))
 
 const withSpecOptions = (command: Command): Command =>
-  withCaOptions(command)
+  withOptions(withCaOptions(command), formerOptions())
     .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
-    .addOption(
-      switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
-    )
-    .addOption(switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'))
-    .option(
-      '--volume-placement <rule>',
-      'home keeps a task with its local volumes; swarm ignores them (at first: home)',
-    )
-    .option('--volume-move-limit <size>', 'A drain moves only smaller volumes (at first: 10g)')
     .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
     .option(
       '--dispatcher-heartbeat <duration>',

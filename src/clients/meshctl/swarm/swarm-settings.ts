@@ -2,13 +2,9 @@
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
-import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
-import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
-import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   ifGiven,
-  oneOf,
   parseAvailability,
   parseCount,
   parseDurationNs,
@@ -16,6 +12,7 @@ import {
   splitCsv,
 } from '../flags/value-parsers.ts'
 import { readText, type Session } from '../session/session.ts'
+import { clusterLabelsOf, parseSwitch, type ClusterFlags } from '../flags/cluster-flags.ts'
 
 type Spec = ApiSwarm['Spec']
 
@@ -25,12 +22,8 @@ export interface CaSettingFlags {
   readonly externalCa?: readonly string[]
 }
 
-interface SpecFlags extends CaSettingFlags {
+interface SpecFlags extends CaSettingFlags, ClusterFlags {
   readonly autolock?: string
-  readonly allowPrivileged?: string
-  readonly rebalance?: string
-  readonly volumePlacement?: string
-  readonly volumeMoveLimit?: string
   readonly taskHistoryLimit?: string
   readonly dispatcherHeartbeat?: string
   readonly maxSnapshots?: string
@@ -122,14 +115,7 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
 export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
   const { externalCa } = flags
   const changes = {
-    Labels: {
-      [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
-      [rebalanceLabel]: parseSwitch('--rebalance', flags.rebalance)?.toString(),
-      [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
-        oneOf('--volume-placement', text, ['home', 'swarm']),
-      ),
-      [volumeMoveLimitLabel]: flags.volumeMoveLimit,
-    },
+    Labels: clusterLabelsOf(flags),
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {
       TaskHistoryRetentionLimit: ifGiven(flags.taskHistoryLimit, parseHistoryLimit),
@@ -157,12 +143,6 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
   })
   return { ...spec, ...Object.fromEntries(sections) }
 }
-
-const parseSwitch = (flag: string, value: string | undefined): boolean | undefined =>
-  ifGiven(value, (text) => {
-    if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
-    return text === 'true'
-  })
 
 function parseHistoryLimit(text: string): number {
   if (/^-?\d{1,9}$/.test(text)) return Number(text)

@@ -5,8 +5,9 @@ import type { WithSession } from '../session/session.ts'
 import { moveVolume } from './move.ts'
 import { failOverVolume, restoreVolume } from './restore.ts'
 import { adoptVolume, inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
+import { formerCommand } from '../flags/former-spellings.ts'
 
-/** Declares `volume`. */
+/** Declares `volume`, and `backup restore` if the program has `backup`. */
 export function addVolumeCommands(program: Command, withSession: WithSession): void {
   const volume = program
     .command('volume')
@@ -47,8 +48,25 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .option('-q, --quiet', 'Do not print progress while waiting')
     .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
     .action(withSession(moveVolume))
-  volume
-    .command('restore <volume>')
+  withRestoreFlags(volume.command('restore <volume>')).action(withSession(restoreVolume))
+  // People look for it there too. It is the same command, so only the help of `backup` mentions it.
+  const backup = program.commands.find((command) => command.name() === 'backup')
+  if (backup !== undefined)
+    withRestoreFlags(backup.command('restore <volume>', { hidden: true })).action(
+      withSession(restoreVolume),
+    )
+  formerCommand(volume, 'adopt <volume> [node]', 'volume restore --only --from NODE')
+    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
+    .action(withSession(adoptVolume))
+  formerCommand(volume, 'failover <volume> [node]', 'volume restore --node NODE')
+    .option('--at <time>', backupTimeHelp)
+    .option('--target <name>', 'Only from this backup target')
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .action(withSession(failOverVolume))
+}
+
+const withRestoreFlags = (command: Command): Command =>
+  command
     .description('Return a volume to a backup, to another of its copies, or to no data')
     .option(
       '--from <copy>',
@@ -69,18 +87,3 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
       '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n\n' +
         'Examples:\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2',
     )
-    .action(withSession(restoreVolume))
-  // `restore` has replaced these two. They stay for scripts.
-  volume
-    .command('adopt <volume> [node]', { hidden: true })
-    .description('Like `volume restore --only --from NODE`, but it neither asks nor waits')
-    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
-    .action(withSession(adoptVolume))
-  volume
-    .command('failover <volume> [node]', { hidden: true })
-    .description('Like `volume restore --node NODE`, but only while the home is down')
-    .option('--at <time>', backupTimeHelp)
-    .option('--target <name>', 'Only from this backup target')
-    .option('-y, --yes', 'Do not ask for confirmation')
-    .action(withSession(failOverVolume))
-}

@@ -3,7 +3,7 @@ import { Fifo } from '#mesh/base/fifo.ts'
 /** Longer lines are dropped, so that one of them cannot displace all others. */
 const maxLineLength = 16 * 1024
 
-/** The most recent lines of a log, in bounded memory, for `meshctl debug bundle`. */
+/** The most recent lines of a log, in bounded memory, for `meshctl doctor --bundle`. */
 export class LogTail {
   readonly #lines = new Fifo<string>()
   readonly #maxLength: number

@@ -99,14 +99,14 @@ test('imports acme.json, and continues after an expired and a damaged entry', as
     JSON.stringify({ ...resolvers, dns: { Certificates: [entry(['*.b.test'])] } }),
   )
   for (let run = 0; run < 2; run++) {
-    const { code, out, err } = await cluster.meshctl('cert', 'import', file)
+    const { code, out, err } = await cluster.meshctl('cert', 'add', file)
     assert.match(out, /^skipped old.test: .*\nimported a.test, www.a.test\nimported \*.b.test\n$/)
     assert.match(err, /damaged.test: the certificate cannot be used/)
     assert.equal(code, 1)
   }
   const states = await cluster.ok('cert', 'ls', '--format', '{{.Source}} {{.Status}}')
   assert.equal(states, 'imported unused\nimported unused')
-  assert.match((await cluster.meshctl('cert', 'import', fileWith('{"a":'))).err, /not an acme.json/)
+  assert.match((await cluster.meshctl('cert', 'add', fileWith('{"a":'))).err, /not an acme.json/)
 })
 
 test('validates, merges and removes the ACME settings', async () => {

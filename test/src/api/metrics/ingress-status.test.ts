@@ -64,13 +64,13 @@ async function startThree() {
 
 test("sums the requests of the edge's routes over the nodes that answer", async () => {
   await using cluster = await startThree()
-  const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'routes'])
+  const { out, err } = await meshctl(cluster.server.socketPath, ['route', 'ls', '--traffic'])
   assert.deepEqual(out.trimEnd().replaceAll(/ {2,}/g, '|').split('\n'), [
     'ROUTE|REQUESTS|IN FLIGHT|2XX|3XX|4XX|5XX|RETRIES|MEAN LATENCY',
     'admin|1|0|0|0|1|0|0|1.0ms',
     'site|2|0|1|0|0|1|0|20.0ms',
   ])
-  assert.match(err, /^warning: node \S+ cannot be reached/)
+  assert.match(err, /^warning: node \S+ cannot be reached/m)
 })
 
 test('lists the ports of every node, and the reason for an unreachable one', async () => {

@@ -30,8 +30,8 @@ test('a sample reaches each receiver in its format', async () => {
   const added = await outputOf(
     meshctl(api.socketPath, ['notify', 'add', '-'], { secret: webhook.url }),
   )
-  await outputOf(api.notify('add', '--format', 'slack', webhook.url))
-  await outputOf(api.notify('add', '--format', 'ntfy', webhook.url.replace('//', '//me:p%40ss@')))
+  await outputOf(api.notify('add', '--type', 'slack', webhook.url))
+  await outputOf(api.notify('add', '--type', 'ntfy', webhook.url.replace('//', '//me:p%40ss@')))
   assert.equal(webhook.requests.length, 0)
   for (const name of ['json', 'slack', 'ntfy']) await outputOf(api.notify('test', name))
 
@@ -61,7 +61,7 @@ test('Discord, Gotify and Teams get their own bodies', async () => {
   await using api = await startNotifyApi()
   using webhook = await startWebhook()
   for (const format of ['discord', 'gotify', 'teams']) {
-    await outputOf(api.notify('add', '--format', format, webhook.url))
+    await outputOf(api.notify('add', '--type', format, webhook.url))
     await outputOf(api.notify('test', format))
   }
   const [discord, gotify, teams] = webhook.requests.map(({ body }) => JSON.parse(body) as unknown)
@@ -111,7 +111,7 @@ test('a wrong URL of a mail server is refused with the reason, and is not quoted
     assert.match(err, reason)
     assert.doesNotMatch(err, /MARKER/)
   }
-  assert.match((await api.notify('add', '--format=email', 'https://a.test')).err, /does not fit/)
+  assert.match((await api.notify('add', '--type=email', 'https://a.test')).err, /does not fit/)
 })
 
 test('the format and the name follow from the URL, and only its domain is shown', async () => {

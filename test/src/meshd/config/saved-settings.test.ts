@@ -48,7 +48,7 @@ const savedFlags = {
   dataPathPort: '2402',
   metricsAddr: '127.0.0.1:9323',
   runtime: 'process',
-  maxLogBytes: '20000000',
+  maxRaftBytes: '20000000',
   ingressWorkers: '3',
 }
 
@@ -60,6 +60,14 @@ test('a restart without flags inherits the saved settings and gives no warning',
   const raw = { explicit: null, inherited: null }
   assert.deepEqual({ ...third.config, ...raw }, { ...first.config, ...raw })
   assert.deepEqual([first.warnings, third.warnings], [[], []])
+})
+
+test('the former name of a limit keeps its effect, with a warning', async () => {
+  const disk = new MemoryDisk()
+  const first = await start(disk, { maxLogBytes: '20000000' })
+  assert.deepEqual(first.warnings, ['--max-log-bytes is deprecated; use --max-raft-bytes'])
+  assert.equal((await start(disk, {})).config.maxRaftBytes, 20_000_000)
+  assert.equal((await start(disk, { maxRaftBytes: '30000000' })).config.maxRaftBytes, 30_000_000)
 })
 
 test('does not save one-time flags such as the join token', async () => {

@@ -58,7 +58,7 @@ const tones: Readonly<Record<ReceiverReport['Status'], Tone>> = {
 
 const receiverColumns: TableColumn<ReceiverReport>[] = [
   { title: 'Receiver', cell: ({ Name }) => <b>{Name}</b> },
-  { title: 'Format', class: 'wide', cell: ({ Format }) => Format },
+  { title: 'Type', class: 'wide', cell: ({ Format }) => Format },
   { title: 'Address', class: 'wide', cell: ({ Address }) => Address },
   {
     title: 'Status',

@@ -1,0 +1,46 @@
+// The flags of `cluster update`: the settings that only meshd has. They are labels of the swarm's spec.
+import { Option } from 'commander'
+import { volumeMoveLimitLabel, volumePlacementLabel } from '#model/cluster/cluster.ts'
+import { allowPrivilegedLabel } from '#model/labels/container-options.ts'
+import { rebalanceLabel } from '#model/labels/traffic-labels.ts'
+import { invalidValue } from '../session/command-error.ts'
+import { ifGiven, oneOf } from './value-parsers.ts'
+
+export interface ClusterFlags {
+  readonly allowPrivileged?: string
+  readonly rebalance?: string
+  readonly volumePlacement?: string
+  readonly volumeMoveLimit?: string
+}
+
+/** Creates a flag that takes `true` or `false`, and means `true` without a value. */
+export const switchOption = (flag: string, help: string): Option =>
+  new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
+
+/** @throws CommandError (usage) unless the value is absent, `true` or `false`. */
+export const parseSwitch = (flag: string, value: string | undefined): boolean | undefined =>
+  ifGiven(value, (text) => {
+    if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
+    return text === 'true'
+  })
+
+/** Creates the flags anew for one command. */
+export const clusterOptions = (): Option[] => [
+  switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
+  switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'),
+  new Option('--volume-move-limit <size>', 'A drain moves only smaller volumes (at first: 10g)'),
+  new Option(
+    '--volume-placement <rule>',
+    'home keeps a task with its local volumes; with swarm it may start empty elsewhere (at first: home)',
+  ),
+]
+
+/** Returns the labels that the flags set. Those of absent flags are undefined. */
+export const clusterLabelsOf = (flags: ClusterFlags): Record<string, string | undefined> => ({
+  [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
+  [rebalanceLabel]: parseSwitch('--rebalance', flags.rebalance)?.toString(),
+  [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
+    oneOf('--volume-placement', text, ['home', 'swarm']),
+  ),
+  [volumeMoveLimitLabel]: flags.volumeMoveLimit,
+})

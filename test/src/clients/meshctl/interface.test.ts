@@ -1,0 +1,60 @@
+// The rules of docs/contributing.md for the interface as a whole.
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { Command } from 'commander'
+import { formerSpellingsOf } from '#clients/meshctl/flags/former-spellings.ts'
+import { commandsByTask } from '#clients/meshctl/overview.ts'
+import { createProgram } from '#clients/meshctl/program.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+
+const program = await createProgram({ env: {} } as CliIo)
+const allOf = (command: Command): Command[] => [command, ...command.commands.flatMap(allOf)]
+const read = (path: string): string => readFileSync(join(productRoot, path), 'utf8')
+
+test('the help names every command once, and fits one screen', () => {
+  const visible = program
+    .createHelp()
+    .visibleCommands(program)
+    .map((command) => command.name())
+  assert.deepEqual([...Object.values(commandsByTask).flat(), 'help'].sort(), visible.sort())
+  const lines = program.helpInformation().split('\n')
+  assert.ok(lines.length <= 24 && lines.every((line) => line.length <= 80))
+})
+
+test('the changelog lists every former spelling', () => {
+  const changelog = read('docs/changelog.md')
+  const missing = allOf(program)
+    .flatMap((command) => formerSpellingsOf(command))
+    .map(([former]) => /--\S+$/.exec(former)?.[0] ?? former)
+    .filter((former) => !changelog.includes(`${former}\``))
+  assert.deepEqual(missing, [])
+})
+
+test('a former command or flag works, and warns with its replacement', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const run = (line: string) => meshctl(api.socketPath, line.split(' '))
+  const labels = async (): Promise<unknown> =>
+    ((await api.call('GET', '/swarm')).json as { Spec: { Labels: unknown } }).Spec.Labels
+  assert.partialDeepStrictEqual(await run('swarm update --rebalance'), {
+    code: 0,
+    err: 'warning: `swarm update --rebalance` is deprecated; use `meshctl cluster update --rebalance`\n',
+  })
+  assert.partialDeepStrictEqual(await run('cluster update --allow-privileged'), {
+    code: 0,
+    err: '',
+  })
+  assert.deepEqual(await labels(), { 'mesh.rebalance': 'true', 'mesh.allow-privileged': 'true' })
+  assert.match((await run('ingress routes')).err, /use `meshctl route ls --traffic`/)
+  assert.doesNotMatch((await run('swarm update --help')).out, /rebalance/)
+})
+
+test('backup restore is volume restore', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const restore = (noun: string) => meshctl(api.socketPath, [noun, 'restore', 'data', '--at=3h'])
+  assert.deepEqual(await restore('backup'), await restore('volume'))
+})
