@@ -14,6 +14,16 @@ export const splitCertificates = (text: string): string[] =>
 export const readChain = (text: string): readonly X509Certificate[] | null =>
   orNull(() => splitCertificates(text).map((each) => new X509Certificate(each)))
 
+/**
+ * Returns the validity period of the first certificate in `pem`.
+ *
+ * @throws Error if it is malformed.
+ */
+export function validityOf(pem: string): { notBeforeMs: number; notAfterMs: number } {
+  const { validFromDate, validToDate } = new X509Certificate(pem)
+  return { notBeforeMs: validFromDate.getTime(), notAfterMs: validToDate.getTime() }
+}
+
 /** Wraps a DER certificate as PEM. */
 export function certificatePem(bytes: Uint8Array): string {
   const lines =

@@ -2,7 +2,7 @@ import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { Agent } from '#node/agent/agent.ts'
-import { findContainerProcess } from '#node/agent/container-process.ts'
+import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { probe } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
@@ -20,6 +20,8 @@ import { dockerStorage } from '#node/disk/engine-storage.ts'
 import { handOverLeadership } from '#node/disk/hand-over-leadership.ts'
 import { PulledImages } from '#node/disk/pulled-images.ts'
 import { startDiskKeeper } from '#node/disk/start-disk-keeper.ts'
+import { monitorHostFaults } from '#node/doctor/host-fault-monitor.ts'
+import { observeProcesses } from '#node/doctor/observe-processes.ts'
 import { watchIngressStatus } from '#node/ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
@@ -108,6 +110,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       clock,
       log: options.log.child('volumes'),
     })
+  const sharesPids = () => sharesPidsWithEngine(options.config.dockerSocket, options.dockerd)
+  const findProcess = (pid: number, id: string) => findContainerProcess(pid, id, sharesPids)
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -121,7 +125,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       clock,
       log: options.log.child('agent'),
       engine,
-      ...(engine.kind === 'docker' && { secrets, findProcess: findContainerProcess }),
+      ...(engine.kind === 'docker' && { secrets, findProcess }),
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
@@ -151,6 +155,13 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     publishAddr: options.config.publishAddr,
     observed: () => store.view.observed,
     onStatus: (status) => agent.setIngress(status),
+  })
+  const hostMonitor = monitorHostFaults({
+    clock,
+    processes: () => observeProcesses(options.config.dataDir, ingress),
+    engine: engine.kind === 'docker' ? options : null,
+    needsForwarding: () => ingress.overlayContainerCount > 0,
+    onFaults: (faults) => agent.setHostFaults(faults),
   })
   const stopped = new AbortController()
   let hasCatalog = false
@@ -187,6 +198,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
       diskKeeper[Symbol.dispose]()
+      hostMonitor[Symbol.dispose]()
       stopWatching()
       stopHandOvers()
       stopped.abort()

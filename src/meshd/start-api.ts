@@ -17,6 +17,7 @@ import {
 import type { ApiDeps, Caller } from '#api/server/deps.ts'
 import type { UsageSources } from '#node/usage/create-usage.ts'
 import type { Config } from './config/config.ts'
+import { observeProcesses } from '#node/doctor/observe-processes.ts'
 import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { listIngressPorts } from '#node/ingress-control/port-status.ts'
 import { isStreamUrl, type NodeStreams } from '#node/streams/node-streams.ts'
@@ -101,6 +102,7 @@ export async function startApi(
       routes: () => ingress.table,
       networks: () => ingress.networks,
       ingressProcess: () => ingress.active,
+      processes: () => observeProcesses(config.dataDir, ingress),
       logs: () => ({ daemon: options.logTail.lines, ingress: ingress.logTail.lines }),
       load: () => ingress.counts.load,
       probeGossipPorts: (targets) => node.probeGossipPorts(targets),

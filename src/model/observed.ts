@@ -221,7 +221,20 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly diskFault?: DiskFault
   /** Absent while the disks of its engine and its data directory have enough space. */
   readonly diskPressure?: DiskPressure
+  /** The validity of its certificate. Absent before 0.7. */
+  readonly certificate?: { readonly notBeforeMs: number; readonly notAfterMs: number }
+  /** Each is a `HostFault`, unless the node is newer. Absent until the node has looked, and before 0.7. */
+  readonly hostFaults?: readonly string[]
 }
+
+/**
+ * - `replaced-files`: a process of meshd maps a program or a library that an update has replaced.
+ * - `rules-flushed`: the engine's firewall rules are gone. `forwarding-off`: `net.ipv4.ip_forward` is 0.
+ */
+export const hostFaults = ['replaced-files', 'rules-flushed', 'forwarding-off'] as const
+
+/** A change of the host that only a person can repair. */
+export type HostFault = (typeof hostFaults)[number]
 
 /** The fullest disk of a node, after its cleanup. The scheduler avoids a node that is `critical`. */
 export interface DiskPressure {

@@ -154,6 +154,9 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
   MeshVersion: text.exactOptional(),
 })
 
+/** Up to the year 9999, which is the last that a certificate can name. */
+const timeMs = count.max(253_402_300_799_000)
+
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
@@ -167,6 +170,8 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
       path: text,
     })
     .exactOptional(),
+  certificate: z.object({ notBeforeMs: timeMs, notAfterMs: timeMs }).exactOptional(),
+  hostFaults: z.array(text).max(16).exactOptional(),
   networkError: text.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),

@@ -202,6 +202,29 @@ test('`user rm` ends open streams and rejects the certificate, also if the name 
   assert.equal((await as('reader2', second, 'info')).code, 0)
 })
 
+test('a user is warned of, renewed without a gap, and revoked by certificate or by name', async () => {
+  const [first, second] = nodes
+  const add = (folder: string, expiry: string, role = 'deployer') =>
+    first.meshctl('user', 'add', 'ci', '--role', role, '--expiry', expiry, '-o', join(dir, folder))
+  const doctor = async () => (await first.meshctl('doctor')).stdout
+  const working = async (...folders: string[]) =>
+    Promise.all(folders.map(async (it) => (await as(it, second, 'info')).code === 0))
+  await add('ci0', '1s')
+  await waitFor('it has expired', async () => /user add/.test((await as('ci0', first, 'info')).err))
+  assert.match(await doctor(), /^error: the certificate of user ci expired at /m)
+  await add('ci1', '10d')
+  assert.match(await doctor(), /^warning: the certificate of user ci expires at /m)
+  assert.equal((await add('other', '90d', 'admin')).code, 4)
+  const { stdout } = await add('ci2', '90d')
+  assert.doesNotMatch(await doctor(), /user ci/)
+  assert.deepEqual(await working('ci1', 'ci2'), [true, true])
+  await ok(first, ...(/(?<=meshctl )user rm \w+/.exec(stdout)?.[0].split(' ') ?? []))
+  await add('ci3', '90d')
+  assert.deepEqual(await working('ci1', 'ci2', 'ci3'), [false, true, true])
+  await ok(first, 'user', 'rm', 'ci')
+  assert.deepEqual(await working('ci2', 'ci3'), [false, false])
+})
+
 test('a reader does not see the dynamic file of the edge', async () => {
   const [first] = nodes
   await addUser('viewer', 'reader')

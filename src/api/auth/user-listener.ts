@@ -20,6 +20,7 @@ const maxConnectionsPerUser = 128
 const maxConnections = 512
 /** Lets a response that is being sent arrive, such as that of an admin's own removal. */
 const closeDelayMs = 100
+const renewalHint = 'an admin renews it by repeating `meshctl user add` with the same name and role'
 
 /** Whether `text` can be a DNS name in a certificate. */
 export const isDnsName = (text: string): boolean =>
@@ -126,11 +127,18 @@ export class UserListener implements ExternalClients, Disposable {
     socket.on('error', () => socket.destroy())
     const fingerprint = socket.getPeerX509Certificate()?.fingerprint256
     if (fingerprint === undefined) return this.#refuse(socket, 'no certificate')
-    if (!socket.authorized)
-      return this.#refuse(socket, `invalid certificate: ${String(socket.authorizationError)}`)
+    if (!socket.authorized) {
+      const error = String(socket.authorizationError)
+      const hint = error === 'CERT_HAS_EXPIRED' ? `; ${renewalHint}` : ''
+      return this.#refuse(socket, `invalid certificate: ${error}${hint}`)
+    }
     void this.#findUser(fingerprint).then((id) => {
       if (socket.destroyed) return
-      if (id === undefined) return this.#refuse(socket, 'the user of the certificate was removed')
+      if (id === undefined)
+        return this.#refuse(
+          socket,
+          'the user of the certificate was removed, or the certificate revoked',
+        )
       const own = [...this.#connections.values()].filter((each) => each === id).length
       if (own >= maxConnectionsPerUser || this.#connections.size >= maxConnections) {
         return this.#refuse(socket, 'too many connections of users')

@@ -3,8 +3,12 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { createRootCa, issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import {
+  createRootCa,
+  earliestExpiryMs,
+  issueTlsCertificate,
+} from '#mesh/identity/certificate-authority.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   userBody,
@@ -13,6 +17,7 @@ import {
   userRoles,
   type User,
   type UserCa,
+  type UserRole,
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ApiUser, CreatedUser } from '#model/responses/extensions.ts'
@@ -25,6 +30,7 @@ import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkUserRenewal } from '../server/version-guards.ts'
 import { isDnsName } from './user-listener.ts'
 
 const maxUsers = 1000
@@ -55,30 +61,30 @@ const requestSchema = z.object({
 /** `GET /mesh/users`. */
 export async function listUsers(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  const users = catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) }))
-  sendJson<ApiUser[]>(request, 200, users)
+  sendJson<ApiUser[]>(request, 200, usersOf(catalog))
 }
 
-/** `POST /mesh/users/create`: adds a user, and responds with its certificate. */
+/**
+ * `POST /mesh/users/create`: adds a user, or a further certificate of an existing one, and responds with
+ * the certificate. Earlier ones stay valid, so that a client can change over without a gap.
+ */
 export async function createUser(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const { node, clock, random } = context.deps
   const { clusterId } = node
   const wanted = decode(requestSchema, await readJson(request.req), 'user')
-  const { Name, Role } = wanted
+  const { Role } = wanted
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
   const result = await retryOnContention(context, async ({ catalog }) => {
-    if (findUser(catalog, Name) !== undefined) {
-      throw conflict(
-        `user ${Name} already exists`,
-        undefined,
-        `to replace its certificate, run \`meshctl user rm ${Name}\` first`,
-      )
-    }
-    if (catalog.list('user').length >= maxUsers)
-      throw conflict(`a cluster can have at most ${maxUsers} users`)
     const nowMs = clock.nowMs()
-    const ca = withHosts(userCaOf(catalog) ?? createUserCa(clusterId, nowMs), wanted.Hosts)
+    const existing = findUsers(catalog, wanted.Name)
+    const { Name } = existing[0] ?? wanted
+    checkRenewal(catalog, existing, Role)
+    const valid = existing.filter(({ ExpiresAt }) => Date.parse(ExpiresAt) > nowMs)
+    const expired = existing.filter((user) => !valid.includes(user))
+    if (catalog.list('user').length - expired.length >= maxUsers)
+      throw conflict(`a cluster can have at most ${maxUsers} certificates of users`)
+    const ca = withHosts(usableCa(catalog, clusterId, nowMs), wanted.Hosts)
     const notAfterMs = nowMs + wanted.ValiditySeconds * 1000
     const CertificatePem = issueTlsCertificate(
       { caCertificatePem: ca.CertificatePem, caKeyPem: ca.KeyPem },
@@ -91,28 +97,53 @@ export async function createUser(context: ApiContext, request: RequestContext): 
     const object = {
       kind: 'user',
       id: generateId(random),
-      claims: [nameClaim('user', Name)],
+      // Each write also replaces the CA at its version, which keeps concurrent ones apart.
+      claims: existing.length === 0 ? [nameClaim('user', Name)] : [],
       body: toJson(user),
     }
     const putCa = createOrUpdate(catalog, { ...userCaRef, claims: [], body: toJson(ca) })
-    await context.write([{ kind: 'create', object }, putCa])
+    await context.write([...expired.map(deletionOf), { kind: 'create', object }, putCa])
     const Managers = managersOf(catalog).map(({ body }) => apiAddress(body))
-    return { ID: object.id, ...user, CertificatePem, CaCertificatePem: ca.CertificatePem, Managers }
+    const Earlier = valid.map(({ ID, ExpiresAt }) => ({ ID, ExpiresAt }))
+    const pems = { CertificatePem, CaCertificatePem: ca.CertificatePem }
+    return { ID: object.id, ...user, ...pems, Managers, Earlier }
   })
   sendJson<CreatedUser>(request, 201, result)
 }
 
-/** `DELETE /mesh/users/{name or id}`. Every manager then closes the user's connections. */
+/** @throws ApiError 409 if the user exists and cannot get a further certificate. */
+function checkRenewal(catalog: CatalogReader, [user]: readonly ApiUser[], role: UserRole): void {
+  if (user === undefined) return
+  if (user.Role === role) return checkUserRenewal(catalog)
+  throw conflict(
+    `user ${user.Name} already exists`,
+    `it has the role ${user.Role}`,
+    `renew its certificate with --role ${user.Role}, or run \`meshctl user rm ${user.Name}\` first`,
+  )
+}
+
+/**
+ * `DELETE /mesh/users/{name or id}`: a name revokes all certificates of a user, and an id only one. Every
+ * manager then closes their connections.
+ */
 export async function removeUser(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
-  const user = catalog.get('user', request.reference) ?? findUser(catalog, request.reference)
-  if (user === undefined) throw notFound('user', request.reference)
-  await context.write([{ kind: 'delete', ref: { kind: 'user', id: user.id }, ifVersion: null }])
+  const byId = usersOf(catalog).filter(({ ID }) => ID === request.reference)
+  const users = byId.length > 0 ? byId : findUsers(catalog, request.reference)
+  if (users.length === 0) throw notFound('user', request.reference)
+  await context.write(users.map(deletionOf))
   request.res.writeHead(204).end()
 }
 
-const findUser = (catalog: CatalogReader, name: string) =>
-  catalog.list('user').find((object) => userBody(object).Name.toLowerCase() === name.toLowerCase())
+const deletionOf = ({ ID: id }: ApiUser): Change => {
+  return { kind: 'delete', ref: { kind: 'user', id }, ifVersion: null }
+}
+
+const usersOf = (catalog: CatalogReader): ApiUser[] =>
+  catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) }))
+
+const findUsers = (catalog: CatalogReader, name: string): ApiUser[] =>
+  usersOf(catalog).filter(({ Name }) => Name.toLowerCase() === name.toLowerCase())
 
 function parsePublicKey(pem: string): Uint8Array {
   try {
@@ -125,9 +156,12 @@ function parsePublicKey(pem: string): Uint8Array {
   throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
 }
 
-function createUserCa(clusterId: string, nowMs: number): UserCa {
+/** Returns the CA of users, or a new one if there is none or it has expired, with all that it issued. */
+function usableCa(catalog: CatalogReader, clusterId: string, nowMs: number): UserCa {
+  const ca = userCaOf(catalog)
+  if (ca !== undefined && earliestExpiryMs([ca.CertificatePem]) > nowMs) return ca
   const { caCertificatePem, caKeyPem } = createRootCa(clusterId, nowMs, 'meshd user authority')
-  return { CertificatePem: caCertificatePem, KeyPem: caKeyPem, Hosts: [] }
+  return { CertificatePem: caCertificatePem, KeyPem: caKeyPem, Hosts: ca?.Hosts ?? [] }
 }
 
 function withHosts(ca: UserCa, added: readonly string[]): UserCa {

@@ -1,3 +1,4 @@
+import { servicesCheck } from '#manager/alerts/services-check.ts'
 import { trafficCheck } from '#manager/traffic/findings.ts'
 import { backupsCheck } from '#model/diagnosis/backup-rules.ts'
 import type { DoctorCheck } from '#model/diagnosis/check.ts'
@@ -13,6 +14,7 @@ import {
   nodesCheck,
 } from '#model/diagnosis/node-rules.ts'
 import { notificationsCheck } from '#model/diagnosis/notify-rules.ts'
+import { processesCheck } from '#model/diagnosis/process-rules.ts'
 import { clusterPortsCheck } from '#model/diagnosis/reachability-rules.ts'
 import { routesCheck } from '#model/diagnosis/route-rules.ts'
 import { networksCheck, publishedPortsCheck } from '#model/diagnosis/traffic-rules.ts'
@@ -24,11 +26,13 @@ export const doctorChecks: readonly DoctorCheck[] = [
   engineCheck,
   kernelCheck,
   confinementCheck,
+  processesCheck,
   clusterPortsCheck,
   clocksCheck,
   diskCheck,
   raftCheck,
   certificatesCheck,
+  servicesCheck,
   publishedPortsCheck,
   routesCheck,
   networksCheck,

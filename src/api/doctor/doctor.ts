@@ -1,11 +1,14 @@
 // Handlers for `/mesh/doctor`.
 import * as z from 'zod'
+import { sleep } from '#mesh/base/clock.ts'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
+import { expiriesOf } from '#manager/notify/expiries.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import {
   clusterPortKinds,
   engineDefects,
+  processNames,
   type Examination,
   type NodeObservation,
   type NodeResult,
@@ -129,6 +132,10 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     .nullable()
     .exactOptional(),
   exposedTokenFile: text.exactOptional(),
+  processes: z
+    .array(z.object({ name: z.enum(processNames), replaced: z.array(text).max(16).nullable() }))
+    .max(32)
+    .exactOptional(),
   mtu: z
     .object({
       lossyPaths: z
@@ -204,6 +211,9 @@ export function sendObservation(context: ApiContext, request: RequestContext): P
   return sendSlowJson(request, observe(context, Number(request.query.get('index')) || 0))
 }
 
+/** A node that refuses the request may just have restarted. Its gossip says so within this time. */
+const gossipDelayMs = 1500
+
 async function examine(context: ApiContext): Promise<Examination> {
   const { catalog, observed } = context.localView()
   // The catalog goes on changing while the nodes are examined.
@@ -222,6 +232,10 @@ async function examine(context: ApiContext): Promise<Examination> {
   })
   const images = isManager ? examineImages(context) : undefined
   const quorum = isManager ? hasQuorum(context) : null
+  const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>
+    'error' in outcome && !outcome.isSlow && isPresent(presenceOf(observed, id))
+  if (isManager && (await outcomes).some(isUndecided))
+    await sleep(context.deps.clock, gossipDelayMs)
   const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }
@@ -246,6 +260,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     hasQuorum: await quorum,
     appliedIndex,
     caNotAfterMs: earliestExpiryMs([cluster?.CaCertificatePem, cluster?.CaIntermediatePem]),
+    expiries: isManager ? expiriesOf(catalog) : undefined,
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf(catalog), nowMs)
       : [],

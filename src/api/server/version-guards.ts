@@ -44,6 +44,22 @@ export function checkOutageTimeout(catalog: CatalogReader, labels: LabelValues |
 }
 
 /**
+ * Refuses a second certificate of a user while a manager runs 0.6. Its `user rm` would revoke only one.
+ * Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkUserRenewal(catalog: CatalogReader): void {
+  const [older] = nodesOlderThan(catalog, '0.7', 'manager')
+  if (older === undefined) return
+  throw conflict(
+    'the renewal of a user needs meshd 0.7 on every manager',
+    `node ${older}`,
+    'upgrade that node, or add a user with another name',
+  )
+}
+
+/**
  * Refuses `mesh.prefer=node.labels.NAME` while a node runs 0.6. That version would send traffic to
  * every site. Delete this guard in 0.9.
  *

@@ -23,13 +23,12 @@ import {
   undecided,
 } from './condition.ts'
 import type { AlertCondition } from './condition.ts'
+import { decayConditions, type DecayFacts } from './decay-conditions.ts'
 import { serviceConditions, type ServiceFacts } from './service-conditions.ts'
 
 /** What the leader knows. */
-export interface ClusterFacts extends ServiceFacts {
+export interface ClusterFacts extends ServiceFacts, DecayFacts {
   readonly clusterId: string
-  /** When the cluster's CA expires. */
-  readonly caNotAfterMs: number
 }
 
 /** Includes the first retry of an order that the CA has rejected. */
@@ -43,6 +42,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<AlertConditio
   yield certificates(facts)
   yield transfers(facts)
   yield receivers(facts)
+  yield* decayConditions(facts)
   yield* serviceConditions(facts)
 }
 

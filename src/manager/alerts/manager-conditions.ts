@@ -25,7 +25,7 @@ export interface ManagerFacts {
 /** Lists the conditions of one manager. */
 export function managerConditions(facts: ManagerFacts): AlertCondition[] {
   const name = nodeById(facts.view.catalog, facts.self)?.name ?? facts.self
-  return [...quorum(facts, name), ...ownCertificate(facts, name), ...controllers(facts, name)]
+  return [...quorum(facts, name), ...nodeCertificate(facts, name), ...controllers(facts, name)]
 }
 
 const controllers = ({ failing, self }: ManagerFacts, Subject: string): AlertCondition[] =>
@@ -56,7 +56,11 @@ function quorum(facts: ManagerFacts, Subject: string): AlertCondition[] {
   return [present(self, { ...about, Title, Detail, Remedy })]
 }
 
-function ownCertificate(facts: ManagerFacts, Subject: string): AlertCondition[] {
+/** Reports the certificate of the node `self`, whose name is `Subject`, if its renewal is late. */
+export function nodeCertificate(
+  facts: Pick<ManagerFacts, 'self' | 'certificate' | 'caNotAfterMs' | 'nowMs'>,
+  Subject: string,
+): AlertCondition[] {
   const late = findLateRenewal(facts.certificate, facts.caNotAfterMs, facts.nowMs)
   if (late === null) return []
   const { Severity, text, Remedy } = late

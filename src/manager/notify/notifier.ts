@@ -1,10 +1,10 @@
 // The two sources of alerts on a node: the cluster, while it leads, and the manager itself.
-import { X509Certificate } from 'node:crypto'
 import type { Disk } from '#mesh/base/disk.ts'
 import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
+import { validityOf } from '#mesh/identity/pem.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
@@ -21,6 +21,7 @@ import { managerConditions, type ManagerFacts } from '../alerts/manager-conditio
 import { whileLeader, type WhileLeaderDeps } from '../leader/while-leader.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { AlertLoop, alertPeriodMs, type AlertLoopDeps, type AlertSource } from './alert-loop.ts'
+import { expiriesOf } from './expiries.ts'
 import { sendMessage } from './send.ts'
 
 /** What notifications need of the daemon. */
@@ -74,10 +75,7 @@ function caNotAfterMsOf({ catalog }: ClusterView): number {
 function validityReader(): (pem: string) => ManagerFacts['certificate'] {
   let last: { readonly pem: string; readonly validity: ManagerFacts['certificate'] } | undefined
   return (pem) => {
-    if (last?.pem !== pem) {
-      const { validFromDate: from, validToDate: to } = new X509Certificate(pem)
-      last = { pem, validity: { notBeforeMs: from.getTime(), notAfterMs: to.getTime() } }
-    }
+    if (last?.pem !== pem) last = { pem, validity: validityOf(pem) }
     return last.validity
   }
 }
@@ -109,6 +107,7 @@ function clusterSource({ node, view, explanations, clock }: NotifierDeps): Alert
         nowMs: clock.nowMs(),
         explanations: explanations(),
         clusterId: node.clusterId,
+        expiries: expiriesOf(view().catalog),
         caNotAfterMs: caNotAfterMsOf(view()),
       })
     },
@@ -121,7 +120,7 @@ const statePath = 'alerts.json'
 /** Returns the source of a manager's own alerts. It saves them in the background, because the disk may be the problem. */
 function managerSource(deps: NotifierDeps): AlertSource {
   const { node, view, certificatePem, disk, clock, log } = deps
-  const validityOf = validityReader()
+  const readValidity = validityReader()
   let current: AlertState | undefined
   const writes = new SerialLoop(clock, 0, () =>
     disk
@@ -147,7 +146,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
         hasLeader: node.leader().leader !== null,
         failing: failingControllers(),
         isStalled: node.stallError() !== null,
-        certificate: validityOf(certificatePem()),
+        certificate: readValidity(certificatePem()),
         caNotAfterMs: caNotAfterMsOf(view()),
       })
       return [conditions]

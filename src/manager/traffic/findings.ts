@@ -1,6 +1,6 @@
 // What `meshctl doctor` reports about the labels that act on traffic.
-import { siteOf } from '#model/cluster/sites.ts'
 import type { DoctorCheck } from '#model/diagnosis/check.ts'
+import { unknownNeed, unknownSite } from '#model/diagnosis/reference-rules.ts'
 import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
@@ -9,7 +9,6 @@ import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
-import { findNeeded } from '#model/traffic/sleep.ts'
 import {
   canaryOnTrial,
   replicasOf,
@@ -51,8 +50,8 @@ export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: 
     stalledCanary(state, service, nowMs),
     failedCanary(state, service, nowMs),
     failedWake(view, state, service, nowMs),
-    unknownNeed(view, service),
-    unknownSite(view, service),
+    unknownNeed(view.catalog, service),
+    unknownSite(view.catalog, service),
     sharedUpstream(view, service),
     exhaustedRange(state, service),
     failedMove(state, service, nowMs),
@@ -117,23 +116,6 @@ function failedWake(
   return {
     Problem: `${name} woke ${formatGoDuration(ageMs)} ago and has no running task, so its clients time out`,
     Remedy: `see \`meshctl service ps --no-trunc ${name}\`; a slow start needs a longer mesh.sleep.timeout`,
-  }
-}
-
-function unknownNeed({ catalog }: ClusterView, service: ServiceView): Problem | null {
-  const name = service.mesh.traffic.sleep?.needs.find((one) => !findNeeded(catalog, service, one))
-  if (name === undefined) return null
-  const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
-  return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
-}
-
-function unknownSite({ catalog }: ClusterView, { name, mesh }: ServiceView): Problem | null {
-  const label = mesh.siteLabel
-  if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined))
-    return null
-  return {
-    Problem: `${name} prefers tasks by the node label ${label}, but no node has that label`,
-    Remedy: `run \`meshctl node update --label-add ${label}=VALUE NODE\`, or correct its label mesh.prefer`,
   }
 }
 

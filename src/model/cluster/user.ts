@@ -13,11 +13,14 @@ declare module '../catalog-object.ts' {
 export const userRoles = ['reader', 'deployer', 'admin'] as const
 export type UserRole = (typeof userRoles)[number]
 
-/** The body of a catalog object of the kind `user`. Times are RFC 3339. */
+/**
+ * The body of a catalog object of the kind `user`: one certificate. A renewed user has several,
+ * with the same name and role. Times are RFC 3339.
+ */
 export interface User {
   readonly Name: string
   readonly Role: UserRole
-  /** The SHA-256 fingerprint of the one certificate that identifies this user. */
+  /** The SHA-256 fingerprint of the certificate. */
   readonly Fingerprint: string
   readonly CreatedAt: string
   readonly ExpiresAt: string
@@ -39,6 +42,21 @@ export const userCaRef = { kind: 'user-ca', id: 'default' } as const
 
 /** Returns the body of a `user` object. */
 export const userBody = (object: StoredObject): User => typedBody('user', object)
+
+/** Lists the certificate of each user that expires last. */
+export const latestUsersOf = (catalog: CatalogReader): User[] => [
+  ...new Map(
+    catalog
+      .list('user')
+      .map(userBody)
+      .toSorted((a, b) => Date.parse(a.ExpiresAt) - Date.parse(b.ExpiresAt))
+      .map((user) => [user.Name, user]),
+  ).values(),
+]
+
+/** Returns the command that gives a user a further certificate. */
+export const renewalCommand = ({ Name, Role }: Pick<User, 'Name' | 'Role'>): string =>
+  `meshctl user add ${Name} --role ${Role} -o NEW_FOLDER`
 
 /** Returns the CA of users. It is undefined without users, and on a worker. */
 export const userCaOf = (catalog: CatalogReader): UserCa | undefined =>

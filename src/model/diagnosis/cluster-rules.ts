@@ -1,8 +1,10 @@
 // The rules for Raft and for certificates.
-import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
+import { parseRfc3339 } from '../formats/rfc3339.ts'
+import { latestUsersOf } from '../cluster/user.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import { explainedElsewhere, gapOf, skippedOnWorker } from './check.ts'
 import type { DoctorCheck, Reachability } from './check.ts'
+import { checkExpiry, describeExpiry, expiryWarnMs } from './expiry-rules.ts'
 import { isOwnDiskFull } from './node-rules.ts'
 import {
   countObserved,
@@ -16,7 +18,6 @@ import { countOf, listOf, mergeProblems, namesOf } from './report.ts'
 import type { Finding, NodeProblem } from './report.ts'
 
 const dayMs = 86_400_000
-const caWarnMs = 30 * dayMs
 const edgeWarnMs = 14 * dayMs
 /** A node renews its certificate before 80 % of the lifetime have passed. */
 const overdueShare = 0.85
@@ -109,7 +110,7 @@ export function noQuorum(total: number, missing: readonly string[], isWorker: bo
   }
 }
 
-/** Checks the expiry of the CA, and of the certificates of the nodes and of the edge. */
+/** Checks the expiry of the CA, and of the certificates of the nodes, the users and the edge, and of stored CAs. */
 export const certificatesCheck: DoctorCheck = {
   name: 'certificates',
   needsNodes: true,
@@ -118,12 +119,19 @@ export const certificatesCheck: DoctorCheck = {
     hasQuorum === null ? [{ what: 'users and the edge', why: 'needs a manager' }] : [],
   summary(examination) {
     const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
-    return `the CA, ${countObserved(examination)}${edge > 0 ? `, ${edge} of the edge` : ''}`
+    const users = latestUsersOf(examination.view.catalog).length
+    const stored = Math.max(0, (examination.expiries?.length ?? 0) - users)
+    return [
+      `the CA, ${countObserved(examination)}`,
+      ...(users > 0 ? [countOf(users, 'user')] : []),
+      ...(edge > 0 ? [`${edge} of the edge`] : []),
+      ...(stored > 0 ? [countOf(stored, 'other CA')] : []),
+    ].join(', ')
   },
 }
 
 function checkCertificates(examination: Examination): Finding[] {
-  const { nowMs, caNotAfterMs, edgeCertificates } = examination
+  const { nowMs, caNotAfterMs, edgeCertificates, expiries = [] } = examination
   const ofCa = checkCa(caNotAfterMs, nowMs)
   const overdue = observedNodes(examination).flatMap(({ name, observation }): NodeProblem[] => {
     const late = findLateRenewal(observation.certificate, caNotAfterMs, nowMs)
@@ -132,7 +140,12 @@ function checkCertificates(examination: Examination): Finding[] {
     const Problem = `the node's certificate ${text}`
     return [{ node: name, Severity, Problem, Remedy }]
   })
-  return [...ofCa, ...mergeProblems(overdue), ...checkEdgeCertificates(edgeCertificates, nowMs)]
+  return [
+    ...ofCa,
+    ...mergeProblems(overdue),
+    ...checkEdgeCertificates(edgeCertificates, nowMs),
+    ...expiries.flatMap((expiry) => checkExpiry(expiry, nowMs)),
+  ]
 }
 
 /**
@@ -146,7 +159,7 @@ export function findLateRenewal(
   nowMs: number,
 ): (Pick<Finding, 'Severity' | 'Remedy'> & { readonly text: string }) | null {
   if (nowMs < notBeforeMs + (notAfterMs - notBeforeMs) * overdueShare) return null
-  if (caNotAfterMs - nowMs < caWarnMs && notAfterMs >= caNotAfterMs) return null
+  if (caNotAfterMs - nowMs < expiryWarnMs && notAfterMs >= caNotAfterMs) return null
   const { Severity, text } = describeExpiry(notAfterMs, nowMs)
   const Remedy =
     'a renewal needs a quorum, the control port of a manager, and the external CA if there is one; `journalctl -u meshd` there has the last error'
@@ -155,18 +168,11 @@ export function findLateRenewal(
 
 /** Reports a CA that expires within 30 days. */
 export function checkCa(notAfterMs: number, nowMs: number): Finding[] {
-  if (notAfterMs - nowMs >= caWarnMs) return []
+  if (notAfterMs - nowMs >= expiryWarnMs) return []
   const { Severity, text } = describeExpiry(notAfterMs, nowMs)
   const Problem = `the cluster's CA ${text}; nodes cannot connect to each other after that`
   const Remedy = 'run `meshctl swarm ca --rotate`'
   return [{ Severity, Nodes: [], Problem, Remedy }]
-}
-
-function describeExpiry(notAfterMs: number, nowMs: number) {
-  const time = formatRfc3339(notAfterMs).replace(/\.\d+/, '')
-  return nowMs >= notAfterMs
-    ? ({ Severity: 'error', text: `expired at ${time}` } as const)
-    : ({ Severity: 'warning', text: `expires at ${time}` } as const)
 }
 
 /** Reports the edge's certificates that are due. Those with the same remedy give one finding. */

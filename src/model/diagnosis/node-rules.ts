@@ -209,7 +209,15 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<P
   }
 }
 
-const defectProblems: Readonly<Record<EngineDefect, Problem>> = {
+/** The problem of a node with overlay networks whose kernel forwards no packets. */
+export const forwardingProblem: Problem = {
+  Severity: 'error',
+  Problem: 'IP forwarding is off, so containers cannot use overlay networks',
+  Remedy: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
+}
+
+/** The problem of each defect of an engine. */
+export const defectProblems: Readonly<Record<EngineDefect, Problem>> = {
   rootless: { Severity: 'error', ...rootlessEngine },
   'rules-flushed': {
     Severity: 'error',
@@ -261,13 +269,7 @@ function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): G
     const Problem = `tasks with secrets or configs cannot run: ${reason}`
     yield { Severity: 'warning', Problem, Remedy }
   }
-  if (lacksForwarding) {
-    yield {
-      Severity: 'error',
-      Problem: 'IP forwarding is off, so containers cannot use overlay networks',
-      Remedy: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
-    }
-  }
+  if (lacksForwarding) yield forwardingProblem
   if (conntrackUsage > maxConntrackUsage) {
     yield {
       Severity: 'warning',

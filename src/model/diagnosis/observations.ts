@@ -5,6 +5,7 @@ import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { Node } from '../docker.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
+import type { Expiry } from './expiry-rules.ts'
 import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import type { ApiImage } from '../responses/images.ts'
@@ -148,6 +149,16 @@ export interface IngressPrivileges {
   readonly error: string | null
 }
 
+/** The processes of meshd that run for long. An `old ingress` was replaced, and still has connections. */
+export const processNames = ['daemon', 'ingress', 'socket relay', 'old ingress'] as const
+
+/** One such process. */
+export interface ProcessObservation {
+  readonly name: (typeof processNames)[number]
+  /** The files that it maps although they were replaced. Null if its mappings cannot be read. */
+  readonly replaced: readonly string[] | null
+}
+
 /**
  * The measurements that a node can fail to take.
  *
@@ -220,6 +231,8 @@ export interface NodeObservation {
     | null
   /** A configuration file whose join token other users can read. */
   readonly exposedTokenFile?: string
+  /** Absent before 0.7. */
+  readonly processes?: readonly ProcessObservation[]
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]
@@ -292,6 +305,8 @@ export interface Examination {
   /** The coordinator's applied index at the start. Every manager had time to reach it. */
   readonly appliedIndex: number
   readonly caNotAfterMs: number
+  /** Of users and of stored CAs. Absent on a worker. */
+  readonly expiries?: readonly Expiry[] | undefined
   readonly edgeCertificates: readonly CertificateReport[]
   /** Null or absent while the edge is disabled. */
   readonly routes?: RouteExamination | null

@@ -315,6 +315,11 @@ function explainOutage(
           'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
         )
   }
+  // A new daemon answers pings before it has announced itself, and before it opens its TCP ports.
+  const isStarting =
+    daemonProbes.some(({ kind, error }) => kind === 'gossip-udp' && error === null) &&
+    daemonProbes.every(({ kind, error }) => kind !== 'control' || error === 'ECONNREFUSED')
+  if (isStarting && node.result.kind === 'silent') return transitions.starting
   // The kernel completes TCP handshakes for a process that does not run. A ping needs the process.
   const isHung =
     node.result.kind === 'silent' &&

@@ -17,6 +17,9 @@ export type AlertKind =
   | 'backup-failed'
   | 'volume-stuck'
   | 'certificate'
+  | 'host'
+  | 'reference'
+  | 'edge'
   | 'receiver-failing'
 
 /** What a person reads of an alert. It leaves the cluster, so it quotes no output of a program. */

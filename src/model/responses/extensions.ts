@@ -128,6 +128,8 @@ export interface CreatedUser extends ApiUser {
   readonly CertificatePem: string
   readonly CaCertificatePem: string
   readonly Managers: readonly string[]
+  /** The user's earlier certificates, which stay valid. Absent before 0.7. */
+  readonly Earlier?: readonly Pick<ApiUser, 'ID' | 'ExpiresAt'>[]
 }
 
 /** The audit entries of one node, or why they are missing. */

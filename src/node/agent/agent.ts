@@ -12,7 +12,13 @@ import { containerRequest } from './container-request.ts'
 import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { NodeDescription, TlsInfo } from '#model/docker.ts'
-import type { DiskFault, DiskPressure, IngressStatus } from '#model/observed.ts'
+import type {
+  DiskFault,
+  DiskPressure,
+  HostFault,
+  IngressStatus,
+  NodeRecord,
+} from '#model/observed.ts'
 import { NodeStatusReporter, type NodeStatusOptions } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import type { TaskVolumes } from './task-data.ts'
@@ -141,8 +147,12 @@ export class Agent {
     this.#status.setDiskPressure(pressure)
   }
 
-  setCertificate(info: TlsInfo): void {
-    this.#status.setCertificate(info)
+  setCertificate(info: TlsInfo, validity: NonNullable<NodeRecord['certificate']>): void {
+    this.#status.setCertificate(info, validity)
+  }
+
+  setHostFaults(faults: readonly HostFault[]): void {
+    this.#status.setHostFaults(faults)
   }
 
   /** The longest drain timeout of any task on this node. */

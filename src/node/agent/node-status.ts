@@ -10,6 +10,7 @@ import {
   nodeStoppingMessage,
   type DiskFault,
   type DiskPressure,
+  type HostFault,
   type IngressStatus,
   type NetworkStatus,
   type NodeRecord,
@@ -83,9 +84,13 @@ export class NodeStatusReporter {
     this.#update({ description, engineReady: true, message: '' })
   }
 
-  /** Sets the trust root and the issuer of the node's current certificate. */
-  setCertificate(TLSInfo: TlsInfo): void {
-    this.#update({ description: { ...this.#record.description, TLSInfo } })
+  /** Sets the trust root, the issuer and the validity of the node's current certificate. */
+  setCertificate(TLSInfo: TlsInfo, certificate: NonNullable<NodeRecord['certificate']>): void {
+    this.#update({ description: { ...this.#record.description, TLSInfo }, certificate })
+  }
+
+  setHostFaults(hostFaults: readonly HostFault[]): void {
+    this.#update({ hostFaults })
   }
 
   /** Keeps the last known description, because the node's tasks may still be running. */

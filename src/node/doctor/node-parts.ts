@@ -1,6 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import type { LoadObservation } from '#model/diagnosis/observations.ts'
+import type { LoadObservation, ProcessObservation } from '#model/diagnosis/observations.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -15,6 +15,7 @@ export interface DiagnosticSources {
   readonly routes: () => RouteTable | null
   readonly networks: () => NetworkTable | null
   readonly ingressProcess: () => ActiveIngress | null
+  readonly processes?: () => Promise<ProcessObservation[]>
   /** Returns the recent JSON lines of each process. */
   readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
   /** Undefined until the ingress has reported. */

@@ -1,7 +1,7 @@
-import { X509Certificate } from 'node:crypto'
 import { readFile, stat, statfs } from 'node:fs/promises'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { validityOf } from '#mesh/identity/pem.ts'
 import type {
   DiskObservation,
   EngineDefect,
@@ -64,11 +64,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
   ])
   const pem = parts.node.identity?.certificatePem
-  const leaf = pem === undefined ? null : new X509Certificate(pem)
-  const certificate = {
-    notBeforeMs: leaf?.validFromDate.getTime() ?? 0,
-    notAfterMs: leaf?.validToDate.getTime() ?? 0,
-  }
+  const certificate = pem === undefined ? { notBeforeMs: 0, notAfterMs: 0 } : validityOf(pem)
   const { version } = parts
   const { exposedTokenFile } = parts.settings
   const routingFaults = await probeRouting(parts)
@@ -92,6 +88,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     routingFaults,
     programs: await programs,
     load: parts.load?.(),
+    ...(parts.processes && { processes: await parts.processes() }),
     ...(ingress && { ingress }),
     ...(exposedTokenFile && { exposedTokenFile }),
   }

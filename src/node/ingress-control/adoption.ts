@@ -1,3 +1,4 @@
+import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
 import { controlRevision } from '#wire/ingress-message.ts'
 import { startupSettingsSchema } from '#wire/ingress-settings.ts'
 import type { IngressLink } from './ingress-link.ts'
@@ -8,9 +9,9 @@ const compared = ['version', 'revision', 'uid', ...startupSettingsSchema.keyof()
 
 /**
  * Returns each property in which a running ingress differs from the one that this daemon would start,
- * as `old -> new`. It can be adopted if there is none.
+ * as `old -> new`, and the files that it maps although they were replaced. It can be adopted if there is none.
  */
-export function diffSettings(
+export function diffIngress(
   link: IngressLink,
   settings: IngressSettings,
   version: string,
@@ -24,5 +25,9 @@ export function diffSettings(
     uid: link.uid ?? uid,
   }
   const changed = compared.filter((name) => running[name] !== desired[name])
-  return Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`]))
+  const replaced = readReplacedFiles(link.pid) ?? []
+  return {
+    ...Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`])),
+    ...(replaced.length > 0 && { replacedFiles: replaced.join(' ') }),
+  }
 }

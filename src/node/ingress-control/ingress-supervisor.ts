@@ -22,7 +22,7 @@ import {
   type EdgeCredentialsMessage,
   type TunnelIdentity,
 } from '#wire/ingress-message.ts'
-import { diffSettings } from './adoption.ts'
+import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
@@ -376,14 +376,17 @@ export class IngressSupervisor {
     if (link === null) return false
     // A successor serves these networks until the daemon has derived its first table.
     this.#inheritNetworks(link)
-    const changes = diffSettings(link, this.#options, this.#version)
+    const changes = diffIngress(link, this.#options, this.#version)
     if (Object.keys(changes).length === 0) {
       this.#log.info({ pid: link.pid }, 'adopted the running ingress')
       this.#attach(link)
       return true
     }
     const fields = { pid: link.pid, ...changes }
-    this.#log.info(fields, 'the running ingress has a different version or settings; replacing it')
+    this.#log.info(
+      fields,
+      'the running ingress has other files, another version or other settings; replacing it',
+    )
     await this.#predecessors.add(link)
     return false
   }

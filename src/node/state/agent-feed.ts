@@ -3,6 +3,7 @@
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
+import { validityOf } from '#mesh/identity/pem.ts'
 import { issuerOfNode, type NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
@@ -56,13 +57,15 @@ async function waitForCurrentCatalog({ node, store, clock, signal }: AgentFeedDe
   }
 }
 
-/** Passes the issuer of this node's certificate to the agent, now and after every renewal. */
+/** Passes the issuer and the validity of this node's certificate to the agent, now and after every renewal. */
 export function feedCertificate(
   agent: Agent,
   node: Pick<MeshNode, 'identity' | 'onIdentity'>,
 ): void {
-  agent.setCertificate(tlsInfoOf(node.identity))
-  node.onIdentity((identity) => agent.setCertificate(tlsInfoOf(identity)))
+  const feed = (identity: NodeIdentity): void =>
+    agent.setCertificate(tlsInfoOf(identity), validityOf(identity.certificatePem))
+  feed(node.identity)
+  node.onIdentity(feed)
 }
 
 /**

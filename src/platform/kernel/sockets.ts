@@ -198,12 +198,18 @@ export class Sockets {
     fd: number,
     { protocol, port }: { readonly protocol: 'tcp' | 'udp'; readonly port: number },
   ): number | null {
+    const copy = this.copyDescriptor(pid, fd)
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
+    return copy === null ? null : this.#keepIfBound(copy, port, type)
+  }
+
+  /** Like `duplicateFromProcess`, for a descriptor of any kind. The copy is not tracked. */
+  copyDescriptor(pid: number, fd: number): number | null {
     const pidfd = this.#calls.pidfd(SYS_pidfd_open, pid, 0, 0)
     if (pidfd < 0) return null
     const copy = this.#calls.pidfd(SYS_pidfd_getfd, pidfd, fd, 0)
     this.#calls.close(pidfd)
-    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
-    return copy < 0 ? null : this.#keepIfBound(copy, port, type)
+    return copy < 0 ? null : copy
   }
 
   /** Sets SO_REUSEPORT. On a bound socket, it lets other sockets join it at its address. */

@@ -65,7 +65,12 @@ export class HostileRecords {
     const description = { ...own?.description, Hostname: this.#pick([name, name.toUpperCase()]) }
     const ids = [...members.keys()]
     const detours = Object.fromEntries(ids.map((id) => [id, this.#pick(ids)]))
-    return toJson({ ...own, description, unreachablePeers: this.#unreachablePeers, detours })
+    const host = {
+      certificate: { notBeforeMs: 0, notAfterMs: this.#pick([0, 253_402_300_799_000]) },
+      hostFaults: this.#pick([[], ['rules-flushed', 'unknown']]),
+    }
+    const unreachablePeers = this.#unreachablePeers
+    return toJson({ ...own, ...host, description, unreachablePeers, detours })
   }
 
   /** Any state of another node's task. */

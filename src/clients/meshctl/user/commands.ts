@@ -5,12 +5,20 @@ import type { WithSession } from '../session/session.ts'
 import { showAudit } from './audit.ts'
 import { addUser, listUsers, removeUsers } from './users.ts'
 
+const addHelp = `
+With the name and the role of an existing user, it issues a further certificate.
+The earlier one stays valid until it expires or is removed by its ID.
+
+Examples:
+  meshctl user add ci --role deployer
+  meshctl user add ci --role deployer -o ci-renewed`
+
 /** Declares `user` and `audit`. */
 export function addUserCommands(program: Command, withSession: WithSession): void {
   const user = program.command('user').description('Manage remote users of the API')
   user
     .command('add <name>')
-    .description('Add a user, and write its certificate for meshctl and docker')
+    .description('Add or renew a user, and write its certificate for meshctl and docker')
     .addOption(
       new Option('--role <role>', 'What the user may do').choices(userRoles).makeOptionMandatory(),
     )
@@ -21,17 +29,17 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
       'A further DNS name or IP address by which users reach the managers',
       collect,
     )
-    .addHelpText('after', '\nExample:\n  meshctl user add ci --role deployer')
+    .addHelpText('after', addHelp)
     .action(withSession(addUser))
   user
     .command('ls')
-    .description('List users')
+    .description('List the certificates of users')
     .option('-q, --quiet', 'Print only IDs')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listUsers))
   user
     .command('rm <name...>')
-    .description('Remove users, which revokes their certificates at once')
+    .description('Remove users, or single certificates by ID, which revokes them at once')
     .action(withSession(removeUsers))
   program
     .command('audit')

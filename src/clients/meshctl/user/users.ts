@@ -62,7 +62,7 @@ const quoted = (text: string): string =>
   /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
 function instructions(
-  { Name, Role, ExpiresAt, Managers }: CreatedUser,
+  { Name, Role, ExpiresAt, Managers, Earlier = [] }: CreatedUser,
   directory: string,
   hosts: readonly string[],
 ): string {
@@ -71,8 +71,12 @@ function instructions(
     hosts.length > 0 ? hosts.map((host) => formatHostPort({ host, port })) : Managers
   const endpoints = addresses.map((address) => `tcp://${address}`)
   const files = ['ca', 'cert', 'key'].map((file) => `${file}=${join(directory, `${file}.pem`)}`)
-  return `Added ${Role} ${Name}. The certificate expires on ${ExpiresAt.slice(0, 10)}.
-Give the folder ${directory} to the user, and keep no copy: it holds the private key.
+  const earlier = Earlier.map(
+    (it) =>
+      `An earlier one stays valid until ${it.ExpiresAt.slice(0, 10)}. To revoke it: meshctl user rm ${it.ID}\n`,
+  )
+  return `${earlier.length > 0 ? 'Renewed' : 'Added'} ${Role} ${Name}. The certificate expires on ${ExpiresAt.slice(0, 10)}.
+${earlier.join('')}Give the folder ${directory} to the user, and keep no copy: it holds the private key.
 To connect with meshctl or with docker:
 
     meshctl context create meshd --tls-dir ${[directory, ...endpoints].map(quoted).join(' ')}
@@ -96,7 +100,7 @@ export async function listUsers({ io, client }: Session, flags: ListingOptions):
   })
   printListing(
     io,
-    { Name: 'NAME', Role: 'ROLE', CreatedAt: 'CREATED', ExpiresAt: 'EXPIRES' },
+    { Name: 'NAME', Role: 'ROLE', CreatedAt: 'CREATED', ExpiresAt: 'EXPIRES', ID: 'ID' },
     rows,
     flags,
   )

@@ -1,11 +1,13 @@
 // Entry point of the socket relay: main.ts LISTEN_PATH DAEMON_PATH. It reports on standard output
-// that it listens.
+// that it listens. With `predecessorVariable`, it inherits the socket; on SIGUSR2, it is replaced.
 
 import { once } from 'node:events'
-import { statSync, watch } from 'node:fs'
+import { renameSync, statSync, watch } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
+import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { listenOnPath } from '#platform/runtime/unix-socket.ts'
+import { drainTimeoutMs, inheritedFd, predecessorVariable, retirePredecessor } from './handover.ts'
 
 const maxConnections = 4096
 const retryMs = 200
@@ -13,19 +15,28 @@ const retryMs = 200
 const maxAttempts = 50
 /** How often the socket's file is checked: with inotify, and without. */
 const fileCheckPeriodMs = { watched: 300_000, polled: 1000 }
+/** A replaced relay waits this long for the first byte of a connection. */
+const firstByteTimeoutMs = 5000
 
+const predecessor = Number(process.env[predecessorVariable] ?? 0)
 const [listenPath = '', daemonPath = ''] = process.argv.slice(2)
 process.title = 'meshd-socket-relay'
 // The daemon sets the group and the mode before a container mounts the socket.
 process.umask(0o177)
 
+const silentClients = new Set<Socket>()
 // A half-close must pass: it is the end of standard input in `docker exec -i`.
 const server = createServer({ allowHalfOpen: true }, (client) => {
   client.on('error', () => client.destroy())
-  client.once('readable', () => void relay(client))
+  silentClients.add(client.once('close', () => silentClients.delete(client)))
+  client.once('readable', () => {
+    silentClients.delete(client)
+    void relay(client)
+  })
 })
 server.maxConnections = maxConnections
-if (!(await listenOnPath(server, listenPath))) process.exit(1)
+process.on('SIGUSR2', retire)
+await listen()
 // Such as EMFILE on accept. The socket must stay open.
 server.on('error', () => {})
 
@@ -38,6 +49,23 @@ try {
   setInterval(exitIfReplaced, fileCheckPeriodMs.polled)
 }
 process.stdout.on('error', () => {}).write('listening\n')
+if (predecessor > 0) void retirePredecessor(predecessor)
+
+async function listen(): Promise<void> {
+  if (predecessor > 0) return void (await once(server.listen({ fd: inheritedFd }), 'listening'))
+  // Closing a server removes the path that it was bound to, which a successor still needs.
+  const boundPath = join(dirname(listenPath), `r${process.pid}`)
+  if (!(await listenOnPath(server, boundPath))) process.exit(1)
+  renameSync(boundPath, listenPath)
+}
+
+/** Stops accepting, and exits after the last connection. */
+function retire(): void {
+  if (!server.listening) return
+  server.close(() => process.exit(0))
+  setTimeout(() => silentClients.forEach((client) => client.destroy()), firstByteTimeoutMs)
+  setTimeout(() => process.exit(0), drainTimeoutMs)
+}
 
 function inodeOfSocket(): number | undefined {
   return statSync(listenPath, { throwIfNoEntry: false })?.ino

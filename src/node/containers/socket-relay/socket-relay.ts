@@ -1,15 +1,20 @@
-import { spawn } from 'node:child_process'
+import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { once } from 'node:events'
+import { closeSync } from 'node:fs'
 import { chmod, chown, readlink, rm, stat, symlink } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { resolve } from 'node:path'
+import type { Readable } from 'node:stream'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
+import { listeningProcessOf, nativeSockets } from '#platform/io/node/node-socket.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
+import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
+import { findListener, predecessorVariable } from './handover.ts'
 
 /** The paths that a `SocketRelay` works with. */
 export interface SocketRelayOptions {
@@ -25,9 +30,14 @@ type Labels = Readonly<Record<string, string>>
 /** The identity of the relay's socket when the container was created. */
 const identityLabel = 'mesh.relay'
 const defaultEngineSockets = ['/var/run/docker.sock', '/run/docker.sock']
+const socketName = 'relay.sock'
 const startTimeoutMs = 15_000
 /** An unused relay stays this long, since a listing does not show a container that is being created. */
 const lingerMs = 60_000
+
+/** Returns the pid of the relay of a folder, or null if none runs. */
+export const relayPidOf = (dataDir: string): Promise<number | null> =>
+  listeningProcessOf(resolve(dataDir, socketName))
 
 /** The daemon's side of the relay through which tasks reach the API; see the README. */
 export class SocketRelay {
@@ -37,6 +47,7 @@ export class SocketRelay {
   /** A symbolic link to the daemon's socket, whose path may change while the relay runs. */
   readonly #daemonLink: string
   #lastUsedMs = -lingerMs
+  #isAdopted = false
   /** The containers of the last listing that use the relay. */
   #users: readonly { Id: string; Labels: Labels }[] = []
   /** Starts and stops run one at a time. */
@@ -45,7 +56,7 @@ export class SocketRelay {
   constructor(options: SocketRelayOptions, clock: Clock) {
     this.#options = options
     this.#clock = clock
-    this.#path = resolve(options.dataDir, 'relay.sock')
+    this.#path = resolve(options.dataDir, socketName)
     this.#daemonLink = resolve(options.dataDir, 'api.sock')
   }
 
@@ -101,6 +112,7 @@ export class SocketRelay {
       }
       // On a full disk, the former link is better than a failed listing.
       await this.#linkDaemon().catch(() => {})
+      await this.#adopt()
       const identity = await this.#identity()
       return users.filter(({ Labels }) => Labels[identityLabel] !== identity).map(({ Id }) => Id)
     })
@@ -119,6 +131,7 @@ export class SocketRelay {
   async #ensure(): Promise<string> {
     this.#lastUsedMs = this.#clock.monotonicMs()
     await this.#linkDaemon()
+    await this.#adopt()
     const identity = (await this.#identity()) ?? (await this.#start())
     // Images name the engine's group in `user` or `group_add` to get access.
     const { uid, gid, mode } = await stat(this.#options.dockerSocket)
@@ -127,15 +140,28 @@ export class SocketRelay {
     return identity
   }
 
-  async #start(): Promise<string> {
+  /** Once in a daemon's life, replaces a running relay that maps a replaced file. After a failure, that one stays. */
+  async #adopt(): Promise<void> {
+    if (this.#isAdopted) return
+    this.#isAdopted = true
+    const pid = await relayPidOf(this.#options.dataDir)
+    if (pid === null || !readReplacedFiles(pid)?.length) return
+    const fd = nativeSockets()?.copyDescriptor(pid, findListener(pid) ?? -1) ?? null
+    if (fd === null) return
+    await this.#start({ pid, fd }).catch(() => {})
+    closeSync(fd)
+  }
+
+  /** @param predecessor - The relay to replace, and a copy of its listening socket. */
+  async #start(predecessor?: { readonly pid: number; readonly fd: number }): Promise<string> {
     // In a session of its own, so that a signal to the daemon's process group does not reach it.
     const args = [entryScripts.socketRelay, this.#path, this.#daemonLink]
     const child = spawn(process.execPath, args, {
       detached: true,
       cwd: '/',
-      env: {},
-      stdio: ['ignore', 'pipe', 'ignore'],
-    })
+      env: predecessor ? { [predecessorVariable]: String(predecessor.pid) } : {},
+      stdio: ['ignore', 'pipe', 'ignore', predecessor?.fd ?? 'ignore'],
+    }) as ChildProcessByStdio<null, Readable, null>
     try {
       const started = Promise.race([once(child.stdout, 'data'), once(child, 'exit')])
       await withTimeout(this.#clock, startTimeoutMs, started, () => [child.kill('SIGKILL')])

@@ -1,4 +1,5 @@
-import { createServer, type Server, type Socket } from 'node:net'
+import { once } from 'node:events'
+import { connect, createServer, type Server, type Socket } from 'node:net'
 import { assert } from '#mesh/base/assert.ts'
 import {
   keepAliveSeconds,
@@ -98,4 +99,15 @@ export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Serve
 export function peerProcessOf(socket: Socket): PeerProcess | null {
   const handle = handleOf(socket)
   return handle === null ? null : (nativeSockets()?.peerProcess(handle.fd) ?? null)
+}
+
+/** Returns the process that last called listen(2) on a unix socket. Null if there is none, or if it is not visible. */
+export async function listeningProcessOf(path: string): Promise<number | null> {
+  const socket = connect(path)
+  const pid = await once(socket, 'connect').then(
+    () => peerProcessOf(socket)?.pid,
+    () => null,
+  )
+  socket.destroy()
+  return pid || null
 }

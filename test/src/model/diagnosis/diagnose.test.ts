@@ -316,6 +316,21 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     },
     /^nodes warning: n3: meshd is starting/,
   ],
+  'a daemon that answers pings, but has not announced itself': [
+    {
+      size: 2,
+      results: { n2: silent },
+      observations: {
+        n1: {
+          peers: clusterPortKinds.map((kind) => {
+            const error = ['control', 'gossip-tcp'].includes(kind) ? 'ECONNREFUSED' : null
+            return { node: 'n2', kind, port: ports[kind], error }
+          }),
+        },
+      },
+    },
+    /^nodes warning: n2: meshd is starting/,
+  ],
   'a daemon that opened its ports during the probes': [
     { transitions: { n3: 'starting' }, isBlocked: (_, to) => to === 'n3' },
   ],
@@ -394,6 +409,15 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   'overlay packets of all nodes': [
     { size: 10, dropsPackets: () => true },
     /^networks error: on net, no traffic passes between the containers on any of /,
+  ],
+  'a replaced library, but not in an old ingress': [
+    {
+      observations: {
+        n1: { processes: [{ name: 'old ingress', replaced: ['/lib/libc.so.6'] }] },
+        n2: { processes: [{ name: 'ingress', replaced: ['/lib/libc.so.6'] }] },
+      },
+    },
+    /^processes warning: n2: an update has replaced \/lib\/libc.so.6, but has not reached the ingress$/,
   ],
   'a CA that expires': [{ caNotAfterMs: nowMs + dayMs }, /^certificates warning: the cluster's CA/],
   'a short-lived ACME certificate, and an unused one that expired': [
@@ -494,7 +518,7 @@ test('the names and the order of the checks stay, because scripts rely on them',
     reportOf({})
       .Checks.map(({ Name }) => Name)
       .join(' '),
-    'nodes engine kernel confinement cluster-ports clocks disk raft certificates published-ports routes networks volumes images jobs traffic backups notifications',
+    'nodes engine kernel confinement processes cluster-ports clocks disk raft certificates services published-ports routes networks volumes images jobs traffic backups notifications',
   )
 })
 
@@ -545,7 +569,7 @@ test('a worker skips the checks that need a manager', () => {
   )
   assert.equal(
     skipped.map(({ Name }) => Name).join(' '),
-    'raft volumes images jobs traffic backups notifications',
+    'raft services volumes images jobs traffic backups notifications',
   )
 })
 

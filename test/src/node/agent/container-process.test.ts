@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { mkdir, mkdtempDisposable, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { findContainerProcess } from '#node/agent/container-process.ts'
+import { parseDockerdSettings } from '#node/containers/dockerd-settings.ts'
+import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
 import { startAgent } from './agent-fixture.ts'
 
 test('while the engine is unreachable, only a task whose process ended stops serving', async () => {
@@ -39,10 +42,14 @@ test('a process is identified by its cgroup and its start time', async () => {
   await mkdir(dir)
   await writeStat('S', 1, 500)
   await writeFile(join(dir, 'cgroup'), '0::/system.slice/docker-abc123.scope\n')
-  assert.equal(await findContainerProcess(7, 'def456', proc.path), null, 'another pid namespace')
-  assert.equal(await findContainerProcess(8, 'abc123', proc.path), null, 'not visible')
+  const find = (pid: number, id: string, sharesPids: boolean) =>
+    findContainerProcess(pid, id, async () => sharesPids, proc.path)
+  assert.equal(await find(7, 'def456', false), null, 'another pid namespace')
+  assert.equal(await find(7, 'def456', true), null, 'a runtime with cgroups of its own')
+  assert.equal(await find(8, 'abc123', false), null, 'not visible')
+  assert.equal((await find(8, 'abc123', true))?.hasExited(), true, 'it had ended before')
 
-  const found = await findContainerProcess(7, 'abc123', proc.path)
+  const found = await find(7, 'abc123', false)
   assert.equal(found?.hasExited(), false)
   await writeStat('Z', 2, 500)
   assert.equal(found?.hasExited(), false, 'another thread still runs')
@@ -74,4 +81,13 @@ test('an exit that the engine reports a few seconds late keeps its code', async 
   fixture.engine.exit('c1', 0)
   await fixture.clock.run(20_000)
   assert.equal(fixture.task('t1')?.state, 'complete')
+})
+
+test('the pids of an engine behind a proxy are not trusted, although a dockerd runs beside it', async () => {
+  await using dir = await mkdtempDisposable(join(tmpdir(), 'proxy-'))
+  const path = join(dir.path, 'docker.sock')
+  await using proxy = createServer((socket) => socket.destroy())
+  await once(proxy.listen(path), 'listening')
+  const dockerd = { read: async () => parseDockerdSettings([], '') }
+  assert.equal(await sharesPidsWithEngine(path, dockerd), false)
 })

@@ -1,0 +1,81 @@
+// Reads the expiry of the certificates in the catalog that meshd does not renew.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { readChain } from '#mesh/identity/pem.ts'
+import { backupTargetsOf } from '#model/backup/target.ts'
+import { memoize } from '#model/catalog-object.ts'
+import { certificatesOf, type StoredCertificate } from '#model/certificates/certificate.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { userExpiriesOf, type Expiry } from '#model/diagnosis/expiry-rules.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
+import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
+import { dataByName, type DataView } from '#model/secrets/data-object.ts'
+
+/** Lists them for the doctor and for notifications. It needs a manager's catalog, and parses each object once. */
+export function expiriesOf(catalog: CatalogReader): Expiry[] {
+  const edge = edgeSettingsOf(catalog)
+  const secrets = backupTargetsOf(catalog).flatMap(
+    ({ Secret = '' }) => dataByName(catalog, 'secret', Secret) ?? [],
+  )
+  return [
+    ...userExpiriesOf(catalog),
+    ...(edge === null ? [] : ofEdge(edge)),
+    ...certificatesOf(catalog).flatMap(({ body }) => (body.Source === 'own' ? ofChain(body) : [])),
+    ...receiversOf(catalog).flatMap((receiver) => ofReceiver(receiver)),
+    ...[...new Set(secrets)].flatMap((secret) => ofTargetSecret(secret)),
+  ]
+}
+
+/** Any root of a bundle may be the one in use, and a former one may have stayed in it, so the last counts. */
+function ofBundle(pem: string | undefined, about: Omit<Expiry, 'notAfterMs'>): Expiry[] {
+  const times = (readChain(pem ?? '') ?? []).map(({ validToDate }) => validToDate.getTime())
+  return times.length === 0 ? [] : [{ ...about, notAfterMs: Math.max(...times) }]
+}
+
+const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
+  const { transports } = readDynamicFile(Dynamic)
+  const remedy = 'add its successor to the dynamic file, and run `meshctl edge apply`'
+  return [
+    ...ofBundle(Acme?.CaPem, {
+      key: 'acme-ca',
+      subject: 'ACME',
+      what: 'the CA of the ACME server',
+      remedy: 'run `meshctl edge enable --acme-ca FILE` with its successor',
+    }),
+    ...[...transports].flatMap(([subject, { caPem }]) => {
+      const what = `the CA of the servers transport ${subject}`
+      return ofBundle(caPem, { key: `transport/${subject}`, subject, what, remedy })
+    }),
+  ]
+})
+
+/** The leaf has a rule of its own. Clients use their own copy of a root. */
+const ofChain = memoize(({ ChainPem, Names, NotAfterMs }: StoredCertificate): Expiry[] => {
+  const intermediates = (readChain(ChainPem) ?? [])
+    .slice(1)
+    .filter((it) => it.subject !== it.issuer)
+  const notAfterMs = Math.min(...intermediates.map(({ validToDate }) => validToDate.getTime()))
+  if (notAfterMs >= NotAfterMs) return []
+  const [subject = ''] = Names
+  const what = `an intermediate CA of the edge's certificate for ${subject}`
+  const remedy = 'add the certificate with a current chain by `meshctl cert add`'
+  return [{ key: `chain/${Names.join()}`.slice(0, 200), subject, what, notAfterMs, remedy }]
+})
+
+const ofReceiver = memoize(({ Name, CaPem }: NotifyReceiver): Expiry[] =>
+  ofBundle(CaPem, {
+    key: `receiver/${Name}`,
+    subject: Name,
+    what: `the CA of receiver ${Name}`,
+    remedy: `add the receiver again with its successor as --ca-file, and run \`meshctl notify rm ${Name}\``,
+  }),
+)
+
+const ofTargetSecret = memoize(({ name, body }: DataView): Expiry[] =>
+  ofBundle(Buffer.from(body.Spec.Data ?? '', 'base64').toString(), {
+    key: `secret/${name}`,
+    subject: name,
+    what: `the CA of a backup target in secret ${name}`,
+    remedy: `append its successor to the credentials, and run \`meshctl secret rotate ${name} FILE\``,
+  }),
+)

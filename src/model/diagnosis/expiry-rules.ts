@@ -1,0 +1,48 @@
+// The rule for the certificates that only a person can renew: those of users, and stored CAs.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { latestUsersOf, renewalCommand } from '../cluster/user.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { Finding } from './report.ts'
+
+/** Something that stops working at a known time. */
+export interface Expiry {
+  /** Unique in the cluster, and the same after a renewal. */
+  readonly key: string
+  /** The name of its user, receiver or other owner. */
+  readonly subject: string
+  /** Such as `the certificate of user ci`. */
+  readonly what: string
+  readonly notAfterMs: number
+  readonly remedy: string
+}
+
+/** How long before an expiry a person is told of it. */
+export const expiryWarnMs: number = 30 * 86_400_000
+
+/** Lists the expiry of each user. A certificate that was renewed does not count. */
+export const userExpiriesOf = (catalog: CatalogReader): Expiry[] =>
+  latestUsersOf(catalog).map((user) => ({
+    key: `user/${user.Name}`,
+    subject: user.Name,
+    what: `the certificate of user ${user.Name}`,
+    notAfterMs: Date.parse(user.ExpiresAt),
+    remedy: `renew it with \`${renewalCommand(user)}\`, and give that folder to the user; or run \`meshctl user rm ${user.Name}\``,
+  }))
+
+/** Reports an expiry that is near as a warning, and one that has passed as an error. */
+export function checkExpiry({ what, notAfterMs, remedy }: Expiry, nowMs: number): Finding[] {
+  if (notAfterMs - nowMs >= expiryWarnMs) return []
+  const { Severity, text } = describeExpiry(notAfterMs, nowMs)
+  return [{ Severity, Nodes: [], Problem: `${what} ${text}`, Remedy: remedy }]
+}
+
+/** `text` completes a sentence about a certificate. */
+export function describeExpiry(
+  notAfterMs: number,
+  nowMs: number,
+): Pick<Finding, 'Severity'> & { readonly text: string } {
+  const time = formatRfc3339(notAfterMs).replace(/\.\d+/, '')
+  return nowMs >= notAfterMs
+    ? { Severity: 'error', text: `expired at ${time}` }
+    : { Severity: 'warning', text: `expires at ${time}` }
+}

@@ -1,0 +1,21 @@
+import type { ProcessObservation } from '#model/diagnosis/observations.ts'
+import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
+import { relayPidOf } from '../containers/socket-relay/socket-relay.ts'
+import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+
+/** Finds the replaced files of this node's long-lived processes. A standby ingress ends with the daemon. */
+export async function observeProcesses(
+  dataDir: string,
+  ingress: Pick<IngressSupervisor, 'pid' | 'predecessorPids'>,
+): Promise<ProcessObservation[]> {
+  const relay = await relayPidOf(dataDir)
+  const pids: (readonly [ProcessObservation['name'], number | null])[] = [
+    ['daemon', process.pid],
+    ['ingress', ingress.pid],
+    ['socket relay', relay],
+    ...ingress.predecessorPids.map((pid) => ['old ingress', pid] as const),
+  ]
+  return pids.flatMap(([name, pid]) =>
+    pid === null ? [] : { name, replaced: readReplacedFiles(pid) },
+  )
+}

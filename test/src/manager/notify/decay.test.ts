@@ -1,0 +1,154 @@
+// What expires, refers to something that was removed, or follows a change of a host is reported twice: by a
+// notification, and by the doctor.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { doctorChecks } from '#api/doctor/checks.ts'
+import { expiriesOf } from '#manager/notify/expiries.ts'
+import { edgeId } from '#model/cluster/edge.ts'
+import { diagnose } from '#model/diagnosis/diagnose.ts'
+import { describeStatus } from '#model/diagnosis/report.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import type { NodeRecord } from '#model/observed.ts'
+import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
+import { examinationOf } from '#test/support/fakes/examination.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { NotifiedCluster } from './notified-cluster.ts'
+
+/** Asserts the titles of all events of the next two minutes. */
+async function expectEvents(cluster: NotifiedCluster, ...titles: RegExp[]): Promise<void> {
+  await cluster.run(120)
+  const sent = cluster.take().flat()
+  assert.equal(sent.length, titles.length, sent.join('\n'))
+  for (const [at, title] of titles.entries()) assert.match(sent[at] ?? '', title)
+}
+
+const reportOf = ({ view, nowMs }: NotifiedCluster) =>
+  diagnose(doctorChecks, examinationOf({ view, nowMs, expiries: expiriesOf(view.catalog) }))
+
+const problemsOf = (cluster: NotifiedCluster, check: string): string =>
+  reportOf(cluster)
+    .Findings.flatMap(({ Check, Problem }) => (Check === check ? Problem : []))
+    .join('\n')
+
+function patchRecord(cluster: NotifiedCluster, name: string, fields: Partial<NodeRecord>): void {
+  const record = cluster.nodeRecords.get(idOf(name))
+  assert.ok(record)
+  cluster.nodeRecords.set(idOf(name), { ...record, ...fields })
+}
+
+test('a user is reported 30 days ahead and at its expiry, until it is renewed', async () => {
+  const cluster = new NotifiedCluster()
+  const issue = (id: string, days: number): void => {
+    const ExpiresAt = new Date(cluster.nowMs + days * dayMs).toISOString()
+    cluster.put('user', id, { Name: 'ci', Role: 'deployer', ExpiresAt })
+  }
+  issue('a', 31)
+  await expectEvents(cluster)
+  await cluster.jump(2 * 86_400)
+  await expectEvents(cluster, /^The certificate of user ci expires at /)
+  await cluster.jump(30 * 86_400)
+  await expectEvents(cluster, /^The certificate of user ci expired at /)
+  issue('b', 365)
+  await expectEvents(cluster, /^Resolved: /)
+  assert.equal(problemsOf(cluster, 'certificates'), '')
+})
+
+test('a stored CA is reported, unless its bundle has a successor', async () => {
+  const cluster = new NotifiedCluster()
+  const old = selfSigned([], cluster.nowMs - 80 * dayMs).cert
+  const successor = selfSigned([], cluster.nowMs).cert
+  const serversTransports = { nas: { rootCAs: [old] }, renewed: { rootCAs: [old, successor] } }
+  const Dynamic = { http: { serversTransports } }
+  cluster.put('edge', edgeId, {
+    ...defaultEdgeSettings,
+    Enabled: true,
+    Acme: { CaPem: old },
+    Dynamic,
+  })
+  cluster.put('receiver', 'private', { ID: 'private', Name: 'private', CaPem: old })
+  await expectEvents(
+    cluster,
+    /^The CA of the ACME server expires/,
+    /^The CA of the servers transport nas expires/,
+    /^The CA of receiver private expires/,
+  )
+  assert.equal(problemsOf(cluster, 'certificates').split('\n').length, 3)
+})
+
+test("a worker's late renewal is reported", async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addNode('w1')
+  const validity = (daysLeft: number) => {
+    const notAfterMs = cluster.nowMs + daysLeft * dayMs
+    return { certificate: { notBeforeMs: notAfterMs - 90 * dayMs, notAfterMs } }
+  }
+  patchRecord(cluster, 'w1', validity(20))
+  await expectEvents(cluster)
+  patchRecord(cluster, 'w1', validity(10))
+  await expectEvents(cluster, /^The certificate of node w1 was not renewed in time/)
+})
+
+test('a fault of a host is reported, and is over only when the node says so', async () => {
+  const cluster = new NotifiedCluster()
+  const unchecked = cluster.nodeRecords.get(idOf('n2'))
+  assert.ok(unchecked)
+  patchRecord(cluster, 'n2', {
+    hostFaults: ['replaced-files', 'rules-flushed', 'of-a-later-version'],
+  })
+  await expectEvents(cluster, /^Node n2 has lost its engine's firewall rules/)
+  await cluster.run(1650, 50)
+  await expectEvents(cluster, /^Node n2 needs a restart of meshd/)
+  cluster.nodeRecords.set(idOf('n2'), unchecked)
+  await expectEvents(cluster)
+  patchRecord(cluster, 'n2', { hostFaults: [] })
+  await expectEvents(cluster, /^Resolved: /, /^Resolved: /)
+})
+
+test('a scheduled job whose only node was removed is reported before its next run', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addNode('w1')
+  const Placement = { Constraints: ['node.hostname==w1'] }
+  const TaskTemplate = { ContainerSpec: { Image: 'nginx' }, Placement }
+  cluster.addService('agent', {
+    Mode: { ReplicatedJob: {} },
+    Labels: { 'mesh.schedule': '0 0 1 1 *' },
+    TaskTemplate,
+  })
+  await expectEvents(cluster)
+  cluster.remove('node', idOf('w1'))
+  await expectEvents(cluster, /^Service agent refers to something that does not exist/)
+  assert.match(problemsOf(cluster, 'services'), /^no node meets .* agent, node.hostname==w1$/)
+})
+
+test('a route whose middleware was removed, and an edge without a node, are reported', async () => {
+  const cluster = new NotifiedCluster()
+  const settings = { ...defaultEdgeSettings, Enabled: true }
+  const Dynamic = { http: { middlewares: { zip: { compress: {} } } } }
+  cluster.put('edge', edgeId, { ...settings, Dynamic })
+  const Labels = {
+    'traefik.enable': 'true',
+    'traefik.http.routers.web.rule': 'Host(`a.test`)',
+    'traefik.http.routers.web.middlewares': 'zip@file',
+    'traefik.http.services.web.loadbalancer.server.port': '80',
+  }
+  cluster.addService('web', { Labels })
+  await expectEvents(cluster)
+  cluster.put('edge', edgeId, { ...settings, Constraints: ['node.labels.edge==true'] })
+  await expectEvents(cluster, /^No node serves the edge/, /^The edge does not serve a route of web/)
+})
+
+test('the doctor calls a service ok only while a live node reports each of its processes', async () => {
+  const cluster = new NotifiedCluster()
+  const status = (): string[] =>
+    reportOf(cluster).Checks.flatMap((it) => (it.Name === 'services' ? describeStatus(it) : []))
+  cluster.addService('web')
+  await cluster.run(10)
+  assert.deepEqual(status(), ['ok'])
+  for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
+  assert.deepEqual(status(), ['partly checked'])
+  for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'alive')
+  cluster.failingImages.add('broken')
+  cluster.addService('worker', { TaskTemplate: { ContainerSpec: { Image: 'broken' } } })
+  await cluster.run(60)
+  assert.match(problemsOf(cluster, 'services'), /^service worker (keeps crashing|cannot start)/)
+})
