@@ -8,6 +8,7 @@ import { encodeRequest } from '#ingress/http/h1/request-encoder.ts'
 import { RequestParser } from '#ingress/http/h1/request-parser.ts'
 import { encodeResponse } from '#ingress/http/h1/response-encoder.ts'
 import { ResponseParser } from '#ingress/http/h1/response-parser.ts'
+import { field } from '#ingress/http/message/known-headers.ts'
 import type { BodyFormat } from '#ingress/http/message/message.ts'
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { pick } from '../support/fuzz-mutations.ts'
@@ -37,6 +38,8 @@ const forwarding: ForwardingInfo = {
 interface ForwardedMessage extends ParsedMessage {
   /** The message as the proxy forwards it. */
   forwarded: string
+  /** It is an HTTP/1.0 response with Transfer-Encoding. Go and the proxy ignore that, and llhttp does not. */
+  readonly ignoresCoding?: boolean
 }
 
 interface ProxyResult {
@@ -49,8 +52,9 @@ type Head = RequestParser | ResponseParser
 /** Parses and re-encodes the input with the proxy's codec, in pieces as a network delivers them. */
 function parseWithProxy(head: Head, chunks: readonly Uint8Array[]): ProxyResult {
   const headBuffer = new HeadBuffer()
-  const data = new BodyReader()
-  const framed = new BodyReader()
+  const strictness = head instanceof RequestParser ? 'strict' : 'tolerant'
+  const data = new BodyReader(strictness)
+  const framed = new BodyReader(strictness)
   const messages: ForwardedMessage[] = []
   let message: ForwardedMessage | null = null
   const next = (): void => {
@@ -112,9 +116,13 @@ function encodeHead(head: Head): ForwardedMessage {
       isLast: !head.wantsKeepAlive || head.connection.hasUpgrade,
     }
   }
-  const forwarded = latin1(encodeResponse(head, true, 60_000))
+  const forwarded = latin1(
+    encodeResponse(head, { keepsChunks: true, capitalisesNames: true }, 60_000),
+  )
   const isLast = head.status === 101 || (head.status >= 200 && !head.isKeepAlive)
-  return { ...common, start: String(head.status), forwarded, isLast }
+  const codes = Array.from({ length: fields.fieldCount }, (_, index) => fields.code(index))
+  const ignoresCoding = head.minorVersion === 0 && codes.includes(field.transferEncoding)
+  return { ...common, start: String(head.status), forwarded, isLast, ignoresCoding }
 }
 
 const latin1 = ({ bytes, length }: ByteBuffer): string => textOf(bytes, [0, length])
@@ -132,6 +140,7 @@ function compare(proxy: ProxyResult, reference: ParseResult): void {
   for (let at = 0; ; at++) {
     const actual = proxy.messages[at]
     const expected = reference.messages[at]
+    if (actual?.ignoresCoding === true) return
     const isActualComplete = actual?.isComplete === true
     const isExpectedComplete = expected?.isComplete === true
     if (isActualComplete !== isExpectedComplete) {

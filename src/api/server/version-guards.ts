@@ -1,6 +1,7 @@
 // Refuses the features that a node of the previous release would mishandle.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import { sanitizePathLabel } from '#model/edge/ownership.ts'
 import type { LabelValues } from '#model/labels/label-row.ts'
 import { isExtendedPattern } from '#model/labels/schedule-labels.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
@@ -91,4 +92,18 @@ export function checkSchedules(catalog: CatalogReader, ...patterns: (string | un
     `node ${older}`,
     'write it as cron fields with a separate time zone, or upgrade that node',
   )
+}
+
+/**
+ * Refuses `mesh.edge.sanitize-path=false` while a node runs 0.6. That version would still change
+ * paths, so a key would name different objects on different nodes. Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkKeptPaths(catalog: CatalogReader, labels: LabelValues | undefined): void {
+  if (readLabel(labels, sanitizePathLabel) !== false) return
+  const [older] = nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  const what = `${sanitizePathLabel}=false needs meshd 0.7 on every node`
+  throw conflict(what, `node ${older}`, 'upgrade that node')
 }

@@ -40,6 +40,7 @@ import {
 } from '../server/swarm-errors.ts'
 import {
   checkDays,
+  checkKeptPaths,
   checkOutageTimeout,
   checkSchedules,
   checkSites,
@@ -154,6 +155,7 @@ function draft(
   checkDays(context.view.catalog, labels)
   checkSites(context.view.catalog, spec.Labels)
   checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])
+  checkKeptPaths(context.view.catalog, spec.Labels)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

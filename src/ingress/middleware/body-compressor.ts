@@ -1,7 +1,12 @@
 import type { Transform } from 'node:stream'
 import { constants, createBrotliCompress, createGzip, createZstdCompress } from 'node:zlib'
 import type { Loop, Slab } from '#platform/io/loop.ts'
-import { asChunk, lastChunk, type BodyData, type BodyFormat } from '../http/message/message.ts'
+import {
+  asChunk,
+  lastChunkBefore,
+  type BodyData,
+  type BodyFormat,
+} from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 
 /** Each write is flushed, so that a streamed response is not held back. Windows are kept small. */
@@ -39,6 +44,7 @@ export class BodyCompressor {
   readonly #isChunked: boolean
   readonly #deps: CompressorDeps
   #sentBytes = 0
+  #trailer: Uint8Array | null = null
 
   /** @param format - The form in which the client's codec needs a body of unknown length. */
   constructor(encoding: keyof typeof encoders, format: BodyFormat, deps: CompressorDeps) {
@@ -51,7 +57,7 @@ export class BodyCompressor {
     this.#encoder.on('error', () => deps.downstream.reset())
     this.#encoder.on('end', () => {
       if (this.#encoder.destroyed) return
-      this.#send(this.#isChunked ? lastChunk : new Uint8Array(0), true)
+      this.#send(this.#isChunked ? lastChunkBefore(this.#trailer) : new Uint8Array(0), true)
       if (!this.#encoder.destroyed) deps.downstream.end()
     })
   }
@@ -66,7 +72,8 @@ export class BodyCompressor {
   }
 
   /** Takes ownership of the slab. False: pause the source until it is told to resume. */
-  sendData(slab: Slab, { ranges }: BodyData): boolean {
+  sendData(slab: Slab, { ranges, trailer }: BodyData): boolean {
+    this.#trailer ??= trailer
     const { loop, downstream } = this.#deps
     const bytes = loop.bytesOf(slab)
     const parts: Uint8Array[] = []
@@ -105,7 +112,12 @@ export class BodyCompressor {
   #send(bytes: Uint8Array, isDone: boolean): void {
     const { loop, downstream } = this.#deps
     const ranges = bytes.length === 0 ? [] : [0, bytes.length]
-    const body = { ranges, trailer: null, dataBytes: this.#sentBytes, isDone }
+    const body = {
+      ranges,
+      trailer: isDone ? this.#trailer : null,
+      dataBytes: this.#sentBytes,
+      isDone,
+    }
     downstream.sendData(loop.wrap(bytes), body)
   }
 }

@@ -15,7 +15,6 @@ const names = {
   contentEncoding: new FieldName('Content-Encoding'),
   contentLength: new FieldName('Content-Length'),
   contentType: new FieldName('Content-Type'),
-  trailer: new FieldName('Trailer'),
 }
 
 /** Traefik's `compress`. A body of unknown length is compressed whatever its size turns out to be. */
@@ -44,7 +43,7 @@ function isCompressible(
   { includedTypes, excludedTypes }: CompressMiddleware,
 ): boolean {
   if (framing === 'none' || status === 206) return false
-  if (fields.has(names.contentEncoding) || fields.has(names.trailer)) return false
+  if (fields.has(names.contentEncoding)) return false
   if (/no-transform/i.test(fields.values(names.cacheControl).join(','))) return false
   const type = (fields.get(names.contentType).split(';')[0] ?? '').trim().toLowerCase()
   // gRPC has its own compression, and an event stream would hold an encoder for hours.

@@ -1,6 +1,7 @@
 import type { Middleware } from '#model/edge/middleware.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
+import { escapeRawBytes } from '../http/message/request-path.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { compileReplacement } from './replacement.ts'
 
@@ -29,7 +30,8 @@ export function redirectToScheme(
   { scheme, port, isPermanent }: RedirectScheme,
 ): DirectResponse {
   const suffix = port === undefined || port === defaultPorts[scheme] ? '' : `:${port}`
-  return redirect(request, `${scheme}://${request.hostname}${suffix}${request.target}`, isPermanent)
+  const target = escapeRawBytes(request.target)
+  return redirect(request, `${scheme}://${request.hostname}${suffix}${target}`, isPermanent)
 }
 
 /** Traefik's `redirectregex`. The pattern sees the whole URL, with its port and query. */
@@ -39,7 +41,7 @@ export function redirectRegex(
   const replace = compileReplacement(config.pattern, config.replacement)
   return {
     onRequest(request) {
-      const url = `${request.isTls ? 'https' : 'http'}://${request.host}${request.target}`
+      const url = `${request.isTls ? 'https' : 'http'}://${request.host}${escapeRawBytes(request.target)}`
       const location = replace(url)
       if (typeof location !== 'string') return location
       return location === url ? null : redirect(request, location, config.isPermanent)

@@ -1,3 +1,4 @@
+import type { Clock } from '#mesh/base/clock.ts'
 import type { EntryPoint, ForwardAction } from '#model/edge/route-model.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
@@ -7,7 +8,6 @@ import { EdgeResponse } from '../http/message/edge-response.ts'
 import type { ForwardingInfo } from '../http/message/forwarding.ts'
 import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
 import {
-  plainBody,
   type BodyData,
   type BodyFormat,
   type RequestHead,
@@ -18,6 +18,7 @@ import type { Permit } from '../limits/permit.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'
 import type { MiddlewareStep, PendingStep } from '../middleware/middleware-step.ts'
 import type { Route, RouteIndex } from '../upstream/route-index.ts'
+import { addDate, hasDate } from './date-field.ts'
 import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
 import { countHop } from './server-loop.ts'
 import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
@@ -36,7 +37,7 @@ export interface EdgeFilterHandler {
 /** The part of the worker's `HttpContext` that an `EdgeFilter` uses. */
 interface FilterContext {
   readonly edge: EdgeRouter
-  readonly deps: { readonly loop: Loop; readonly routes: RouteIndex }
+  readonly deps: { readonly loop: Loop; readonly routes: RouteIndex; readonly clock: Clock }
 }
 
 /** A request head may grow by this size in the middlewares. The codecs have room for it. */
@@ -81,7 +82,7 @@ export class EdgeFilter {
     this.#request = request
     request.permit = this.#handler.permit
     this.#resolved = request.load(head, info)
-      ? this.#context.edge.resolve(request, entryPoint)
+      ? this.#context.edge.resolve(request, entryPoint, head)
       : edgeReplies.malformedPath
     const route = this.#resolved instanceof CompiledRoute ? this.#resolved : null
     this.#steps = route?.steps ?? noSteps
@@ -144,9 +145,11 @@ export class EdgeFilter {
   /** Returns the head to send for a response of `task`. It is valid until the next call. */
   editHead(head: ResponseHead, task: string): ResponseHead {
     const cookie = task === this.#stickyTask ? undefined : this.#action?.stickyCookie
-    const isEdited = cookie !== undefined || this.#hasResponseSteps
+    const lacksDate = head.status !== 101 && !hasDate(head.fields)
+    const isEdited = cookie !== undefined || lacksDate || this.#hasResponseSteps
     if (isEdited) {
       response.load(head)
+      if (lacksDate) addDate(response.fields, this.#context.deps.clock.nowMs())
       if (cookie !== undefined) setStickyCookie(response.fields, cookie, task)
       this.#runResponseSteps()
     }
@@ -174,7 +177,7 @@ export class EdgeFilter {
       downstream: this.#downstream,
       onDrained: () => this.#handler.onDownstreamDrained(),
     })
-    return plainBody
+    return { ...format, keepsChunks: false }
   }
 
   sendData(slab: Slab, body: BodyData): boolean {

@@ -1,13 +1,15 @@
 import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
-import { separatorsLabel } from '#model/edge/ownership.ts'
+import { sanitizePathLabel, separatorsLabel } from '#model/edge/ownership.ts'
 import type { EdgeRoutes, EntryPoint, HttpRoute } from '#model/edge/route-model.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { unroutedId } from '#wire/ingress-series.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
+import type { RequestHead } from '../http/message/message.ts'
+import { unsanitisedPathOf } from '../http/message/request-path.ts'
 import {
   MiddlewareCompiler,
   type MiddlewareDeps,
@@ -37,6 +39,10 @@ export const edgeReplies = {
   escapedSeparator: {
     status: 400,
     reason: `the path has an escaped separator, which needs the label ${separatorsLabel}=allow on this host`,
+  },
+  ambiguousPath: {
+    status: 400,
+    reason: `the path has empty or dot segments that could lead past a rule or a guard, so ${sanitizePathLabel}=false does not pass it`,
   },
   noRoute: { status: 404, reason: 'no route matches this request' },
   pong: { status: 200, reason: '', body: 'OK' },
@@ -130,9 +136,18 @@ class RouteSet {
     this.#guards.add(route)
   }
 
-  find(request: EdgeRequest): CompiledRoute | DirectResponse | null {
-    const route = this.#guards.review(request, this.#index.find(request))
-    return route === 'refused' ? edgeReplies.escapedSeparator : route
+  /** If the route keeps paths, `request` gets back the path of `head`, from which it was loaded. */
+  find(request: EdgeRequest, head: RequestHead): CompiledRoute | DirectResponse | null {
+    const matched = this.#index.find(request)
+    const route = this.#guards.review(request, matched)
+    if (route === 'refused') return edgeReplies.escapedSeparator
+    if (route?.config.keepsPath !== true) return route
+    const path = unsanitisedPathOf(head)
+    if (path === request.path) return route
+    request.setPath(path)
+    const isSafe =
+      this.#index.find(request) === matched && this.#guards.admitsUnsanitised(request, route)
+    return isSafe ? route : edgeReplies.ambiguousPath
   }
 }
 
@@ -173,8 +188,16 @@ export class EdgeRouter {
     for (const name of this.counters.keys()) if (!names.has(name)) this.counters.delete(name)
   }
 
-  /** Returns the route of a request, or the response that the entry point itself gives. */
-  resolve(request: EdgeRequest, entryPoint: EntryPoint): CompiledRoute | DirectResponse {
+  /**
+   * Returns the route of a request, or the response that the entry point itself gives.
+   *
+   * @param head - That from which `request` was loaded.
+   */
+  resolve(
+    request: EdgeRequest,
+    entryPoint: EntryPoint,
+    head: RequestHead,
+  ): CompiledRoute | DirectResponse {
     if (request.isAsteriskForm) return { status: 200, reason: '', body: '' }
     const isChallenge = request.fields.startsWith(
       request.targetFrom,
@@ -188,13 +211,14 @@ export class EdgeRouter {
     const routes = request.isTls ? indexes?.tls : indexes?.cleartext
     const port = entryPoint.redirectToHttpsPort
     if (port === undefined || request.isTls || request.isForwardedHttps) {
-      return routes?.find(request) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
+      return routes?.find(request, head) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
     }
     // A task that orders its own certificate may have none yet with which to answer over HTTPS.
-    const challenged = isChallenge ? routes?.find(request) : null
+    const challenged = isChallenge ? routes?.find(request, head) : null
     if (challenged) return challenged
-    if (isPing(request) && !this.#indexes.get(httpsEntryPoint)?.tls.find(request))
-      return this.pingReply
+    // This also gives the redirect the path that its target is going to keep.
+    const secure = this.#indexes.get(httpsEntryPoint)?.tls.find(request, head)
+    if (isPing(request) && !secure) return this.pingReply
     return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
   }
 

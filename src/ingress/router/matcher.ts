@@ -5,7 +5,7 @@ import type { Matcher } from '#model/edge/route-model.ts'
 import { ascii, slash } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { FieldName } from '../http/message/editable-fields.ts'
-import { decodePath, encodePath } from '../http/message/request-path.ts'
+import { decodePath, encodePath, escapeRawBytes } from '../http/message/request-path.ts'
 import { parseRanges } from '../middleware/ip-allow-list.ts'
 
 /** A compiled rule. Host, path, method and header comparisons do not allocate. */
@@ -128,5 +128,9 @@ function matchPattern(
   return (request) => valuesOf(request).some((value) => compiled.test(value))
 }
 
-const queryValues = ({ query }: EdgeRequest, name: string): string[] =>
-  new URLSearchParams(query).getAll(name)
+/** Some servers end the query at a `#`, so a rule also sees the values of that reading. */
+function queryValues(request: EdgeRequest, name: string): string[] {
+  const query = escapeRawBytes(request.query)
+  const readings = query.includes('#') ? [query, query.slice(0, query.indexOf('#'))] : [query]
+  return readings.flatMap((reading) => new URLSearchParams(reading).getAll(name))
+}

@@ -25,6 +25,8 @@ const anyRequest: Matcher = { kind: 'and', operands: [] }
 /** A backslash is always escaped in a normalised path. */
 const escapedSeparator = /%(?:2F|5C)/
 
+const cutsPath = new Set(['strip-prefix', 'strip-prefix-regex', 'replace-path-regex'])
+
 /** Bounds the work of a pattern on the parents of a path. */
 const maxScriptPathLength = 256
 
@@ -84,21 +86,18 @@ export class PathGuards<Route extends ReviewedRoute> {
    */
   review(request: EdgeRequest, found: Route | null): Route | null | 'refused' {
     if (this.#isEmpty || found?.config.allowsSeparators === true) return found
-    const index = found !== null && this.#withPath.has(found) ? this.#all : this.#byPath
+    const index = this.#indexFor(found)
     if (index.find(request) === null) return found
     const { path } = request
     const guards = index.findAll(request)
-    // A guard for any host concerns only its own tasks, not every site of the cluster.
-    const applies = ({ route, hosts }: GuardedRoute<Route>): boolean =>
-      hosts !== anyRequest || this.#hasSameTasks(route, found)
-    if (escapedSeparator.test(path)) return guards.some(applies) ? 'refused' : found
+    if (escapedSeparator.test(path))
+      return guards.some((guard) => this.#applies(guard, found)) ? 'refused' : found
     if (found === null) return null
     const rivals = guards.filter(
       (guard) =>
         guard.route !== found &&
         restrictsAccess(guard.route.config) &&
-        (this.#hasSameTasks(guard.route, found) ||
-          (guard.route.config.action.kind !== 'forward' && applies(guard))),
+        this.#protects(guard, found),
     )
     if (rivals.length === 0) return found
     const resolved = resolvePath(withWholePrefix(path, found.config))
@@ -118,6 +117,39 @@ export class PathGuards<Route extends ReviewedRoute> {
     // Further segments never take a request from a guard, because the other one may admit more clients.
     const isOpen = found.config.action.kind === 'forward' && !restrictsAccess(found.config)
     return findRival('whole') ?? (isOpen ? findRival('script') : undefined) ?? found
+  }
+
+  /**
+   * Returns whether the task of `found` may get a path with empty or dot segments. The caller has
+   * checked that the path matches the same rule with and without them. That covers a task that keeps
+   * or removes all of them, and this covers one that does something between.
+   */
+  admitsUnsanitised(request: EdgeRequest, found: Route): boolean {
+    const { path } = request
+    const kinds = found.config.middlewares.map(({ kind }) => kind)
+    // Its server has rules for paths too, and is asked about one reading only.
+    if (kinds.includes('forward-auth')) return false
+    const hasParent = segmentsOf(path).split('/').includes('..')
+    if (hasParent && this.#withPath.has(found)) return false
+    const guards = this.#indexFor(found).findAll(request)
+    if (!guards.some((guard) => this.#protects(guard, found))) return true
+    // A URL parser takes the segment after a leading `//` for a host, and a cut could leave one.
+    return !hasParent && !path.startsWith('//') && !kinds.some((kind) => cutsPath.has(kind))
+  }
+
+  #indexFor(found: Route | null): HostIndex<GuardedRoute<Route>> {
+    return found !== null && this.#withPath.has(found) ? this.#all : this.#byPath
+  }
+
+  /** A guard for any host concerns only its own tasks, not every site of the cluster. */
+  #applies({ route, hosts }: GuardedRoute<Route>, found: Route | null): boolean {
+    return hosts !== anyRequest || this.#hasSameTasks(route, found)
+  }
+
+  /** Whether the guard may stand before the tasks of `found`. A closed route names no tasks. */
+  #protects(guard: GuardedRoute<Route>, found: Route): boolean {
+    if (guard.route.config.action.kind !== 'forward') return this.#applies(guard, found)
+    return this.#hasSameTasks(guard.route, found)
   }
 
   /** A service has several upstreams if it has both `mesh.route` and Traefik's labels. */
@@ -185,11 +217,14 @@ const decodeEscapes = (path: string): string =>
     Buffer.from(escapes.replaceAll('%', ''), 'hex').toString(),
   )
 
+/** Returns a path without escapes, backslashes and path parameters. */
+const segmentsOf = (path: string): string =>
+  decodeEscapes(decodeEscapes(path))
+    .replaceAll('\\', '/')
+    .replaceAll(/;[^/]*/g, '')
+
 /** The most that a task may make of a path: without escapes, path parameters and case. */
-function resolvePath(path: string): string {
-  const decoded = decodeEscapes(decodeEscapes(path)).replaceAll('\\', '/')
-  return posix.normalize(decoded.replaceAll(/;[^/]*/g, '')).toLowerCase()
-}
+const resolvePath = (path: string): string => posix.normalize(segmentsOf(path)).toLowerCase()
 
 /** Returns the paths above `path` that may name a script, without the root. */
 const parentsOf = (path: string): string[] =>

@@ -8,7 +8,7 @@ export class HttpCounters {
   retries = 0
   ejections = 0
   latencySumMs = 0
-  /** Responses by the first digit of the status: 1xx at index 1, 5xx at index 5. */
+  /** Responses by the first digit of the status: 1xx at index 1, 5xx and above at index 5. */
   readonly statusClasses = new Float64Array(6)
   /** One bucket for each of `latencyBoundsMs`, and one for the rest. They are not cumulative. */
   readonly latencies = new Float64Array(latencyBoundsMs.length + 1)
@@ -16,7 +16,7 @@ export class HttpCounters {
   readonly failures = new Float64Array(failureKinds.length)
 
   recordResponse(status: number, latencyMs: number): void {
-    const at = Math.floor(status / 100)
+    const at = Math.min(5, Math.floor(status / 100))
     this.statusClasses[at] = (this.statusClasses[at] ?? 0) + 1
     this.latencySumMs += latencyMs
     let bucket = 0

@@ -4,7 +4,7 @@ import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/ca
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
 import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
-import { fingerprintOf, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
@@ -58,7 +58,13 @@ export function describePortHolder(catalog: CatalogReader, claim: string): strin
   return `the edge's entry point ${entryPoint?.Name}`
 }
 
-const meshEdgeLabels = new Set([routeLabel, namespaceLabel, shareLabel, separatorsLabel])
+const meshEdgeLabels = new Set([
+  routeLabel,
+  namespaceLabel,
+  shareLabel,
+  separatorsLabel,
+  sanitizePathLabel,
+])
 
 /** Whether the edge reads a service label. Workers that serve it get these labels. */
 export const isEdgeLabel = (label: string): boolean =>
@@ -132,6 +138,7 @@ function readService(service: ServiceView): EdgeService {
     kept: new Set(Routing?.Kept),
     sharedWith: readLabel(labels, shareLabel) ?? [],
     allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
+    keepsPath: readLabel(labels, sanitizePathLabel) === false,
   }
 }
 

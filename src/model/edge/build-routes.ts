@@ -159,6 +159,7 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     action: actionOf(linked),
     isTls: true,
     ...(allowsSeparators(linked) && { allowsSeparators: true }),
+    ...(linked.service.keepsPath && { keepsPath: true }),
   }
   const secure = { ...route, entryPoints: [httpsEntryPoint] }
   if (router.tls === 'redirect') {

@@ -135,6 +135,8 @@ export interface EdgeService {
   readonly sharedWith: readonly string[]
   /** From `mesh.edge.escaped-separators`. */
   readonly allowsSeparators: boolean
+  /** From `mesh.edge.sanitize-path=false`. */
+  readonly keepsPath: boolean
   /** From `mesh.route`. */
   readonly mesh: Declarations
   /** From the `traefik.*` labels. They apply only if the service is exposed. */
@@ -155,6 +157,7 @@ export const fileOwner: EdgeService = {
   kept: new Set(),
   sharedWith: [],
   allowsSeparators: false,
+  keepsPath: false,
   mesh: noDeclarations,
   traefik: noDeclarations,
 }

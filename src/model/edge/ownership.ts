@@ -11,6 +11,8 @@ import {
 export const shareLabel = 'mesh.edge.share-with'
 /** With `allow`, the routes of a service get every path, also beside a guarded path rule. */
 export const separatorsLabel = 'mesh.edge.escaped-separators'
+/** Traefik's `sanitizePath`, for the routes of one service. */
+export const sanitizePathLabel = 'mesh.edge.sanitize-path'
 
 /** Identifies the stack of a service. A service outside a stack, or the dynamic file, is its own. */
 export const stackKeyOf = ({ stack, id }: EdgeService): string => (stack === '' ? `#${id}` : stack)

@@ -39,6 +39,8 @@ export interface HttpRoute extends RouteBase {
   readonly action: ForwardAction | RespondAction | PingAction
   /** It gets every path that its rule matches, also beside a guarded path rule. */
   readonly allowsSeparators?: boolean
+  /** Its middlewares and its task get a path with its empty and dot segments. */
+  readonly keepsPath?: boolean
 }
 
 /** Sends the request to a task. */

@@ -1,6 +1,6 @@
 // The labels that belong to no port, container, schedule, backup or traffic feature.
 import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/mesh-route.ts'
-import { separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
@@ -28,6 +28,7 @@ interface ServiceLabelValues {
   readonly 'mesh.route': readonly MeshRoute[]
   readonly 'mesh.edge.share-with': readonly string[]
   readonly 'mesh.edge.escaped-separators': 'allow' | 'refuse'
+  readonly 'mesh.edge.sanitize-path': boolean
   readonly 'mesh.volume.cache': 'all' | readonly string[]
   readonly 'mesh.volume.on-drain': 'move' | 'stay'
   readonly 'mesh.stopped': boolean
@@ -97,6 +98,12 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     description:
       'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
     ...oneOf('allow', 'refuse'),
+  },
+  [sanitizePathLabel]: {
+    section: 'Sites',
+    description:
+      'With false, its tasks get paths with their //, . and .. segments, as S3 keys need. Default: true.',
+    ...trueOrFalse,
   },
   'mesh.volume.cache': {
     section: 'Volumes',

@@ -64,7 +64,7 @@ export class BufferedRequest {
   start(): void {
     const { downstream } = this.#deps
     downstream.omitChunks()
-    if (this.#request.expectsContinue) downstream.sendInterim(continueHead)
+    if (this.#request.expectsContinue) downstream.sendInterim(continueHead, false)
     this.#request.expectsContinue = false
     downstream.resume()
   }

@@ -5,7 +5,7 @@ import { FieldName } from '../message/editable-fields.ts'
 import { localReplies } from '../message/local-reply.ts'
 import {
   asChunk,
-  lastChunk,
+  lastChunkBefore,
   plainBody,
   type BodyData,
   type BodyFormat,
@@ -21,6 +21,7 @@ const trailerName = new FieldName('Trailer')
 /** Such a response may never end. Behind Traefik's `buffering`, its client gets nothing. */
 const streamType = /^(?:text\/event-stream|application\/grpc|multipart\/x-mixed-replace)/i
 const noBytes = new Uint8Array(0)
+const spooledFormat: BodyFormat = { ...plainBody, keepsTrailers: true, capitalisesNames: true }
 
 /** Receives the response from a `BufferedResponse`. */
 export interface BufferedResponseHandler extends ResponseHandler {
@@ -41,6 +42,9 @@ export class BufferedResponse implements ResponseHandler {
   #body: SpooledBody | null = null
   #heldHead: EdgeResponse | null = null
   #isChunked = false
+  /** Trailers that the task has not announced, and whether the client can get any. */
+  #trailer: Uint8Array | null = null
+  #keepsTrailers = false
   #sentBytes = 0
   #isPaused = false
   #isSending = false
@@ -87,7 +91,7 @@ export class BufferedResponse implements ResponseHandler {
       return this.#handler.onResponseHead(head)
     this.#heldHead = copy
     this.#body = this.#createBody()
-    return plainBody
+    return spooledFormat
   }
 
   onResponseData(slab: Slab, data: BodyData): void {
@@ -95,6 +99,8 @@ export class BufferedResponse implements ResponseHandler {
     if (this.#failIfTooLarge(data.dataBytes)) return loop.release(slab)
     if (this.#body === null) return this.#handler.onResponseData(slab, data)
     this.#body.append(loop.bytesOf(slab), data.ranges)
+    // A section of two bytes is only the empty line.
+    if (data.trailer !== null && data.trailer.length > 2) this.#trailer = data.trailer
     loop.release(slab)
     // The task's progress says nothing about a client that has stalled, or that may have left.
     if (this.#heldHead !== null && !downstream.isHalfClosed) downstream.restartTimeout()
@@ -151,14 +157,16 @@ export class BufferedResponse implements ResponseHandler {
   }
 
   #offerHead(head: EdgeResponse, body: SpooledBody): void {
-    if (this.#stream === null) head.framing = body.length
-    else if (typeof head.framing !== 'number') {
+    if (this.#stream === null) {
+      if (this.#trailer === null) head.framing = body.length
+    } else if (typeof head.framing !== 'number') {
       body.spill()
       if (body.fullReason === null) return
     }
     this.#heldHead = null
-    const { keepsChunks } = this.#handler.onResponseHead(head)
+    const { keepsChunks, keepsTrailers } = this.#handler.onResponseHead(head)
     this.#isChunked = keepsChunks && head.framing === 'chunked'
+    this.#keepsTrailers = keepsTrailers && (this.#isChunked || !keepsChunks)
     // A codec sends the head with the first part, and that must follow before another head is encoded.
     if (this.#body !== null) this.#sendPart(body.next() ?? noBytes)
   }
@@ -171,7 +179,9 @@ export class BufferedResponse implements ResponseHandler {
     }
     if (this.#body?.isConsumed !== true) return
     if (this.#stream === null) {
-      if (this.#isChunked) this.#send(lastChunk)
+      const trailer = this.#keepsTrailers ? this.#trailer : null
+      if (this.#isChunked) this.#send(lastChunkBefore(trailer), trailer)
+      else if (trailer !== null) this.#send(noBytes, trailer)
       if (this.#body !== null) this.#handler.onResponseEnd()
     } else if (this.#body.length > 0) {
       // The client has caught up, so the memory and the file are free again.
@@ -185,9 +195,9 @@ export class BufferedResponse implements ResponseHandler {
     this.#send(this.#isChunked && bytes.length > 0 ? asChunk(bytes) : bytes)
   }
 
-  #send(bytes: Uint8Array): void {
+  #send(bytes: Uint8Array, trailer: Uint8Array | null = null): void {
     const ranges = bytes.length === 0 ? [] : [0, bytes.length]
-    const data = { ranges, trailer: null, dataBytes: this.#sentBytes, isDone: false }
+    const data = { ranges, trailer, dataBytes: this.#sentBytes, isDone: false }
     this.#handler.onResponseData(this.#deps.loop.wrap(bytes), data)
   }
 }

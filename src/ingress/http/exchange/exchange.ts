@@ -63,6 +63,8 @@ import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeout
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
+/** Further 1xx responses to one request are sent only while the client keeps up with them. */
+const maxQueuedInterims = 64
 
 /**
  * Proxies one HTTP request and its response, like Envoy's router filter. It resolves the route,
@@ -112,6 +114,7 @@ export class Exchange
   /** The head of the final response was sent, so a local reply is no longer possible. */
   #hasResponded = false
   #attempts = 0
+  #interims = 0
   #maxBodyBytes: number | null = null
   readonly #idleTicks = new IdleTicks()
   /** The last failed dial and the cause of the last upstream reset, for the log. */
@@ -201,6 +204,7 @@ export class Exchange
     const isRepeatable = this.#upload === null || this.#downstream.requestBody.isDone
     this.#retryBuffer.begin(isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http'))
     this.#attempts = 1
+    this.#interims = 0
     this.#dialFailure = null
     this.#connect()
   }
@@ -274,7 +278,10 @@ export class Exchange
 
   /** Fails the request if it has made no progress for its timeout. Returns whether it did. */
   checkTimeout(): boolean {
-    const ackedBytes = this.#downstream.connection.ackedBytes + (this.#stream?.ackedBytes ?? 0)
+    // Interim responses are no progress, or a task could evade its response timeout with them.
+    const toClient =
+      this.#waitState === 'response-head' ? 0 : this.#downstream.connection.ackedBytes
+    const ackedBytes = toClient + (this.#stream?.ackedBytes ?? 0)
     if (!this.#idleTicks.count(ackedBytes)) return false
     this.#onTimeout()
     return true
@@ -408,7 +415,7 @@ export class Exchange
       this.#awaitsContinue = false
       this.#downstream.restartTimeout()
     }
-    this.#downstream.sendInterim(head)
+    this.#downstream.sendInterim(head, ++this.#interims > maxQueuedInterims)
   }
 
   onResponseHead(head: ResponseHead): BodyFormat {

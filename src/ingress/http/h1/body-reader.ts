@@ -1,4 +1,5 @@
-import { cr, hexValue, isTextByte, lf, semicolon } from '../message/char-classes.ts'
+import { cr, hexValue, isBlank, isTextByte, lf, semicolon } from '../message/char-classes.ts'
+import { capitaliseName } from '../message/field-spelling.ts'
 import { field } from '../message/known-headers.ts'
 import {
   clearList,
@@ -7,12 +8,15 @@ import {
   type BodyFormat,
   type Framing,
 } from '../message/message.ts'
-import { HeadParser } from './head-parser.ts'
+import { HeadParser, type Strictness } from './head-parser.ts'
 
 /**
  * Bounds on chunk metadata, which could otherwise consume resources without end (CVE-2024-22019).
  */
 const maxSizeDigits = 12
+/** A task may pad a size with zeros to this length. */
+const maxPaddedDigits = 16
+const maxChunkBytes = 16 ** maxSizeDigits - 1
 const maxExtensionBytes = 4096
 const maxTrailerBytes = 8192
 
@@ -20,6 +24,7 @@ type State =
   | 'fixed-length'
   | 'until-close'
   | 'size'
+  | 'padding'
   | 'extension'
   | 'size-lf'
   | 'data'
@@ -34,11 +39,17 @@ type State =
  * Finds the end of an HTTP/1.1 message body, and selects the bytes to forward: all but chunk
  * extensions and unwanted trailers. It does not copy data. Chunked framing (RFC 9112 §7.1) is
  * validated strictly, because the next hop must find the same end. It is reused for each body.
+ *
+ * A tolerant reader also takes padded sizes, extensions on any number of chunks, and trailers with the
+ * mistakes that `HeadParser` tolerates. It forwards none of these mistakes.
  */
 export class BodyReader implements BodyData {
   readonly ranges: number[] = []
   trailer: Uint8Array | null = null
   dataBytes = 0
+  /** The trailers had a field that only a head may have, so the connection must not be reused. */
+  isDoubtful = false
+  readonly #strictness: Strictness
   #state: State = 'done'
   #format: BodyFormat = defaultFormat
   #remainingBytes = 0
@@ -48,10 +59,15 @@ export class BodyReader implements BodyData {
   /** Created on first use, because trailers are rare. */
   #parser: HeadParser | null = null
 
+  constructor(strictness: Strictness = 'strict') {
+    this.#strictness = strictness
+  }
+
   begin(framing: Framing, format: BodyFormat = defaultFormat): void {
     clearList(this.ranges)
     this.trailer = null
     this.dataBytes = 0
+    this.isDoubtful = false
     this.#format = format
     this.#extensionBytes = 0
     if (framing === 'chunked') this.#beginSize()
@@ -100,6 +116,8 @@ export class BodyReader implements BodyData {
         return this.#emit(at, to)
       case 'size':
         return this.#readSize(byte, at)
+      case 'padding':
+        return this.#readPadding(byte, at)
       case 'extension':
         return this.#readExtension(byte, at)
       case 'size-lf':
@@ -139,6 +157,7 @@ export class BodyReader implements BodyData {
     this.#state = 'size'
     this.#remainingBytes = 0
     this.#sizeDigits = 0
+    if (this.#strictness === 'tolerant') this.#extensionBytes = 0
   }
 
   #readSize(byte: number, at: number): number | null {
@@ -146,12 +165,19 @@ export class BodyReader implements BodyData {
     if (digit < 16) {
       this.#remainingBytes = this.#remainingBytes * 16 + digit
       this.#sizeDigits += 1
-      return this.#sizeDigits > maxSizeDigits ? null : this.#emitFraming(at)
+      const maxDigits = this.#strictness === 'strict' ? maxSizeDigits : maxPaddedDigits
+      const isValid = this.#sizeDigits <= maxDigits && this.#remainingBytes <= maxChunkBytes
+      return isValid ? this.#emitFraming(at) : null
     }
-    if (this.#sizeDigits === 0) return null
+    return this.#sizeDigits === 0 ? null : this.#readPadding(byte, at)
+  }
+
+  /** Reads what follows the digits of a size. */
+  #readPadding(byte: number, at: number): number | null {
     if (byte === cr) return this.#advance(at, 'size-lf')
-    if (byte !== semicolon) return null
-    this.#state = 'extension'
+    const isPadding = isBlank(byte) && this.#strictness === 'tolerant'
+    if (isPadding ? ++this.#extensionBytes > maxExtensionBytes : byte !== semicolon) return null
+    this.#state = isPadding ? 'padding' : 'extension'
     return at + 1
   }
 
@@ -171,7 +197,7 @@ export class BodyReader implements BodyData {
   #beginTrailers(at: number): number {
     this.#state = 'trailers'
     this.#trailers = noBytes
-    this.#parser ??= new HeadParser()
+    this.#parser ??= new HeadParser(this.#strictness)
     this.#parser.beginTrailers(maxTrailerBytes)
     return at
   }
@@ -184,7 +210,9 @@ export class BodyReader implements BodyData {
     if (parser === null) return null
     const progress = parser.parse(this.#trailers, 0, this.#trailers.length)
     if (progress === 'incomplete') return to
-    if (progress !== 'complete' || hasForbiddenField(parser)) return null
+    if (progress !== 'complete') return null
+    this.isDoubtful = hasForbiddenField(parser)
+    if (this.isDoubtful && this.#strictness === 'strict') return null
     this.#state = 'done'
     const { keepsChunks, keepsTrailers } = this.#format
     if (keepsChunks || keepsTrailers) this.trailer = this.#encodeTrailer(parser)
@@ -198,6 +226,7 @@ export class BodyReader implements BodyData {
       if (parser.code(index) !== field.other) continue
       const name = this.#trailers.subarray(parser.nameFrom(index), parser.nameTo(index))
       const value = this.#trailers.subarray(parser.valueFrom(index), parser.valueTo(index))
+      if (this.#format.capitalisesNames === true) capitaliseName(name, 0, name.length)
       lines.push(name, colonSpace, value, emptyLine)
     }
     return Buffer.concat([...lines, emptyLine])
@@ -221,7 +250,7 @@ export class BodyReader implements BodyData {
   }
 }
 
-/** Only the head may determine framing and routing. A trailer that tries to is an attack. */
+/** Only the head may determine framing and routing. A client's trailer that tries to is an attack. */
 function hasForbiddenField(parser: HeadParser): boolean {
   for (let index = 0; index < parser.fieldCount; index++) {
     const code = parser.code(index) & 0x7f

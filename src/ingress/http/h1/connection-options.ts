@@ -23,15 +23,18 @@ export class ConnectionOptions {
   hasClose = false
   hasKeepAlive = false
   hasUpgrade = false
+  /** An element is not a token, so it names no field. It is ignored. */
+  hasInvalidElement = false
   readonly #cursor = new ListCursor()
   /** Pairs of start and end positions of the field names that are listed as hop-by-hop. */
   readonly #listedNames: number[] = []
 
-  /** Parses the fields. Returns false if a value is not a list of tokens. */
+  /** Parses the fields. Returns false if they list too many names. */
   read(head: HeadParser): boolean {
     this.hasClose = false
     this.hasKeepAlive = false
     this.hasUpgrade = false
+    this.hasInvalidElement = false
     clearList(this.#listedNames)
     for (let index = 0; index < head.fieldCount; index++) {
       if (head.code(index) === field.connection && !this.#readField(head, index)) return false
@@ -59,8 +62,8 @@ export class ConnectionOptions {
       if (head.equalsIgnoreCase(from, to, closeToken)) this.hasClose = true
       else if (head.equalsIgnoreCase(from, to, keepAliveToken)) this.hasKeepAlive = true
       else if (head.equalsIgnoreCase(from, to, upgradeToken)) this.hasUpgrade = true
-      else if (cursor.isToken && this.#listedNames.length < 2 * maxListedNames)
-        this.#listedNames.push(from, to)
+      else if (!cursor.isToken) this.hasInvalidElement = true
+      else if (this.#listedNames.length < 2 * maxListedNames) this.#listedNames.push(from, to)
       else return false
     }
     return true

@@ -76,7 +76,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   readonly #input: PipelineBuffer
   readonly #output: MessageWriter
   readonly #headBuffer = new HeadBuffer()
-  readonly #responseFormat = { keepsChunks: true, keepsTrailers: false }
+  readonly #responseFormat = { keepsChunks: true, keepsTrailers: true, capitalisesNames: false }
   #parser: RequestParser | null = null
   /** The memory of an incomplete head. Null until a head spans several reads. */
   #headPermit: Permit | null = null
@@ -187,10 +187,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   // Called by the exchange.
 
-  sendInterim(head: ResponseHead): void {
-    if (!this.#isHttp11) return
-    this.#output.queueHead(encodeInterim(head))
-    this.#output.flush()
+  sendInterim(head: ResponseHead, isOptional: boolean): void {
+    if (!this.#isHttp11 || (isOptional && this.isSendBlocked)) return
+    this.#output.queueHead(encodeInterim(head, this.#responseFormat))
+    if (!this.#output.flush()) this.isSendBlocked = true
   }
 
   sendHead(head: ResponseHead): BodyFormat {
@@ -201,7 +201,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     // the start of its next request is unknown.
     const isBodyUncertain = this.#expectsContinue && dataBytes === 0 && !isDone
     if (isCloseDelimited || isBodyUncertain || this.#context.isDraining) this.#isKeepAlive = false
-    this.#output.queueHead(encodeResponse(head, this.#isHttp11, this.#keepAliveTimeoutMs))
+    this.#output.queueHead(encodeResponse(head, this.#responseFormat, this.#keepAliveTimeoutMs))
     return this.#responseFormat
   }
 
@@ -394,13 +394,14 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#isBodyPaused = false
     this.#discardedBytes = 0
     this.#responseFormat.keepsChunks = this.#isHttp11
-    this.#responseFormat.keepsTrailers = head.acceptsTrailers && this.#isHttp11
+    this.#responseFormat.keepsTrailers = this.#isHttp11
+    this.#responseFormat.capitalisesNames = this.#listener.entryPoint !== null
     this.requestBody.begin(head.framing)
     this.#exchange.onRequestHead(head, this.#listener)
   }
 
   #rejectHead(reply: LocalReply): void {
-    this.#isHeadRequest = false
+    this.#isHeadRequest = this.#parser?.isHead === true
     this.#isKeepAlive = false
     this.requestBody.begin('none')
     this.#releaseParser()

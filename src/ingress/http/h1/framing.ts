@@ -14,7 +14,7 @@ const chunkedToken = ascii('chunked')
 const maxLengthDigits = 15
 
 /**
- * Determines the framing from Content-Length and Transfer-Encoding (RFC 9112 §6). Anything that
+ * Determines a request's framing from Content-Length and Transfer-Encoding (RFC 9112 §6). Anything that
  * could be read in two ways is rejected and never repaired, because it would allow request
  * smuggling.
  *
@@ -39,8 +39,52 @@ export function parseFraming(head: HeadParser, minorVersion: number): DeclaredFr
   return lengthAt >= 0 ? parseContentLength(head, lengthAt) : 'undeclared'
 }
 
-function parseContentLength(head: HeadParser, index: number): DeclaredFraming {
-  const from = head.valueFrom(index)
+/**
+ * Determines the framing of a task's response. It accepts what Traefik does and what has only one
+ * reading: chunks override a length (RFC 9112 §6.3), a length may be repeated, and HTTP/1.0 has no
+ * transfer codings. It is reused for each response.
+ */
+export class ResponseFraming {
+  /** The index of the one Content-Length that may be forwarded, or -1. */
+  lengthAt = -1
+  /** The head broke a rule, so the task may mean another end. Its connection must not be reused. */
+  isDoubtful = false
+
+  /** @param minorVersion - The x of HTTP/1.x. */
+  parse(head: HeadParser, minorVersion: number): DeclaredFraming {
+    let length: DeclaredFraming = 'undeclared'
+    let coding: DeclaredFraming = 'undeclared'
+    let count = 0
+    for (let index = 0; index < head.fieldCount; index++) {
+      const code = head.code(index)
+      if (code === field.contentLength) {
+        const value = parseContentLength(head, index, skipZeros(head, index))
+        if (length === 'undeclared') this.lengthAt = index
+        length = length === 'undeclared' || length === value ? value : 'invalid'
+      } else if (code === field.transferEncoding) {
+        coding = coding === 'undeclared' ? parseTransferEncoding(head, index) : 'invalid'
+      } else continue
+      count += 1
+    }
+    if (typeof length !== 'number') this.lengthAt = -1
+    const hasCoding = coding !== 'undeclared'
+    this.isDoubtful = count > 1 || head.hasRepairedFraming || (hasCoding && minorVersion === 0)
+    return hasCoding && minorVersion > 0 ? coding : length
+  }
+}
+
+/** Returns the position after the zeros with which some servers pad a length. */
+function skipZeros(head: HeadParser, index: number): number {
+  let at = head.valueFrom(index)
+  while (head.bytes[at] === 0x30 && at + 1 < head.valueTo(index)) at++
+  return at
+}
+
+function parseContentLength(
+  head: HeadParser,
+  index: number,
+  from = head.valueFrom(index),
+): DeclaredFraming {
   const to = head.valueTo(index)
   if (to === from || to - from > maxLengthDigits) return 'invalid'
   let bytes = 0

@@ -10,11 +10,14 @@ import {
   space,
   wordsOf,
 } from '../message/char-classes.ts'
-import { fieldCode } from '../message/known-headers.ts'
+import { field, fieldCode } from '../message/known-headers.ts'
 import type { HeaderFields } from '../message/message.ts'
 
 /** The result of parsing so far. All values but `incomplete` are final. */
 export type HeadProgress = 'incomplete' | 'complete' | 'invalid' | 'too-large'
+
+/** `strict` is for what clients send, and `tolerant` for the responses of tasks. */
+export type Strictness = 'strict' | 'tolerant'
 
 /** A head may have this many fields, or one for each KiB of its size limit if that is more. */
 const usualMaxFields = 128
@@ -30,8 +33,9 @@ const maxLeadingEmptyLines = 2
  * only offsets from the head's first byte, so a partial head can move to another buffer between
  * calls. It is reused for each message and does not allocate.
  *
- * For responses a bare LF may also end a line (RFC 9112 §2.2), as CGI scripts send it. That is safe
- * because the head is re-encoded with CRLF. In a request it would allow smuggling.
+ * A tolerant parser also takes a bare LF as a line end (RFC 9112 §2.2), ignores whitespace before a
+ * colon (§5.1), joins folded lines in place (§5.2), and skips a field whose name has a space. That is
+ * safe because the head is encoded anew. In a request it would allow smuggling.
  */
 export class HeadParser implements HeaderFields {
   /** The buffer and the head's position in it, as of the last call of `parse`. */
@@ -44,17 +48,21 @@ export class HeadParser implements HeaderFields {
   isCanonical = true
   /** The size of the complete head in bytes, including the empty line. */
   length = 0
+  /** A line with Content-Length or Transfer-Encoding was malformed, and has been repaired. */
+  hasRepairedFraming = false
   #codes = new Uint8Array(usualMaxFields)
   #offsets = new Int32Array(usualMaxFields * offsetsPerField)
-  readonly #acceptsBareLf: boolean
+  readonly #isTolerant: boolean
   #maxBytes = 0
   #scanned = 0
   #lineFrom = 0
   #emptyLinesLeft = 0
   #isInFields = false
+  /** The value of `fieldCount` when a field was last skipped, or -1. */
+  #skippedAt = -1
 
-  constructor(lineEnds: 'crlf' | 'crlf-or-lf' = 'crlf') {
-    this.#acceptsBareLf = lineEnds === 'crlf-or-lf'
+  constructor(strictness: Strictness = 'strict') {
+    this.#isTolerant = strictness === 'tolerant'
   }
 
   begin(maxBytes: number): void {
@@ -68,6 +76,8 @@ export class HeadParser implements HeaderFields {
     this.fieldCount = 0
     this.isCanonical = true
     this.length = 0
+    this.hasRepairedFraming = false
+    this.#skippedAt = -1
   }
 
   /** Starts a trailer section, which has no start line. */
@@ -87,7 +97,7 @@ export class HeadParser implements HeaderFields {
       this.#scanned = at - from
       const isBareLf = at < end && bytes[at] !== cr
       if (isBareLf) {
-        if (bytes[at] !== lf || !this.#acceptsBareLf) return 'invalid'
+        if (bytes[at] !== lf || !this.#isTolerant) return 'invalid'
         this.isCanonical = false
       } else if (at + 1 >= end) return end - from < this.#maxBytes ? 'incomplete' : 'too-large'
       else if (bytes[at + 1] !== lf) return 'invalid'
@@ -151,9 +161,16 @@ export class HeadParser implements HeaderFields {
   #parseFieldLine(from: number, to: number): HeadProgress {
     const { bytes, base } = this
     const nameTo = skipWhile(isTokenByte, bytes, base + from, base + to)
-    if (nameTo === base + from || bytes[nameTo] !== colon) return 'invalid'
+    if (nameTo > base + from && bytes[nameTo] === colon)
+      return this.#addField(from, nameTo, nameTo, to)
+    return this.#isTolerant ? this.#repairFieldLine(from, nameTo, to) : 'invalid'
+  }
+
+  /** `from` and `to` are relative to `base`, and `nameTo` and `colonAt` are not. */
+  #addField(from: number, nameTo: number, colonAt: number, to: number): HeadProgress {
+    const { bytes, base } = this
     if (this.fieldCount >= usualMaxFields && !this.#reserveField()) return 'too-large'
-    let valueFrom = nameTo + 1
+    let valueFrom = colonAt + 1
     let valueTo = base + to
     while (valueFrom < valueTo && isBlank(bytes[valueFrom])) valueFrom++
     while (valueTo > valueFrom && isBlank(bytes[valueTo - 1])) valueTo--
@@ -167,6 +184,45 @@ export class HeadParser implements HeaderFields {
     this.#offsets[at + 2] = valueFrom - base
     this.#offsets[at + 3] = valueTo - base
     return 'incomplete'
+  }
+
+  #repairFieldLine(from: number, nameTo: number, to: number): HeadProgress {
+    const { bytes, base } = this
+    this.isCanonical = false
+    if (nameTo === base + from) return isBlank(bytes[nameTo]) ? this.#unfold(from, to) : 'invalid'
+    let at = nameTo
+    while (isBlank(bytes[at])) at++
+    if (bytes[at] === colon) {
+      const progress = this.#addField(from, nameTo, at, to)
+      this.#noteRepair(this.fieldCount - 1)
+      return progress
+    }
+    while (bytes[at] === space || isTokenByte[bytes[at] ?? 0] === 1) at++
+    this.#skippedAt = this.fieldCount
+    return bytes[at] === colon ? 'incomplete' : 'invalid'
+  }
+
+  /** Moves a continuation line to the end of the last value, with one space between them. */
+  #unfold(lineFrom: number, lineTo: number): HeadProgress {
+    const { bytes, base } = this
+    if (this.#skippedAt === this.fieldCount) return 'incomplete'
+    if (this.fieldCount === 0) return 'invalid'
+    const index = this.fieldCount - 1
+    let from = base + lineFrom
+    let to = base + lineTo
+    while (from < to && isBlank(bytes[from])) from++
+    while (to > from && isBlank(bytes[to - 1])) to--
+    let end = this.valueTo(index)
+    if (to > from && end > this.valueFrom(index)) bytes[end++] = space
+    bytes.copyWithin(end, from, to)
+    this.#offsets[index * offsetsPerField + 3] = end + to - from - base
+    this.#noteRepair(index)
+    return 'incomplete'
+  }
+
+  #noteRepair(index: number): void {
+    const code = this.code(index)
+    this.hasRepairedFraming ||= code === field.contentLength || code === field.transferEncoding
   }
 
   /** Returns whether the head may have another field beyond the usual number. */

@@ -1,6 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { colon, comma, cr, lf, space } from '../message/char-classes.ts'
+import { capitaliseName } from '../message/field-spelling.ts'
 import type { HeaderFields } from '../message/message.ts'
 
 /**
@@ -55,6 +56,19 @@ class HeadWriter implements ByteBuffer {
     for (let index = from; index < to; index++) {
       this.copy(bytes, head.nameFrom(index), head.nameTo(index))
       this.byte(colon).byte(space).value(head, index).endLine()
+    }
+    return this
+  }
+
+  /** Like `fields`, but the names get the edge's spelling. */
+  capitalisedFields(head: HeaderFields, from: number, to: number): this {
+    let at = this.length
+    this.fields(head, from, to)
+    for (let index = from; index < to; index++) {
+      const nameTo = at + head.nameTo(index) - head.nameFrom(index)
+      capitaliseName(this.bytes, at, nameTo)
+      // Each line also has a colon, a space and CRLF.
+      at = nameTo + head.valueTo(index) - head.valueFrom(index) + 4
     }
     return this
   }

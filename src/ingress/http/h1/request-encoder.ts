@@ -17,6 +17,7 @@ const literals = {
   expect: ascii('Expect: 100-continue\r\n'),
   upgrade: ascii('Connection: Upgrade\r\nUpgrade: '),
   trailers: ascii('Connection: TE\r\nTE: trailers\r\n'),
+  edgeTrailers: ascii('Te: trailers\r\n'),
   xForwardedFor: ascii('X-Forwarded-For: '),
   xForwardedProto: ascii('X-Forwarded-Proto: '),
   xForwardedHost: ascii('X-Forwarded-Host: '),
@@ -101,7 +102,8 @@ function writeHopByHop(head: RequestHead): void {
   if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
   if (head.expectsContinue) writer.put(literals.expect)
   if (head.upgrade !== '') writer.put(literals.upgrade).put(ascii(head.upgrade)).endLine()
-  else if (head.acceptsTrailers) writer.put(literals.trailers)
+  else if (head.acceptsTrailers)
+    writer.put(head.hasForwardingFields === true ? literals.edgeTrailers : literals.trailers)
   if (maxForwards === null) return
   writer.put(literals.maxForwards).number(maxForwards - 1)
   writer.endLine()

@@ -1,6 +1,13 @@
 import type { Scheme } from '#platform/io/byte-stream.ts'
 import { isAuthority } from '../message/authority.ts'
-import { ascii, isTargetByte, isTokenByte, slash, space } from '../message/char-classes.ts'
+import {
+  ascii,
+  isQueryByte,
+  isTargetByte,
+  isTokenByte,
+  slash,
+  space,
+} from '../message/char-classes.ts'
 import { field } from '../message/known-headers.ts'
 import type { Framing, RequestHead } from '../message/message.ts'
 import { ConnectionOptions, ListCursor } from './connection-options.ts'
@@ -22,6 +29,8 @@ const methods = {
 /** RFC 9110 §9.2.2. */
 const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace'].map(ascii)
 const schemePrefixes = { http: ascii('http://'), https: ascii('https://') }
+/** The reply to an invalid request has no body either if the request begins like this. */
+const headPrefix = ascii('head ')
 const continueToken = ascii('100-continue')
 const trailersToken = ascii('trailers')
 const versionLength = 8
@@ -55,6 +64,7 @@ export class RequestParser implements RequestHead {
     this.fields.begin(maxBytes)
     this.#scheme = scheme
     this.errorStatus = 0
+    this.isHead = false
     this.#isStartRead = false
   }
 
@@ -77,6 +87,10 @@ export class RequestParser implements RequestHead {
   }
 
   #fail(errorStatus: HeadErrorStatus): HeadProgress {
+    const { fields } = this
+    const from = fields.base + fields.startFrom
+    const isUpperCase = fields.bytes[from] === 0x48
+    this.isHead = isUpperCase && fields.equalsIgnoreCase(from, from + headPrefix.length, headPrefix)
     this.errorStatus = errorStatus
     return errorStatus === 431 ? 'too-large' : 'invalid'
   }
@@ -93,6 +107,7 @@ export class RequestParser implements RequestHead {
     if (methodLength === 0 || fields.bytes[at] !== space) return 400
     const targetFrom = ++at
     while (isTargetByte[fields.bytes[at] ?? 0] === 1) at++
+    if (fields.bytes[at] !== space) at = skipQuery(fields.bytes, targetFrom, at)
     if (at === targetFrom || fields.bytes[at] !== space) return 400
     return this.#readVersion(at + 1, to)
   }
@@ -113,7 +128,7 @@ export class RequestParser implements RequestHead {
   #readFields(): HeadErrorStatus {
     const { fields } = this
     this.#locateStartLine()
-    if (!this.connection.read(fields)) return 400
+    if (!this.connection.read(fields) || this.connection.hasInvalidElement) return 400
     const framing = parseFraming(fields, this.minorVersion)
     if (framing === 'invalid') return 400
     if (framing === 'unknown-coding') return 501
@@ -241,6 +256,14 @@ export class RequestParser implements RequestHead {
     this.maxForwards = Number(digits)
     return 0
   }
+}
+
+/** Returns the end of the target if `from` is in its query, and otherwise `from`. */
+function skipQuery(bytes: Uint8Array, targetFrom: number, from: number): number {
+  if (!bytes.subarray(targetFrom, from).includes(0x3f)) return from
+  let at = from
+  while (isQueryByte[bytes[at] ?? 0] === 1) at++
+  return at
 }
 
 const isLowerCase = (byte: number): boolean => byte >= 0x61 && byte <= 0x7a

@@ -2,17 +2,20 @@ import { ascii, isTokenByte, space } from '../message/char-classes.ts'
 import { field } from '../message/known-headers.ts'
 import type { Framing, ResponseHead } from '../message/message.ts'
 import { ConnectionOptions, ListCursor } from './connection-options.ts'
-import { parseFraming } from './framing.ts'
+import { ResponseFraming } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
 import { readUpgrade } from './upgrade.ts'
 
-const version11 = ascii('http/1.1 ')
-const version10 = ascii('http/1.0 ')
+const protocolPrefix = ascii('http/')
+const versionLength = 8
 const timeoutPrefix = ascii('timeout=')
 
-/** Parses and validates an HTTP/1.x response head (RFC 9112 §4). It is reused for each response. */
+/**
+ * Parses the head of a task's response (RFC 9112 §4). It tolerates the mistakes that Traefik does,
+ * because their owners often cannot repair them. It is reused for each response.
+ */
 export class ResponseParser implements ResponseHead {
-  readonly fields = new HeadParser('crlf-or-lf')
+  readonly fields = new HeadParser('tolerant')
   readonly connection = new ConnectionOptions()
   minorVersion = 1
   status = 0
@@ -27,7 +30,9 @@ export class ResponseParser implements ResponseHead {
   /** After `invalid` or `too-large`: the reason, for the log. */
   error = ''
   readonly #cursor = new ListCursor()
+  readonly #declared = new ResponseFraming()
   #isForHeadRequest = false
+  #isKnownVersion = true
 
   /** @param isForHeadRequest - If true, the response has no body, whatever its fields declare. */
   begin(maxBytes: number, isForHeadRequest: boolean): void {
@@ -43,6 +48,7 @@ export class ResponseParser implements ResponseHead {
   }
 
   isHopByHop(index: number): boolean {
+    if (this.fields.code(index) === field.contentLength) return index !== this.#declared.lengthAt
     return this.connection.listsField(this.fields, index)
   }
 
@@ -55,7 +61,7 @@ export class ResponseParser implements ResponseHead {
     if (progress === 'too-large')
       return 'the response head exceeds max-header-size or has too many fields'
     if (progress === 'invalid') return 'the response is not HTTP/1.x, or a header line is malformed'
-    if (!this.#readStatus()) return 'the status line is not HTTP/1.0 or HTTP/1.1'
+    if (!this.#readStatus()) return 'the status line has no HTTP version or no status'
     return this.#readFields() ? '' : 'invalid Content-Length, Transfer-Encoding or Connection'
   }
 
@@ -63,12 +69,10 @@ export class ResponseParser implements ResponseHead {
     const { fields } = this
     const from = fields.base + fields.startFrom
     const to = fields.base + fields.startTo
-    const digitsFrom = from + version11.length
-    // The protocol name is case-sensitive, but the comparison below is not.
-    if (fields.bytes[from] !== 0x48 || digitsFrom + 3 > to) return false
-    const isHttp11 = fields.equalsIgnoreCase(from, digitsFrom, version11)
-    if (!isHttp11 && !fields.equalsIgnoreCase(from, digitsFrom, version10)) return false
-    this.minorVersion = isHttp11 ? 1 : 0
+    let digitsFrom = from + versionLength
+    if (digitsFrom >= to || fields.bytes[digitsFrom] !== space) return false
+    while (fields.bytes[digitsFrom] === space) digitsFrom++
+    if (digitsFrom + 3 > to || !this.#readVersion(from)) return false
     this.status = 0
     for (let at = digitsFrom; at < digitsFrom + 3; at++) {
       const digit = (fields.bytes[at] ?? 0) - 0x30
@@ -78,12 +82,26 @@ export class ResponseParser implements ResponseHead {
     this.reasonFrom = digitsFrom + 3
     this.reasonTo = to
     const hasSpace = fields.bytes[this.reasonFrom] === space
-    return (this.reasonFrom === to || hasSpace) && this.status >= 100 && this.status < 600
+    return (this.reasonFrom === to || hasSpace) && this.status >= 100
+  }
+
+  /** Any other version, such as one copied from an HTTP/2 response, is read as the nearest 1.x. */
+  #readVersion(from: number): boolean {
+    const { fields } = this
+    const at = from + protocolPrefix.length
+    // The protocol name is case-sensitive, but the comparison is not.
+    if (fields.bytes[from] !== 0x48 || !fields.equalsIgnoreCase(from, at, protocolPrefix))
+      return false
+    const major = (fields.bytes[at] ?? 0) - 0x30
+    const minor = (fields.bytes[at + 2] ?? 0) - 0x30
+    this.minorVersion = 10 * major + minor <= 10 ? 0 : 1
+    this.#isKnownVersion = major === 1 && minor <= 1
+    return major >= 0 && major <= 9 && fields.bytes[at + 1] === 0x2e && minor >= 0 && minor <= 9
   }
 
   #readFields(): boolean {
     if (!this.connection.read(this.fields)) return false
-    const declared = parseFraming(this.fields, this.minorVersion)
+    const declared = this.#declared.parse(this.fields, this.minorVersion)
     // Do not guess the framing, because the next hop might guess differently.
     if (declared === 'invalid' || declared === 'unknown-coding') return false
     const { status } = this
@@ -91,8 +109,12 @@ export class ResponseParser implements ResponseHead {
     if (isBodiless) this.framing = 'none'
     else this.framing = declared === 'undeclared' ? 'until-close' : declared
     this.#readOptions()
+    // The body that such a response announces may still arrive, and pass for the next response.
+    const announcesBody = status === 204 && declared !== 'undeclared' && declared !== 0
     this.isKeepAlive =
       this.framing !== 'until-close' &&
+      !(this.#declared.isDoubtful || announcesBody || this.connection.hasInvalidElement) &&
+      this.#isKnownVersion &&
       !this.connection.hasClose &&
       (this.minorVersion === 1 || this.connection.hasKeepAlive)
     return true

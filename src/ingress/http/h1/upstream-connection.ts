@@ -24,9 +24,6 @@ export const h1UpstreamCodec: Omit<UpstreamCodec, 'createSharedStream'> = {
     new UpstreamConnection(connection, loop, idleHandler),
 }
 
-/** Per request, so that a task cannot send 1xx responses without end. */
-const maxInterimResponses = 64
-
 /** A connection holds a parser only while it reads a head, so a few serve all connections. */
 const parsers = new ObjectPool(() => new ResponseParser(), 64)
 
@@ -44,14 +41,13 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
   readonly #idleHandler: IdleStreamHandler
   readonly #output: MessageWriter
   readonly #headBuffer = new HeadBuffer()
-  readonly #body = new BodyReader()
+  readonly #body = new BodyReader('tolerant')
   #parser: ResponseParser | null = null
   /** Null while the connection has no request. */
   #handler: ResponseHandler | null = null
   #isHeadRequest = false
   #offeredUpgrade = ''
   #maxHeadBytes = 0
-  #interimResponses = 0
   #isInBody = false
   #isClosed = false
 
@@ -72,7 +68,6 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
     this.#isHeadRequest = head.isHead
     this.#offeredUpgrade = head.upgrade
     this.#maxHeadBytes = maxResponseHeadBytes
-    this.#interimResponses = 0
     this.#isInBody = false
     this.hasResponseBegun = false
     this.isReusable = false
@@ -171,10 +166,6 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
     if (head.status === 101)
       return this.#upgrade(head, { slab, offset: endsAt, length: to - endsAt })
     if (head.isInterim) {
-      if (this.#interimResponses === maxInterimResponses) {
-        return this.#failMalformed(slab, 'too many 1xx responses')
-      }
-      this.#interimResponses += 1
       this.#handler?.onInterim(head)
       this.#beginHead()
     } else this.#beginBody(head)
@@ -200,7 +191,7 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
       return
     }
     // Bytes after the response belong to no request, so the connection is out of step.
-    if (end < to) this.isReusable = false
+    if (end < to || this.#body.isDoubtful) this.isReusable = false
     const { isDone } = this.#body
     if (this.#handler === null) this.#loop.release(slab)
     else this.#handler.onResponseData(slab, this.#body)

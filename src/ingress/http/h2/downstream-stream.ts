@@ -107,7 +107,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#state = 'exchange'
     this.#responseTrailer = null
     const rejection = this.#parseHead(fields, endsStream)
-    this.#isHeadRequest = rejection === null && requestParser.isHead
+    this.#isHeadRequest = requestParser.isHead
     this.#mayLinger = rejection === null && !requestParser.acceptsTrailers
     this.body.begin(
       rejection === null ? requestParser.framing : 'chunked',
@@ -145,7 +145,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {
     if (this.#state === 'lingering') this.#finish()
-    else this.receiveTrailers(fields, endsStream)
+    else this.receiveTrailers(fields, endsStream, 'strict')
   }
 
   override onData(frame: FrameReader): void {
@@ -172,7 +172,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   // Called by the exchange.
 
-  sendInterim(head: ResponseHead): void {
+  sendInterim(head: ResponseHead, isOptional: boolean): void {
+    if (isOptional && this.session.writer.isBlocked) return
     this.writeHeaders(encodeResponseBlock(head))
   }
 
@@ -294,6 +295,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   /** Fills `requestParser`. Returns the reply if the head is invalid. */
   #parseHead(fields: DecodedFields, endsStream: boolean): LocalReply | null {
     this.#isMalformed = false
+    requestParser.isHead = false
     if (fields.isTooLarge) return invalidHeadReplies[431]
     const head = decodeRequestHead(fields, endsStream)
     if (head !== null) {

@@ -2,8 +2,10 @@
 // the rules that HTTP/2 adds are checked here (RFC 9113 §8.2, §8.3). Each result is valid until the
 // next call.
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
+import type { Strictness } from '../h1/head-parser.ts'
 import { fieldKind, maxListBytes, type DecodedFields } from '../hpack/decoded-fields.ts'
 import { ascii, foldedByte, slash } from '../message/char-classes.ts'
+import { capitaliseName } from '../message/field-spelling.ts'
 import { field, fieldCode } from '../message/known-headers.ts'
 
 const literals = {
@@ -14,11 +16,11 @@ const literals = {
   cookie: ascii('cookie: '),
   cookieSeparator: ascii('; '),
   chunked: ascii('transfer-encoding: chunked\r\n'),
-  noContent: ascii('content-length: 0\r\n'),
   endOfLine: ascii('\r\n'),
 }
 const trailersToken = ascii('trailers')
 const absent = -1
+const forbiddenInTrailers = [fieldKind.contentLength, fieldKind.host, fieldKind.connectionSpecific]
 
 const head = { bytes: new Uint8Array(maxListBytes + 256), length: 0 }
 /** By kind: the index of the last such field in the list that was scanned last, or `absent`. */
@@ -34,6 +36,7 @@ export function decodeRequestHead(fields: DecodedFields, endsStream: boolean): B
   const pseudoCount = scan(fields)
   const hasAuthority = has(fieldKind.authority)
   if (pseudoCount !== (hasAuthority ? 4 : 3) || has(fieldKind.status)) return null
+  if (has(fieldKind.connectionSpecific)) return null
   // Any other path would be read as an absolute target, which overrides the authority.
   const pathStart = fields.bytes[fields.valueFrom(indexOf(fieldKind.path))]
   if (pathStart !== slash && pathStart !== 0x2a) return null
@@ -50,11 +53,7 @@ export function decodeRequestHead(fields: DecodedFields, endsStream: boolean): B
     put(literals.endOfLine)
   }
   putFields(fields, pseudoCount)
-  if (!has(fieldKind.contentLength)) {
-    if (!endsStream) put(literals.chunked)
-    // Some servers answer 411 to a POST, PUT or PATCH without a length.
-    else if (head.bytes[0] === 0x50) put(literals.noContent)
-  }
+  if (!has(fieldKind.contentLength) && !endsStream) put(literals.chunked)
   put(literals.endOfLine)
   return head
 }
@@ -67,7 +66,12 @@ export function decodeResponseHead(fields: DecodedFields, endsStream: boolean): 
   put(literals.responseVersion)
   putValue(fields, 0)
   put(literals.endOfLine)
-  putFields(fields, 1)
+  if (!has(fieldKind.connectionSpecific)) putFields(fields, 1)
+  else {
+    for (let index = 1; index < fields.count; index++) {
+      if (fields.kind(index) !== fieldKind.connectionSpecific) putLines(fields, index, index + 1)
+    }
+  }
   if (!has(fieldKind.contentLength) && !endsStream) put(literals.chunked)
   put(literals.endOfLine)
   return head
@@ -76,15 +80,18 @@ export function decodeResponseHead(fields: DecodedFields, endsStream: boolean): 
 /**
  * Returns a new HTTP/1.1 trailer section, or null if the trailers are malformed. As with HTTP/1.1,
  * fields that the proxy interprets are dropped, and those that determine framing or routing are
- * invalid.
+ * invalid in a request.
  */
-export function decodeTrailers(fields: DecodedFields): Uint8Array | null {
+export function decodeTrailers(fields: DecodedFields, strictness: Strictness): Uint8Array | null {
   if (fields.isTooLarge || scan(fields) !== 0) return null
-  if (has(fieldKind.contentLength) || has(fieldKind.host)) return null
+  if (strictness === 'strict' && forbiddenInTrailers.some(has)) return null
   head.length = 0
   for (let index = 0; index < fields.count; index++) {
     const code = fieldCode(fields.bytes, fields.lineFrom(index), fields.valueFrom(index) - 2)
-    if (code === field.other) putLines(fields, index, index + 1)
+    if (code !== field.other) continue
+    const from = head.length
+    putLines(fields, index, index + 1)
+    capitaliseName(head.bytes, from, from + fields.valueFrom(index) - 2 - fields.lineFrom(index))
   }
   put(literals.endOfLine)
   return head.bytes.slice(0, head.length)

@@ -1,5 +1,6 @@
 import { copyBytes, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import type { Slab } from '#platform/io/loop.ts'
+import type { Strictness } from '../h1/head-parser.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import { ChunkQueue } from './chunk-queue.ts'
 import { errorCodes, frameFlags, frameTypes, maxInt31, maxPayloadBytes } from './frame.ts'
@@ -163,11 +164,15 @@ export abstract class Http2Stream implements SessionStream {
     this.body.clear()
   }
 
-  protected receiveTrailers(fields: DecodedFields, endsStream: boolean): void {
+  protected receiveTrailers(
+    fields: DecodedFields,
+    endsStream: boolean,
+    strictness: Strictness,
+  ): void {
     if (this.isRemoteEnded) {
       return this.onStreamError(errorCodes.streamClosed, 'HEADERS after END_STREAM')
     }
-    const section = endsStream ? decodeTrailers(fields) : null
+    const section = endsStream ? decodeTrailers(fields, strictness) : null
     if (section === null) this.onStreamError(errorCodes.protocolError, 'invalid trailers')
     else this.#onRemoteEnd(section)
   }

@@ -25,8 +25,6 @@ export interface UpstreamSession extends Http2Session {
   nextStreamId(): number
 }
 
-/** Per request, so that a task cannot send 1xx responses without end. */
-const maxInterimResponses = 64
 const dataOnly: BodyFormat = { keepsChunks: false, keepsTrailers: false }
 
 /** A head is parsed and used in one step, so one parser serves the thread. */
@@ -52,7 +50,6 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   /** Null before the request, and after its last event. */
   #handler: ResponseHandler | null = null
   #isHeadRequest = false
-  #interimResponses = 0
   #isInBody = false
 
   constructor(client: UpstreamSession, idleHandler: IdleStreamHandler, isReused: boolean) {
@@ -113,7 +110,7 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   // Called by the connection.
 
   onHeaders(fields: DecodedFields, endsStream: boolean): void {
-    if (this.#isInBody) return this.receiveTrailers(fields, endsStream)
+    if (this.#isInBody) return this.receiveTrailers(fields, endsStream, 'tolerant')
     this.hasResponseBegun = true
     const error = this.#parseHead(fields, endsStream)
     if (error !== '') return this.onStreamError(errorCodes.protocolError, error)
@@ -175,10 +172,7 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
     parser.begin(head.length, this.#isHeadRequest)
     if (parser.parse(head.bytes, 0, head.length) !== 'complete') return parser.error
     if (parser.status === 101) return 'status 101 is not allowed'
-    if (parser.isInterim) {
-      if (endsStream) return 'a 1xx response ends the stream'
-      return ++this.#interimResponses > maxInterimResponses ? 'too many 1xx responses' : ''
-    }
+    if (parser.isInterim) return endsStream ? 'a 1xx response ends the stream' : ''
     if (parser.framing === 'until-close') parser.framing = 0
     return isBodyMissing(parser.framing, endsStream) ? 'the body is missing' : ''
   }

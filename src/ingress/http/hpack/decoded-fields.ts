@@ -12,8 +12,10 @@ export const fieldKind = {
   host: 7,
   contentLength: 8,
   te: 9,
-  /** It makes its message malformed (RFC 9113 §8.2.1, §8.2.2). */
-  invalid: 10,
+  /** It is not allowed (RFC 9113 §8.2.2). That makes a request malformed; a response only loses it. */
+  connectionSpecific: 10,
+  /** It makes its message malformed (RFC 9113 §8.2.1). */
+  invalid: 11,
 } as const
 
 /** The bytes of a field line besides its name and value: `: ` and CRLF. */
@@ -88,11 +90,11 @@ const specialNames = Object.entries({
   host: fieldKind.host,
   'content-length': fieldKind.contentLength,
   te: fieldKind.te,
-  connection: fieldKind.invalid,
-  'keep-alive': fieldKind.invalid,
-  'proxy-connection': fieldKind.invalid,
-  'transfer-encoding': fieldKind.invalid,
-  upgrade: fieldKind.invalid,
+  connection: fieldKind.connectionSpecific,
+  'keep-alive': fieldKind.connectionSpecific,
+  'proxy-connection': fieldKind.connectionSpecific,
+  'transfer-encoding': fieldKind.connectionSpecific,
+  upgrade: fieldKind.connectionSpecific,
 }).map(([name, kind]) => ({ name: ascii(name), kind }))
 
 const isNameByte = isTokenByte.map((isToken, byte) => (byte >= 0x41 && byte <= 0x5a ? 0 : isToken))

@@ -18,6 +18,9 @@ export const isTextByte: Uint8Array = tableOf(/[\t\x20-\x7e\x80-\xff]/)
 /** The bytes of a request target: printable ASCII except space and `#`. */
 export const isTargetByte: Uint8Array = tableOf(/[!-"$-~]/)
 
+/** The bytes of a query. Clients such as curl leave UTF-8 unescaped there, and Traefik passes it. */
+export const isQueryByte: Uint8Array = tableOf(/[!-~\x80-\xff]/)
+
 /** RFC 3986 `reg-name` without percent-encoding, and without the comma that separates list items. */
 export const isRegNameByte: Uint8Array = tableOf(/[A-Za-z0-9._~!$&'()*+;=-]/)
 

@@ -4,6 +4,7 @@ import type { Permit } from '../../limits/permit.ts'
 import { ascii, colon, comma, slash, space } from './char-classes.ts'
 import { ClientAffinity } from './client-affinity.ts'
 import { EditableFields, FieldName } from './editable-fields.ts'
+import { capitaliseName } from './field-spelling.ts'
 import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
 import { field } from './known-headers.ts'
 import type { EncodedFields, TextFields, Framing, RequestHead } from './message.ts'
@@ -24,14 +25,16 @@ const defaultPorts = { http: ascii('80'), https: ascii('443') }
 const httpsScheme = ascii('https')
 const noCookies: readonly string[] = []
 const getMethod = ascii('GET')
+/** Some servers answer 411 to these without a length, so an empty body is declared. */
+const methodsWithBody = ['post', 'put', 'patch'].map(ascii)
 const queryDelimiter = 0x3f
 const asterisk = 0x2a
 const closeBracket = 0x5d
 const dot = 0x2e
 
 /**
- * A request at the edge: a copy of the client's head with a normalised path and Traefik's forwarded
- * fields. Rules match it, middlewares change it, and the upstream codec encodes it. It is pooled.
+ * A request at the edge: a copy of the client's head with a normalised path, and Traefik's forwarded
+ * fields and spelling. Rules match it, middlewares change it, and the upstream codec encodes it. It is pooled.
  */
 export class EdgeRequest implements RequestHead {
   readonly hasForwardingFields = true
@@ -80,6 +83,7 @@ export class EdgeRequest implements RequestHead {
     fields.clear()
     fields.write(bytes, head.methodFrom, head.methodTo)
     this.methodTo = fields.length
+    if (this.framing === 'none' && this.#expectsBody) this.framing = 0
     if (head.hostTo === head.hostFrom) this.setHost(peer.localAuthority())
     else this.setHost(bytes, head.hostFrom, head.hostTo)
     if (!this.#loadTarget(bytes, head.targetFrom, head.targetTo)) return false
@@ -201,6 +205,13 @@ export class EdgeRequest implements RequestHead {
     fields.endField()
   }
 
+  get #expectsBody(): boolean {
+    for (const method of methodsWithBody) {
+      if (this.fields.equalsIgnoreCase(this.methodFrom, this.methodTo, method)) return true
+    }
+    return false
+  }
+
   #copyProperties(head: RequestHead, peer: DownstreamPeer): void {
     this.framing = head.framing
     this.minorVersion = head.minorVersion
@@ -244,6 +255,7 @@ export class EdgeRequest implements RequestHead {
   #filter(head: RequestHead, index: number, peer: DownstreamPeer): void {
     const { fields } = this
     const code = fields.code(index)
+    capitaliseName(fields.bytes, fields.nameFrom(index), fields.nameTo(index))
     switch (code) {
       case field.other:
         if (head.isHopByHop(index)) fields.removeAt(index)

@@ -10,12 +10,14 @@ import {
   skipWhile,
   space,
 } from './char-classes.ts'
+import { capitaliseName } from './field-spelling.ts'
 import { field, fieldCode } from './known-headers.ts'
 import type { EncodedFields, TextFields, HeaderFields } from './message.ts'
 
 /** A validated field name, encoded once. */
 export class FieldName {
   readonly text: string
+  /** In the edge's spelling. */
   readonly bytes: Uint8Array
   readonly lowerCase: Uint8Array
   /** It is Host, or describes the framing or the connection, so only a codec may write it. */
@@ -30,6 +32,7 @@ export class FieldName {
     if (length === 0 || skipWhile(isTokenByte, this.bytes, 0, length) < length) {
       throw new Error(`${JSON.stringify(name)} is not a valid header name`)
     }
+    capitaliseName(this.bytes, 0, length)
     const code = fieldCode(this.bytes, 0, length) & 0x7f
     this.isReserved = code >= field.host && code <= field.http2Settings
   }

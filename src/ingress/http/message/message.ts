@@ -88,13 +88,19 @@ export interface BodyFormat {
   readonly keepsChunks: boolean
   /** If true, trailer fields are forwarded, except those that the proxy interprets. */
   readonly keepsTrailers: boolean
+  /** If true, the names of trailer fields get the edge's spelling (`field-spelling.ts`). */
+  readonly capitalisesNames?: boolean
 }
 
 /** A body without its chunk framing and trailers. */
 export const plainBody: BodyFormat = { keepsChunks: false, keepsTrailers: false }
 
-/** Ends a chunked body that has no trailers. */
-export const lastChunk: Uint8Array = ascii('0\r\n\r\n')
+const lastChunk: Uint8Array = ascii('0\r\n\r\n')
+const lastSizeLine = lastChunk.subarray(0, -2)
+
+/** Returns the end of a chunked body. A trailer section, which follows it, brings its own empty line. */
+export const lastChunkBefore = (trailer: Uint8Array | null): Uint8Array =>
+  trailer === null ? lastChunk : lastSizeLine
 
 /** Returns a copy of data, which must not be empty, with the framing of one chunk. */
 export const asChunk = (data: Uint8Array): Uint8Array =>

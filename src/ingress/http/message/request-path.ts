@@ -2,6 +2,7 @@
 // A task may resolve it further; `path-guards.ts` accounts for that.
 import { isUtf8 } from 'node:buffer'
 import { ascii, hexValue, slash, tableOf } from './char-classes.ts'
+import type { RequestHead } from './message.ts'
 
 const percent = 0x25
 const dot = 0x2e
@@ -79,6 +80,16 @@ export function encodePath(path: string): string {
     return isUnreserved[byte] === 1 ? String.fromCharCode(byte) : text.toUpperCase()
   })
 }
+
+/** Returns the path of a valid request with normal escapes, but with all of its segments. */
+export function unsanitisedPathOf({ fields, targetFrom, targetTo }: RequestHead): string {
+  const target = Buffer.from(fields.bytes.subarray(targetFrom, targetTo)).toString('latin1')
+  return encodePath(target.split('?', 1)[0] || '/')
+}
+
+/** Escapes the bytes above ASCII that a query may have, in text with one character for each byte. */
+export const escapeRawBytes = (target: string): string =>
+  target.replaceAll(/[\x80-\xff]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)
 
 /** The escapes of one character in UTF-8, unless it is ASCII and reserved, `%` or a control. */
 const decodedEscapes =

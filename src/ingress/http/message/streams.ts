@@ -48,8 +48,12 @@ export interface DownstreamStream {
   readonly isHalfClosed: boolean
   /** `sendData` has returned false, and the client has not caught up yet. */
   readonly isSendBlocked: boolean
-  /** Sends a 1xx response, if the client's protocol version has them. */
-  sendInterim(head: ResponseHead): void
+  /**
+   * Sends a 1xx response, if the client's protocol version has them.
+   *
+   * @param isOptional - It is dropped if the client is behind with reading.
+   */
+  sendInterim(head: ResponseHead, isOptional: boolean): void
   /** Sends the head of the final response. Returns the form in which `sendData` needs the body. */
   sendHead(head: ResponseHead): BodyFormat
   /** Takes ownership of the slab. False: pause the source until `Exchange.onDownstreamDrained`. */

@@ -159,3 +159,17 @@ test('a schedule with an interval or a time zone is refused while any node runs 
   setVersions(server, '0.7.0', '0.7.0', '0.7.0')
   assert.equal((await create('job', { 'mesh.schedule': '@every 1h' })).status, 201)
 })
+
+test('unsanitised paths are refused while any node runs 0.6', async () => {
+  await using server = await startApi()
+  const create = () =>
+    server.call('POST', '/services/create', {
+      Name: 's3',
+      Labels: { 'mesh.edge.sanitize-path': 'false' },
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+    })
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  assert.match((await create()).text, /needs meshd 0.7.*n3 runs 0.6.0/s)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.equal((await create()).status, 201)
+})

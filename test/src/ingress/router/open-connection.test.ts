@@ -116,7 +116,7 @@ class Generator {
   }
 }
 
-/** Returns the bytes of the response, without the number of its request id. */
+/** Returns the bytes of the response, without its date and the number of its request id. */
 async function exchange(socket: Socket, request: string): Promise<string> {
   socket.write(request, 'latin1')
   let received = ''
@@ -126,7 +126,7 @@ async function exchange(socket: Socket, request: string): Promise<string> {
     const [, bodyLength] = /^content-length: (\d+)/im.exec(received) ?? []
     if (headLength >= 4 && received.length >= headLength + Number(bodyLength)) break
   }
-  if (received.startsWith('HTTP/1.1 200')) return received
+  if (received.startsWith('HTTP/1.1 200')) return received.replace(/^Date: .+/m, 'Date: DATE')
   // A reply of the edge has the id in its body, whose length then varies.
   return received.replaceAll(/(?<=\w{16}-)\w+|(?<=^content-length: )\d+/gim, 'NUMBER')
 }

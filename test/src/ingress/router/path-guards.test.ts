@@ -124,6 +124,73 @@ test('further segments do not take a request from another guard', async () => {
   }
 })
 
+const keeps = { keepsPath: true }
+
+test('a route that keeps paths gets empty and dot segments, and other routes do not', async () => {
+  const strip: Middleware = { kind: 'strip-prefix', prefixes: ['/img'] }
+  const images = route(under('/img'), { ...keeps, middlewares: [strip] })
+  edge.route({ http: [images, route(hostA, keeps), route('Host(`b.test`)')] })
+  for (const path of ['/b/a//c?d//', '//b', '/b/./c/.', '/b/a/../c', '/../b'])
+    assert.equal((await edge.seen(path)).url, path)
+  assert.equal((await edge.seen('/b//%7e%2f')).url, '/b//~%2F')
+  assert.equal((await edge.seen('/img/http://c.test/d')).url, '/http://c.test/d')
+  assert.equal((await edge.seen('/b/a//../c', { host: 'b.test' })).url, '/b/c')
+})
+
+test('the redirect to HTTPS keeps the path of such a route', async () => {
+  const web = { name: 'web', protocol: 'tcp', port: edge.port, redirectToHttpsPort: 443 } as const
+  const secure = { ...keeps, isTls: true, entryPoints: ['websecure'] }
+  edge.route({ entryPoints: [web], http: [route(hostA, secure)] })
+  assert.equal((await edge.send('/b//c')).headers.location, 'https://a.test/b//c')
+})
+
+test('no reading of a kept path leads past a guard', async () => {
+  const statuses = {
+    '/b/a//c/./d': 200,
+    '//admin': 400,
+    '/./admin': 400,
+    '/b/../admin': 400,
+    '/admin//a': 403,
+    '/admin/../b': 400,
+    '/ADMIN/../b': 400,
+    '/b/../admin//../c': 400,
+    '/b/..;/admin//..;/c': 400,
+    '/b/%252e%252e/admin//%252e%252e/c': 400,
+    '//b/admin': 400,
+    '/Admin//a': 403,
+  }
+  const guarded = route(under('/admin'), { ...guard, ...keeps })
+  await check([guarded, route(hostA, keeps)], statuses)
+  await check([guarded, route(hostA, { ...keeps, allowsSeparators: true })], { '//b/admin': 400 })
+  await check([guarded, route(hostA, keeps, 'other')], { '/b/a/../c': 200, '/admin/../b': 400 })
+  const strip: Middleware = { kind: 'strip-prefix', prefixes: ['/api'] }
+  await check(
+    [route(under('/api/admin'), guard), route(under('/api'), { ...keeps, middlewares: [strip] })],
+    { '/api//b/admin': 400, '/api/b': 200 },
+  )
+})
+
+test('a kept path cannot leave the prefix of its rule', () =>
+  check([route(under('/public'), keeps)], {
+    '/public//a': 200,
+    '/secret/../public': 400,
+    '/public/../secret//../public': 400,
+  }))
+
+test('forwardauth is not asked about a kept path, of which its rules see one reading', () => {
+  const lists = { requestHeaders: [], responseHeaders: [], responseCookies: [] }
+  const switches = { trustsForwardHeaders: false, skipsVerification: false }
+  const auth = { kind: 'forward-auth', url: `http://${edge.app}/`, ...lists, ...switches } as const
+  return check([route(hostA, { ...keeps, middlewares: [auth] })], { '/a//b': 400, '/a/b': 200 })
+})
+
+test('a guard by query sees raw UTF-8, and the part before a #', () =>
+  check([route(`${hostA} && Query(\`a\`, \`ä\`)`, guard), route(hostA)], {
+    '/?a=\xc3\xa4': 403,
+    '/?a=%C3%A4#b': 403,
+    '/?a=%E4': 200,
+  }))
+
 test('a closed path leaves further segments to a route that names them', async () => {
   const closed = route(`${hostA} && Path(\`/api\`)`, { action: { kind: 'respond', status: 503 } })
   await check([closed, route(under('/api/'), {}, 'other')], { '/api': 503, '/api/users': 200 })

@@ -365,6 +365,12 @@ const guardCases: readonly LabelCase[] = [
     ['http://a.test/admin', 401],
   ),
   labels(
+    'a kept path beside a guarded one',
+    { ...guardedPath, 'mesh.edge.sanitize-path': 'false' },
+    ['http://a.test/b//c', 'a'],
+    ['http://a.test//b/admin', 400, 'a'],
+  ),
+  labels(
     'an escaped slash that encodedcharacters allows',
     { ...guardedPath, 'r.a.middlewares': 'e', 'm.e.encodedcharacters.allowencodedslash': 'true' },
     ['http://a.test/a%2Fb', 'a'],

@@ -173,6 +173,14 @@ test('8: rejects unsupported HTTP versions with 505', async () => {
   await assertRejected(505, 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
 })
 
+test('8: rejects a malformed HEAD request without a body', async () => {
+  await RawTask.serve(proxy)
+  assert.match(
+    await sendRaw(proxy, get('HEAD / HTTP/1.1', 'A : b')),
+    /^HTTP\/1\.1 400 .*\r\n\r\n$/s,
+  )
+})
+
 test('9: strips chunk extensions', async () => {
   const text = get('POST / HTTP/1.1', chunked)
   const received = await forwardRequest(`${text}5;a=b;c="d"\r\nhello\r\n0;last\r\n\r\n`)
@@ -215,10 +223,11 @@ test('10: strips request trailers, and rejects those that affect framing or rout
   }
 })
 
-test('10: forwards response trailers only to a client that accepts them', async () => {
-  const response = `HTTP/1.1 200 OK\r\n${chunked}\r\n\r\n5\r\nhello\r\n0\r\nX-Sum: 1\r\nX_Forwarded_For: x\r\n\r\n`
-  assert.ok((await forwardResponse(response)).endsWith(chunks))
-  const wanted = await forwardResponse(response, get('GET / HTTP/1.1', 'TE: trailers'))
+test('10: forwards response trailers and their announcement, except to HTTP/1.0', async () => {
+  const response = `HTTP/1.1 200 OK\r\n${chunked}\r\nTrailer: X-Sum\r\n\r\n5\r\nhello\r\n0\r\nX-Sum: 1\r\nX_Forwarded_For: x\r\n\r\n`
+  assert.ok((await forwardResponse(response, get('GET / HTTP/1.0'))).endsWith('\r\n\r\nhello'))
+  const wanted = await forwardResponse(response)
+  assert.match(wanted, /\r\nTrailer: X-Sum\r\n/)
   assert.ok(wanted.endsWith('5\r\nhello\r\n0\r\nX-Sum: 1\r\n\r\n'), wanted)
 })
 
@@ -358,13 +367,10 @@ for (const [name, response] of [
 }
 
 for (const [name, response] of [
-  [
-    'both Content-Length and Transfer-Encoding',
-    `HTTP/1.1 200 OK\r\nContent-Length: 5\r\n${chunked}\r\n\r\n${chunks}`,
-  ],
-  ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nok'],
+  ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length : 3\r\n\r\nok'],
+  ['two codings', `HTTP/1.1 200 OK\r\n${chunked}\r\n${chunked}\r\n\r\n${chunks}`],
   ['an unknown coding', 'HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n'],
-  ['a folded field', 'HTTP/1.1 200 OK\r\nA: b\r\n c\r\n\r\n'],
+  ['a folded status line', 'HTTP/1.1 200 OK\r\n A: b\r\n\r\n'],
   ['NUL in a field', 'HTTP/1.1 200 OK\r\nA: b\0\r\n\r\n'],
   ['a bare CR', 'HTTP/1.1 200 OK\r\nA: b\rContent-Length: 2\r\n\r\nok'],
   [
@@ -373,10 +379,9 @@ for (const [name, response] of [
   ],
   ['no status', 'HTTP/1.1 OK\r\n\r\n'],
   ['a status of four digits', 'HTTP/1.1 2000 OK\r\n\r\n'],
-  ['an unsupported version', 'HTTP/1.2 200 OK\r\n\r\n'],
+  ['a malformed version', 'HTTP/1.x 200 OK\r\n\r\n'],
   ['another protocol', 'SSH-2.0-x\r\n\r\n'],
   ['an oversized head', `HTTP/1.1 200 OK\r\nA: ${'b'.repeat(20_000)}`],
-  ['chunks in HTTP/1.0', `HTTP/1.0 200 OK\r\n${chunked}\r\n\r\n${chunks}`],
 ] as const) {
   test(`19: responds with 502 to a response with ${name}`, async () => {
     assert.equal(statusOf(await forwardResponse(response)), 502)
@@ -419,14 +424,22 @@ test('21: strips fields that imitate a known name with underscores', async () =>
 })
 
 test('22: forwards valid targets unchanged, and rejects fragments and control bytes', async () => {
-  for (const target of ['/a%2fb', '/a/..;/b', '//a', '/a\\b', '/a/../b', '/?a={b}|^']) {
+  for (const target of [
+    '/a%2fb',
+    '/a/..;/b',
+    '//a',
+    '/a\\b',
+    '/a/../b',
+    '/?a={b}|^',
+    '/?\xc3\xa4#\xff',
+  ]) {
     assert.ok(
       (await forwardRequest(get(`GET ${target} HTTP/1.1`))).startsWith(
         `GET ${target} HTTP/1.1\r\n`,
       ),
     )
   }
-  for (const target of ['/a#b', '/\x7f', '/\xc3\xa4', 'a', '*']) {
+  for (const target of ['/a#b', '/a#?b', '/\x7f', '/?\x7f', '/\xc3\xa4?a', '/\xc3\xa4', 'a', '*']) {
     await assertRejected(400, get(`GET ${target} HTTP/1.1`))
   }
   assert.match(await forwardRequest(get('OPTIONS * HTTP/1.1')), /^OPTIONS \* HTTP/)

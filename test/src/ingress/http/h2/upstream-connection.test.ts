@@ -151,7 +151,6 @@ test('answers 502 to a malformed response', async (t) => {
     (id) => headersFrame(id, [[':status', '101']], false),
     (id) => headersFrame(id, [[':status', '103']]),
     (id) => headersFrame(id, [...ok, ['x-a', 'b\r\nx-b: c']]),
-    (id) => headersFrame(id, [...ok, ['transfer-encoding', 'chunked']]),
     (id) => headersFrame(id, [...ok, ['content-length', '5']]),
     (id) => dataFrame(id, 'no head'),
     () => Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n'),
@@ -163,6 +162,13 @@ test('answers 502 to a malformed response', async (t) => {
     const { body } = await send(client)
     assert.match(String(body), /^502 .* invalid response/, respond.toString())
   }
+})
+
+test('drops the fields of a response that HTTP/2 does not allow', async (t) => {
+  const fixture = await Http2Fixture.open(t)
+  const head: FieldPairs = [...ok, ['transfer-encoding', 'chunked'], ['connection', 'close']]
+  await routeToRawTask(fixture, (id) => [headersFrame(id, head, false), dataFrame(id, 'ok')])
+  assert.equal(String((await send(fixture.connect())).body), 'ok')
 })
 
 test('resets the client if the body does not have the declared length', async (t) => {
