@@ -6,17 +6,11 @@ import { createServer, request as httpRequest, type IncomingMessage } from 'node
 import { request as httpsRequest } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
-import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
-import { compileLabels } from '#test/src/model/edge/compile-labels.ts'
 import { taskPort } from '#test/src/model/edge/label-cases.ts'
 import type { ProxyAddress } from '#test/src/model/edge/probe.ts'
-import { testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
-import { buildEdgeTable } from '#test/src/ingress/router/edge-table.ts'
-import { TestNode } from '#test/src/ingress/test-node.ts'
-import { freePort } from '#test/src/ingress/test-tasks.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { startProxyPair } from './proxy-pair.ts'
 import { authAddress, requestCases, type ComparedRequest } from './request-cases.ts'
-import { startTraefik } from './traefik-swarm.ts'
 
 const taskHost = '127.0.78.1'
 /** What each server has last received, as `task x-real-ip` or `auth url`. */
@@ -67,25 +61,8 @@ for (const [at, { middleware = {}, service = {} }] of requestCases.entries()) {
   }
 }
 
-const traefik = await startTraefik(() => taskHost)
-traefik.deploy({ app: labels })
-const meshd = { host: '127.0.0.1', web: await freePort(), websecure: await freePort() }
-const identity = await new TestCluster().member()
-const node = new TestNode(identity, { address: meshd.host, port: await freePort() })
-const EntryPoints = (['web', 'websecure'] as const).map(
-  (Name) => ({ Name, Protocol: 'tcp', Port: meshd[Name] }) as const,
-)
-const { routes, upstreams } = compileLabels({ app: labels }, { EntryPoints })
-const spec = { port: taskPort, tasks: { app: `${taskHost}:${taskPort}` } }
-const specs = Object.fromEntries(upstreams.map(({ key }) => [key, spec]))
-node.worker.receive({
-  kind: 'routes',
-  table: buildEdgeTable(node.id, { ...routes, upstreams: specs }),
-})
-node.worker.receive({ kind: 'edge-credentials', version: 1, credentials: testCredentials() })
-node.listen(EntryPoints.map(({ Port }) => ({ protocol: 'tcp', host: meshd.host, port: Port })))
+const { traefik, meshd } = await startProxyPair({ app: labels }, () => taskHost)
 after(() => {
-  node.worker.stop()
   for (const server of [task, auth]) server.close().closeAllConnections()
 })
 
@@ -122,7 +99,7 @@ async function observe(
   )
 }
 
-for (const proxy of [traefik.proxy, meshd]) {
+for (const proxy of [traefik, meshd]) {
   await eventually(async () => assert.equal((await observe(proxy, 'c0', {}))['task url'], '/'))
 }
 
@@ -130,7 +107,7 @@ for (const [at, { name, requests }] of requestCases.entries()) {
   test(name, async () => {
     const actual = []
     for (const request of requests) {
-      const theirs = await observe(traefik.proxy, `c${at}`, request)
+      const theirs = await observe(traefik, `c${at}`, request)
       const ours = await observe(meshd, `c${at}`, request)
       const keys = Object.keys({ ...theirs, ...ours }).filter((key) => theirs[key] !== ours[key])
       const differences = keys.map((key) => [key, [theirs[key], ours[key]]] as const)

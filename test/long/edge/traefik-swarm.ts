@@ -21,7 +21,10 @@ interface TraefikSwarm {
 }
 
 /** Starts Traefik 3 with its Swarm provider on a stub of the Docker API, until the file's tests end. */
-export async function startTraefik(addressOf: AddressOf): Promise<TraefikSwarm> {
+export async function startTraefik(
+  addressOf: AddressOf,
+  flags: readonly string[] = [],
+): Promise<TraefikSwarm> {
   let deployed: ServiceLabels = {}
   const docker = createServer((request, response) => {
     response.writeHead(200, { 'content-type': 'application/json', 'api-version': '1.47' })
@@ -41,6 +44,7 @@ export async function startTraefik(addressOf: AddressOf): Promise<TraefikSwarm> 
       '--providers.swarm.refreshSeconds=100ms',
       '--providers.providersThrottleDuration=10ms',
       '--global.checkNewVersion=false',
+      ...flags,
     ],
     { stdio: 'ignore' },
   )

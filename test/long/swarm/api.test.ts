@@ -4,7 +4,11 @@ import { after, before, describe, test } from 'node:test'
 import { DaemonCluster } from '#test/support/daemon.ts'
 import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
-import { documentedDifferences, isCovered, type DocumentedDifference } from './documented.ts'
+import {
+  documentedDifferences,
+  isCovered,
+  type DocumentedDifference,
+} from '../documented-differences.ts'
 import { errorScenarios } from './error-scenarios.ts'
 import { objectScenarios } from './object-scenarios.ts'
 import { compare, Transcript } from './transcript.ts'
@@ -15,7 +19,7 @@ import { compare, Transcript } from './transcript.ts'
  */
 describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()
-  const rows = documentedDifferences()
+  const rows = documentedDifferences('The API')
   const occurred = new Set<DocumentedDifference>()
   let sockets: readonly [swarm: string, mesh: string]
 
@@ -29,7 +33,8 @@ describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, (
       const results = await Promise.allSettled([run(swarm), run(mesh)])
       for (const result of results) if (result.status === 'rejected') throw result.reason
       const unexpected = compare(swarm, mesh).filter((found) => {
-        const covering = rows.filter((row) => isCovered(found, row))
+        const cells = [found.step, found.field, found.swarm, found.mesh]
+        const covering = rows.filter((row) => isCovered(cells, row))
         for (const row of covering) occurred.add(row)
         return covering.length === 0
       })

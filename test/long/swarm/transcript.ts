@@ -95,7 +95,7 @@ function mask(path: string, json: string): string {
 }
 
 /** A field that the two sides answered differently. A missing one has the value `absent`. */
-export interface FieldDifference {
+interface FieldDifference {
   readonly step: string
   readonly field: string
   readonly swarm: string
