@@ -3,6 +3,7 @@ import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import type { AuditLog } from './recorders/audit-log.ts'
+import { serveMountRequest } from './containers/socket-mounts.ts'
 import { matchRoute } from './routes.ts'
 import { isEnginePath, type JsonFields, type LocalEngine } from './server/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system/system-info.ts'
@@ -132,6 +133,7 @@ async function handleRequest(
     const isPrune = method === 'POST' && path === '/volumes/prune' && node.state() !== 'inactive'
     if (isPrune && (await engine.prunesNamedVolumes(req.url ?? '/')))
       throw stateErrors[node.state()]()
+    if (await serveMountRequest(engine, { req, res, path })) return
     const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
     if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
     const refusal = stateErrors[node.state()]()

@@ -117,6 +117,7 @@ export async function runDaemon(config: Config, sources: ConfigSources): Promise
     ingressUser,
     disk,
     audit,
+    docker: new DockerClient(config.dockerSocket),
     log,
     tail,
     stopped: stopped.promise,
@@ -144,6 +145,7 @@ interface DaemonParts {
   readonly ingressUser: IngressUser | null
   readonly disk: AutolockDisk
   readonly audit: AuditLog
+  readonly docker: DockerClient
   readonly log: Log
   readonly tail: LogTail
   readonly stopped: Promise<StopRequest>
@@ -155,7 +157,7 @@ interface DaemonParts {
  */
 async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['membership']> {
   const { config, saved, wasLocked, newCluster } = run
-  const { name, names, runtime, disk, log } = daemon
+  const { name, names, runtime, disk, docker, log } = daemon
   const stopped = Promise.withResolvers<StopRequest>()
   void daemon.stopped.then(stopped.resolve)
   void run.interrupted.then((reason) => stopped.resolve(commandStops[reason]))
@@ -226,7 +228,6 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   await readEdgeLabels(store.view.catalog)
   const shared = { node, view: () => store.view, clock, random, log }
   const peers = connectPeers({ ...shared, detours }, scope)
-  const docker = new DockerClient(config.dockerSocket)
   const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(
     startLeader({
@@ -343,6 +344,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     eventLoopDelayMs: (windowMs) => loopDelay.recentMs(windowMs),
     membership: run.commands,
     socket: run.socket,
+    engine: run.engine,
     audit: daemon.audit,
     snapshots,
     logTail: daemon.tail,

@@ -34,7 +34,7 @@ import type { RunningImages } from '#node/images/start-images.ts'
 export interface StartApiOptions {
   readonly config: Config
   readonly advertiseAddr: () => string
-  readonly runtime: 'docker' | 'process'
+  readonly engine: ApiDeps['engine']
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
@@ -66,7 +66,7 @@ export async function startApi(
   options: StartApiOptions,
 ): Promise<AsyncDisposable & Pick<Api, 'applyInitSettings'>> {
   await using scope = new AsyncDisposableStack()
-  const { config, node, store, runtime, ingress, log } = options
+  const { config, node, store, ingress, log } = options
   const view = (): ClusterView => store.view
   const watchView: ApiDeps['watchView'] = (listener) => store.onChange(listener)
   const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
@@ -82,8 +82,8 @@ export async function startApi(
     audit: options.audit,
     snapshots: options.snapshots,
     cleanup: options.cleanup,
-    engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
-    hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
+    engine: options.engine,
+    hostCommands: options.engine.runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
     refreshVolume: options.refreshVolume,

@@ -30,6 +30,7 @@ export const promises: Readonly<Record<string, string>> = {
   'encryption between nodes': 'a request from node to node is encrypted on the wire',
   "a stack with Traefik's labels": "a stack with Traefik's labels is served on every node",
   'the example stack': 'the example stack is deployed and updated with both CLIs',
+  'a container that manages the cluster': 'a stand-alone container sees the cluster',
   'images without a registry': 'a stack is built on each kind of engine',
   'a database loses no write': 'PostgreSQL keeps every confirmed write and never runs twice',
   'the dashboard in Chromium': 'scaling a service in the browser makes its tiles appear',

@@ -18,11 +18,13 @@ import {
   resolveForJoin,
   type JoinableNetwork,
 } from './bridges.ts'
+import { parseLossless, toBody } from './lossless-json.ts'
+import { redirectSockets, sendContainers, serveMountRequest } from './socket-mounts.ts'
 
 type EngineRequest = Omit<RequestContext, 'reference'>
 
 /**
- * Serves a request for the engine that may name an overlay network, or that a role limits.
+ * Serves a request for the engine that may name an overlay network or a mount, or that a role limits.
  *
  * @returns False if it is another request, which the caller must forward.
  * @throws ApiError if a container cannot join a network; see `resolveForJoin`.
@@ -41,7 +43,7 @@ export async function serveContainerRequest(
   else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route))
     return read(context, engine, request)
   else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
-  else return false
+  else return serveMountRequest(engine, request)
   return true
 }
 
@@ -84,7 +86,7 @@ async function createContainer(
   engine: LocalEngine,
   { req, res }: EngineRequest,
 ): Promise<void> {
-  const original = await readBody(req)
+  const original = await redirectSockets(engine, await readBody(req))
   const body = createSchema.safeParse(parseLossless(original)).data
   const mode = body?.HostConfig?.NetworkMode ?? ''
   const endpoints = Object.entries(body?.NetworkingConfig?.EndpointsConfig ?? {})
@@ -174,22 +176,21 @@ function onBridge(
 async function read(
   context: ApiContext,
   engine: LocalEngine,
-  { caller, req, res, query }: EngineRequest,
+  request: EngineRequest,
 ): Promise<boolean> {
+  const { caller, req, res, query } = request
   const { catalog } = context.localView()
   const isReader = !hasRole(catalog, caller, 'deployer')
-  if (!isReader && networksOf(catalog).length === 0) return false
+  if (!isReader && networksOf(catalog).length === 0) return serveMountRequest(engine, request)
   const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
   const url = withNetworkFilter(context, req.url ?? '/', query)
-  const closed = new AbortController()
-  res.once('close', () => closed.abort())
-  const { status, body } = await engine.read(url, closed.signal)
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
-  const translated = (isReader ? withoutHealthOutput(body) : body)
-    .toString()
-    .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
-  res.writeHead(status, { 'content-type': 'application/json' }).end(translated)
+  await sendContainers(engine, url, res, (body) =>
+    (isReader ? withoutHealthOutput(body) : body)
+      .toString()
+      .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id),
+  )
   return true
 }
 
@@ -222,27 +223,3 @@ function withNetworkFilter(context: ApiContext, url: string, query: URLSearchPar
   changed.set('filters', JSON.stringify({ ...filters, network }))
   return `${url.slice(0, url.indexOf('?'))}?${changed.toString()}`
 }
-
-/** Node has these, and TypeScript does not declare them yet. */
-const losslessJson = JSON as unknown as {
-  parse(
-    text: string,
-    reviver: (key: string, value: unknown, context: { source: string }) => unknown,
-  ): unknown
-  rawJSON(text: string): unknown
-}
-
-/** Parses JSON and keeps the digits of 64-bit integers, such as ulimits. Null if it is malformed. */
-function parseLossless(body: Buffer): unknown {
-  try {
-    return losslessJson.parse(body.toString(), (_key, value, { source }) =>
-      typeof value === 'number' && !Number.isSafeInteger(value)
-        ? losslessJson.rawJSON(source)
-        : value,
-    )
-  } catch {
-    return null
-  }
-}
-
-const toBody = (value: object): Buffer => Buffer.from(JSON.stringify(value))

@@ -44,6 +44,10 @@ const error = text.nullable()
 
 /** These become part of a command that the operator runs, so they have no syntax of the shell. */
 const firewallName = z.string().regex(/^[\w+./-]{1,128}$/)
+const containerName = z
+  .string()
+  .regex(/^[a-zA-Z0-9][\w.-]*$/)
+  .max(4096)
 const firewallSchema = z.discriminatedUnion('name', [
   z.object({ name: z.literal('ufw') }),
   z.object({
@@ -79,6 +83,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       freeInodes: z.number().nullable(),
     }),
   ),
+  standalone: z.object({ error, detached: z.array(containerName).max(32) }).optional(),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
   pausedMs: figureSchema.optional(),
@@ -191,6 +196,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   const observation = {
     ...probed,
     raft,
+    standalone: context.engine?.relay?.observation,
     cleanupError,
     snapshotError,
     failing: failingControllers(),

@@ -40,8 +40,8 @@ export class ApiContext {
     this.deps = deps
     this.denials = new RejectionLog('API request denied', deps)
     this.fanOut = deps.fanOut
-    const { socketPath } = deps.engine
-    this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock)
+    const { socketPath, relay } = deps.engine
+    this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock, relay)
   }
 
   get isManager(): boolean {

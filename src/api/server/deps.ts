@@ -6,6 +6,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Restic } from '#node/backup/restic.ts'
 import type { TaskAccess } from '#node/containers/task-access.ts'
 import type { DiskKeeper } from '#node/disk/disk-keeper.ts'
+import type { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
@@ -62,7 +63,11 @@ export interface ApiDeps extends UsageSources {
   /** The removal of this node's unused images. */
   readonly cleanup: Pick<DiskKeeper, 'prune' | 'error'>
   /** This node's container engine. `socketPath` is null with the `process` runtime. */
-  readonly engine: { readonly runtime: 'docker' | 'process'; readonly socketPath: string | null }
+  readonly engine: {
+    readonly runtime: 'docker' | 'process'
+    readonly socketPath: string | null
+    readonly relay?: StandaloneRelay | null
+  }
   /**
    * `deny` restricts services to the built-in image, because tasks would run directly on the host.
    */

@@ -10,6 +10,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { EngineAgent } from '#node/containers/docker/engine-agent.ts'
+import type { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import { readErrorMessage } from './api-dialer.ts'
 import { ApiError, badRequest } from './api-error.ts'
@@ -60,12 +61,15 @@ export const isEnginePath = (path: string): boolean =>
 /** This node's Docker engine, called at the client's API version clamped to the engine's range. */
 export class LocalEngine {
   readonly dockerd: DockerdSettingsReader
+  /** Without it, a container that mounts the Docker socket gets the engine's. */
+  readonly relay: StandaloneRelay | null
   readonly #agent: EngineAgent
   readonly #clock: Clock
   readonly #gateway = new Gateway()
   #status: EngineStatus | null = null
 
-  constructor(socketPath: string, clock: Clock) {
+  constructor(socketPath: string, clock: Clock, relay: StandaloneRelay | null = null) {
+    this.relay = relay
     this.dockerd = new DockerdSettingsReader(socketPath)
     this.#agent = new EngineAgent(socketPath)
     this.#clock = clock

@@ -24,7 +24,9 @@ import {
 } from '#api/inactive-api.ts'
 import { LocalEngine } from '#api/server/local-engine.ts'
 import { unavailable } from '#api/server/api-error.ts'
-import type { MembershipCommands } from '#api/server/deps.ts'
+import type { ApiDeps, MembershipCommands } from '#api/server/deps.ts'
+import type { DockerClient } from '#node/containers/docker/docker-client.ts'
+import { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import { checkEngine } from '../config/choose-runtime.ts'
 import { parseConfig, type Config, type ConfigSources } from '../config/config.ts'
 import { loadSettings, saveStandbySettings, type SavedSettings } from '../config/saved-settings.ts'
@@ -46,6 +48,7 @@ export interface NodeRun {
   readonly newCluster: NewCluster
   readonly wasLocked: boolean
   readonly socket: OperatorSocket
+  readonly engine: ApiDeps['engine']
   readonly commands: MembershipCommands
   /** Resolves when a command needs the run to end. */
   readonly interrupted: Promise<'leave' | 'restart'>
@@ -68,6 +71,7 @@ export interface LifecycleDeps {
   readonly runtime: 'docker' | 'process'
   readonly disk: AutolockDisk
   readonly audit: AuditLog
+  readonly docker: DockerClient
   readonly log: Log
   /** Resolves when the daemon is asked to stop. */
   readonly stopped: Promise<unknown>
@@ -96,7 +100,9 @@ const readyPollMs = 50
 /** Runs the node whenever it has a cluster, and serves `inactiveApi` in between. */
 export class Lifecycle implements AsyncDisposable {
   readonly #deps: LifecycleDeps
-  readonly #engine: LocalEngine | null
+  readonly #engine: LocalEngine | null = null
+  /** Stand-alone containers keep it while the node enters and leaves clusters. */
+  readonly #relay: StandaloneRelay | null = null
   readonly #socket: OperatorSocket
   #state: InactiveState = 'pending'
   #baseFlags: Flags = {}
@@ -111,8 +117,11 @@ export class Lifecycle implements AsyncDisposable {
 
   constructor(deps: LifecycleDeps) {
     this.#deps = deps
-    const { config, name, runtime } = deps
-    this.#engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, clock) : null
+    const { config, name, runtime, docker, log } = deps
+    if (runtime === 'docker') {
+      this.#relay = new StandaloneRelay(config, docker, { clock, log: log.child('containers') })
+      this.#engine = new LocalEngine(config.dockerSocket, clock, this.#relay)
+    }
     const node: InactiveNode = {
       name,
       runtime,
@@ -139,6 +148,7 @@ export class Lifecycle implements AsyncDisposable {
     const { disk, config } = this.#deps
     this.#wasLocked = disk.isLocked
     await this.#checkTokenFile()
+    await this.#relay?.start()
     let mayCreate = !config.standby || config.join !== null || config.forceNewCluster
     if (disk.isLocked) {
       await this.#wait('locked')
@@ -160,6 +170,7 @@ export class Lifecycle implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#engine?.close()
+    this.#relay?.[Symbol.dispose]()
     await this.#socket[Symbol.asyncDispose]()
   }
 
@@ -189,7 +200,7 @@ export class Lifecycle implements AsyncDisposable {
   }
 
   async #runNode(isMember: boolean): Promise<'kept' | 'left' | 'removed' | 'failed'> {
-    const { log, runNode } = this.#deps
+    const { log, runNode, runtime } = this.#deps
     const entry = this.#entry
     const { config, saved } = await this.#configure(entry?.flags ?? {})
     let member: StartedMember | undefined
@@ -201,6 +212,7 @@ export class Lifecycle implements AsyncDisposable {
         newCluster: entry?.newCluster ?? {},
         wasLocked: this.#wasLocked,
         socket: this.#socket,
+        engine: { runtime, socketPath: this.#engine && config.dockerSocket, relay: this.#relay },
         commands: { leave: () => this.#leave(), recover: (request) => this.#recover(request) },
         interrupted: this.#interrupt.promise,
         onStarted: (started) => {

@@ -239,6 +239,7 @@ function* engineProblems(node: ObservedNode, { view }: Examination): Generator<P
   const { engine } = node.observation
   if (engine === null) return
   if (engine.defect !== undefined) yield defectProblems[engine.defect]
+  yield* standaloneProblems(node)
   if (engine.error === null) {
     // The agent's own health check can fail although the doctor's request has succeeded.
     const { engineReady, message = '' } = view.observed.nodes.get(nodeId(node.id)) ?? {}
@@ -254,6 +255,24 @@ function* engineProblems(node: ObservedNode, { view }: Examination): Generator<P
     Severity: 'error',
     Problem: `the container engine does not respond (${reason}), so no task can start or stop`,
     Remedy,
+  }
+}
+
+function* standaloneProblems({ observation }: ObservedNode): Generator<Problem> {
+  const { error = null, detached = [] } = observation.standalone ?? {}
+  if (error !== null) {
+    yield {
+      Severity: 'warning',
+      Problem: `stand-alone containers that mount the Docker socket do not see the cluster: ${error}`,
+      Remedy: 'let meshd write to DATA_DIR-relay and the engine see it, then create them again',
+    }
+  }
+  if (detached.length > 0) {
+    yield {
+      Severity: 'warning',
+      Problem: `the Docker socket of ${listOf(detached)} does not lead to meshd, whose relay has started later`,
+      Remedy: `run \`docker restart ${detached.join(' ')}\` there`,
+    }
   }
 }
 

@@ -174,6 +174,14 @@ export type Measurement =
   | 'sysctls'
   | 'ports'
 
+/** The stand-alone containers of a node whose mounted Docker socket is to lead to meshd. */
+export interface StandaloneObservation {
+  /** Why they cannot get the relay. */
+  readonly error: string | null
+  /** The names of those that run with another socket. */
+  readonly detached: readonly string[]
+}
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   /** The longest pause of the daemon during the probes or just before them. Absent before 0.7. */
@@ -198,6 +206,7 @@ export interface NodeObservation {
   }
   readonly firewall?: FirewallObservation | undefined
   readonly disks: readonly DiskObservation[]
+  readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */
   readonly cleanupError?: string | undefined
   /** Why a manager could not keep its latest snapshot of the cluster. */

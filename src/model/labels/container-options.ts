@@ -60,6 +60,9 @@ export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
 const section = 'Containers'
 
+/** The one of these labels that a stand-alone container takes too. */
+export const socketLabel = 'mesh.container.docker-socket'
+
 const rows = {
   'mesh.container.shm-size': {
     section,
@@ -102,9 +105,9 @@ const rows = {
     values: "all, a number, or a JSON list of the engine's DeviceRequests",
     parse: parseGpus,
   },
-  'mesh.container.docker-socket': {
+  [socketLabel]: {
     section,
-    description: 'Where a mounted Docker socket leads. Default: to meshd.',
+    description: 'Where a mounted Docker socket leads, also for docker run. Default: to meshd.',
     ...oneOf('meshd', 'engine'),
   },
   'mesh.container.privileged': {
@@ -120,7 +123,7 @@ const read = readerOf(rows)
 
 /** Reads the labels. A malformed one, which the API rejects, counts as absent. */
 export function containerOptionsOf(labels: LabelValues): ContainerOptions {
-  const socket = read(labels, 'mesh.container.docker-socket')
+  const socket = read(labels, socketLabel)
   const options = {
     shmSizeBytes: read(labels, 'mesh.container.shm-size'),
     securityOptions: read(labels, 'mesh.container.security-opt'),

@@ -1,13 +1,15 @@
-// Tasks that mount the Docker socket.
+// Tasks and stand-alone containers that mount the Docker socket.
 import assert from 'node:assert/strict'
 import { rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { relayPidOf } from '#node/containers/socket-relay/socket-relay.ts'
 import { waitUntilUp } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import {
   createService,
+  dockerOn,
   execInTask,
   removeAndWait,
   waitForSingleTask,
@@ -41,6 +43,24 @@ const shell = (task: PlacedTask, script: string): Promise<string> =>
 
 const countNodes = (task: PlacedTask): Promise<string> => shell(task, 'docker node ls -q | wc -l')
 
+const socketMount = '/var/run/docker.sock:/var/run/docker.sock:ro'
+
+/** Runs a stand-alone container with the docker CLI through meshd's socket on the second machine. */
+async function runClient(fixture: EngineFixture, name: string, ...flags: string[]) {
+  const machine = fixture.machines[1]
+  const engine = machine.engine ?? assert.fail()
+  const run = ['run', '-d', '--name', name, '--stop-signal=SIGKILL', '-v', socketMount, ...flags]
+  await dockerOn(machine)(...run, image, 'sleep', '1000')
+  const info = ['docker', 'info', '--format', '{{.Swarm.LocalNodeState}}']
+  return {
+    sees: (state: string): Promise<void> =>
+      waitFor(`${name} sees the swarm as ${state}`, async () => {
+        return (await engine.docker('exec', name, ...info)) === state
+      }),
+    [Symbol.asyncDispose]: async () => void (await engine.docker('rm', '-f', name)),
+  }
+}
+
 /** These run beside other scenarios. */
 export const socketScenarios: readonly Scenario[] = [
   {
@@ -72,6 +92,17 @@ export const socketScenarios: readonly Scenario[] = [
       await removeAndWait(fixture, 'socket', 'socket-engine')
     },
   },
+  {
+    name: 'a stand-alone container sees the cluster through a mounted Docker socket',
+    async run(fixture) {
+      await importClient(fixture)
+      await using client = await runClient(fixture, 'alone')
+      await client.sees('active')
+      const format = '{{index .HostConfig.Binds 0}} {{(index .Mounts 0).Source}}'
+      const shown = await dockerOn(fixture.machines[1])('inspect', '-f', format, 'alone')
+      assert.equal(shown.trim(), `${socketMount} /var/run/docker.sock`)
+    },
+  },
 ]
 
 /** These kill a daemon. */
@@ -98,6 +129,33 @@ export const socketFailureScenarios: readonly Scenario[] = [
         return (await countNodes(await waitForSingleTask(fixture, 'socket-restart'))) === '3'
       })
       await removeAndWait(fixture, 'socket-restart')
+    },
+  },
+  {
+    name: 'a stand-alone container starts without meshd, and sees the cluster once it is back',
+    longReason: 'real-timeout',
+    async run(fixture) {
+      await importClient(fixture)
+      const { daemon, engine } = fixture.machines[1]
+      assert.ok(engine)
+      await using always = await runClient(fixture, 'alone-always', '--restart=always')
+      await using once = await runClient(fixture, 'alone-once')
+      await daemon.killDaemon()
+      await always.sees('inactive')
+
+      const folder = join(daemon.options.dir, 'data-relay')
+      process.kill((await relayPidOf(folder)) ?? assert.fail())
+      await waitFor('the relay has ended', async () => (await relayPidOf(folder)) === null)
+      await engine.docker('restart', 'alone-always', 'alone-once')
+      await once.sees('inactive')
+      daemon.start()
+      await waitUntilUp(daemon)
+      await always.sees('active')
+      // Without a restart policy, a second run could do harm.
+      await once.sees('inactive')
+      await waitFor('the doctor names the other one', async () => {
+        return (await daemon.meshctl('doctor')).stdout.includes('docker restart alone-once')
+      })
     },
   },
 ]

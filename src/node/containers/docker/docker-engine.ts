@@ -1,4 +1,3 @@
-import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import { sleep } from '#mesh/base/clock.ts'
@@ -31,6 +30,7 @@ import {
   type AttachmentPlan,
 } from './attachments.ts'
 import { DockerCalls, httpStatusOf } from './calls.ts'
+import { canMount } from './can-mount.ts'
 import {
   allocatedAddress,
   hasTaskName,
@@ -376,22 +376,8 @@ export class DockerEngine implements ContainerEngine {
     return () => void this.#watchers.delete(watcher)
   }
 
-  /**
-   * Requests a container of an image that does not exist. The engine validates mounts first, so the
-   * status shows whether it found the path, and nothing is created.
-   */
-  async canMount(path: string): Promise<boolean> {
-    const HostConfig = { Mounts: [{ Type: 'bind' as const, Source: path, Target: '/check' }] }
-    const options = { Image: `meshd/mount-check:${randomUUID()}`, HostConfig }
-    try {
-      await this.#calls.find((abortSignal) =>
-        this.#docker.createContainer({ ...options, abortSignal }),
-      )
-      return true
-    } catch (error) {
-      if (httpStatusOf(error) === 400) return false
-      throw error
-    }
+  canMount(path: string): Promise<boolean> {
+    return canMount(this.#docker, this.#calls, path)
   }
 
   async leave(): Promise<void> {

@@ -7,6 +7,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { listenOnPath } from '#platform/runtime/unix-socket.ts'
+import { EngineFallback } from './engine-fallback.ts'
 import { drainTimeoutMs, inheritedFd, predecessorVariable, retirePredecessor } from './handover.ts'
 
 const maxConnections = 4096
@@ -23,6 +24,7 @@ const [listenPath = '', daemonPath = ''] = process.argv.slice(2)
 process.title = 'meshd-socket-relay'
 // The daemon sets the group and the mode before a container mounts the socket.
 process.umask(0o177)
+const fallback = EngineFallback.install(listenPath, daemonPath)
 
 const silentClients = new Set<Socket>()
 // A half-close must pass: it is the end of standard input in `docker exec -i`.
@@ -90,10 +92,12 @@ async function connectToDaemon(client: Socket): Promise<Socket | null> {
     const daemon = connect({ path: daemonPath, allowHalfOpen: true })
     try {
       await once(daemon, 'connect')
+      fallback?.end()
       return daemon
     } catch {
+      if (fallback?.isActive === true) break
       await sleep(retryMs)
     }
   }
-  return null
+  return fallback === null || client.destroyed ? null : fallback.connect()
 }

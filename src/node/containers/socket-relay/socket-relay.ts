@@ -68,19 +68,13 @@ export class SocketRelay {
    */
   async redirect(request: ContainerRequest): Promise<ContainerRequest> {
     const { settings, labels } = request
-    const { dockerSocket, socketPath } = this.#options
-    const engineSockets =
-      request.options?.keepsEngineSocket === true ? [] : [...defaultEngineSockets, dockerSocket]
-    const sources = [...engineSockets, socketPath].map(canonicalPath)
     const isApiSocket = ({ Type = 'bind', Source = '' }: Mount): boolean =>
-      Type === 'bind' && sources.includes(canonicalPath(Source))
+      Type === 'bind' && this.replaces(Source, request.options?.keepsEngineSocket === true)
     if (settings.Mounts?.some(isApiSocket) !== true) return request
-    const identity = await this.#queue
-      .run(() => this.#ensure())
-      .catch((error: unknown) => {
-        const reason = `cannot provide the mounted Docker socket: ${describeFault(error)}`
-        throw engineFault('engine/refused', reason, error)
-      })
+    const identity = await this.ensure().catch((error: unknown) => {
+      const reason = `cannot provide the mounted Docker socket: ${describeFault(error)}`
+      throw engineFault('engine/refused', reason, error)
+    })
     const Mounts = settings.Mounts.map((mount) =>
       isApiSocket(mount) ? { ...mount, Source: this.#path } : mount,
     )
@@ -89,6 +83,22 @@ export class SocketRelay {
       settings: { ...settings, Mounts },
       labels: { ...labels, [identityLabel]: identity },
     }
+  }
+
+  /** Whether the relay takes the place of the bind mount with this source. */
+  replaces(source: string, keepsEngineSocket: boolean): boolean {
+    const { dockerSocket, socketPath } = this.#options
+    const engineSockets = keepsEngineSocket ? [] : [...defaultEngineSockets, dockerSocket]
+    return [...engineSockets, socketPath].map(canonicalPath).includes(canonicalPath(source))
+  }
+
+  /**
+   * Starts the relay unless it runs, and returns the identity of its socket.
+   *
+   * @throws Error if it does not start.
+   */
+  ensure(): Promise<string> {
+    return this.#queue.run(() => this.#ensure())
   }
 
   /** Whether a container with these labels has a socket that no longer listens. */

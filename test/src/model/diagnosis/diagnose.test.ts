@@ -250,6 +250,10 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     },
     /^engine error: n2: the engine's iptables rules were flushed/,
   ],
+  'a stand-alone container that has started before its relay': [
+    { observations: { n2: { standalone: { error: null, detached: ['proxy'] } } } },
+    /^engine warning: n2: the Docker socket of proxy does not lead to meshd/,
+  ],
   'a rootless engine, whose tasks seem not to listen': [
     {
       activeServices: ['web'],

@@ -1,0 +1,26 @@
+// JSON that passes between a client and the engine, with a few fields changed.
+
+/** Node has these, and TypeScript does not declare them yet. */
+const losslessJson = JSON as unknown as {
+  parse(
+    text: string,
+    reviver: (key: string, value: unknown, context: { source: string }) => unknown,
+  ): unknown
+  rawJSON(text: string): unknown
+}
+
+/** Parses JSON and keeps the digits of 64-bit integers, such as ulimits. Null if it is malformed. */
+export function parseLossless(body: Buffer): unknown {
+  try {
+    return losslessJson.parse(body.toString(), (_key, value, { source }) =>
+      typeof value === 'number' && !Number.isSafeInteger(value)
+        ? losslessJson.rawJSON(source)
+        : value,
+    )
+  } catch {
+    return null
+  }
+}
+
+/** Serialises what `parseLossless` has returned. */
+export const toBody = (value: object): Buffer => Buffer.from(JSON.stringify(value))
