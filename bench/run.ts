@@ -3,6 +3,7 @@
  * if a result misses its target. `--help` lists the names and options.
  */
 import { availableParallelism, loadavg } from 'node:os'
+import { measureAddress } from './address.ts'
 import { parseArguments, usage, type BenchArguments } from './arguments.ts'
 import { measureBackup } from './backup.ts'
 import { measureEdge } from './edge/measure-edge.ts'
@@ -38,6 +39,7 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   'lost-node': measureLostNode,
   'silent-node': measureSilentNode,
   'lost-daemon': measureLostDaemon,
+  address: (options) => measureAddress({ rounds: 7, ...options }),
   ingress: (options) =>
     measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...options, morePorts: [] }),
   edge: (options) =>

@@ -15,6 +15,8 @@ const packages = {
   caddy: 'caddy',
   pgbench: 'postgresql',
   rsync: 'rsync',
+  keepalived: 'keepalived',
+  nft: 'nftables',
   'nginx stream module': 'libnginx-mod-stream',
 } as const
 
@@ -39,6 +41,7 @@ const peersByBench: Readonly<Record<string, readonly Program[]>> = {
   link: [],
   detour: [],
   volume: [],
+  address: [],
 }
 
 /** The backend and the load generator of each benchmark. It cannot run without them. */
@@ -52,6 +55,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
   link: ['vde_switch', 'wirefilter'],
   detour: ['nginx', 'wrk', 'vde_switch', 'wirefilter'],
   volume: ['pgbench', 'rsync'],
+  address: ['keepalived', 'nft'],
 }
 
 /** Also searches /usr/sbin, which is not on the PATH of an ordinary Debian user. */

@@ -47,6 +47,14 @@ export function parseIpRange(text: string): IpRange | null {
  */
 export const canonicalIp = (text: string): string | null => parseHost(text)?.toString() ?? null
 
+/** Returns the 4 or 16 bytes of an address in network order, or none if the text is not an address. */
+export const ipToBytes = (text: string): Uint8Array =>
+  Uint8Array.from(parseHost(text)?.toByteArray() ?? [])
+
+/** Returns the canonical text of 4 or 16 bytes in network order. */
+export const ipFromBytes = (bytes: Uint8Array): string =>
+  ipaddr.fromByteArray([...bytes]).toString()
+
 /** Whether `host`, an address as a socket reports it, is in one of `ranges`. */
 export function isInRanges(host: string, ranges: readonly IpRange[]): boolean {
   const parsed = parseHost(withoutZone(host))

@@ -1,5 +1,6 @@
 import type { UserRole } from '#model/cluster/user.ts'
 import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
+import { addAddress, listAddresses, moveAddress, removeAddress } from './addresses/addresses.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
 import { createUser, inspectCaller, listUsers, removeUser } from './auth/users.ts'
@@ -145,6 +146,10 @@ const table: readonly Row[] = [
   ['GET', '/mesh/routes', 'reader', 'no-audit', listRoutes],
   ['GET', '/mesh/ingress', 'reader', 'no-audit', listIngress],
   ['GET', '/mesh/ingress/self', 'admin', 'no-audit', reportIngress],
+  ['GET', '/mesh/addresses', 'reader', 'no-audit', listAddresses],
+  ['POST', '/mesh/addresses', 'admin', 'audit', addAddress],
+  ['POST', '/mesh/addresses/{}/move', 'admin', 'audit', moveAddress],
+  ['DELETE', '/mesh/addresses/{}', 'admin', 'audit', removeAddress],
   ['GET', '/mesh/stats', 'reader', 'no-audit', getClusterStats],
   ['GET', '/mesh/stats/self', 'admin', 'no-audit', reportStats],
   ['GET', '/mesh/stats/self/{}', 'admin', 'no-audit', reportHistory],

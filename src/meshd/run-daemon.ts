@@ -18,6 +18,8 @@ import { dataPathHostOf, isSettingGiven, type Config, type ConfigSources } from 
 import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
+import { systemAddressHost } from '#node/addresses/address-host.ts'
+import { FloatingAddresses } from '#node/addresses/floating-addresses.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
@@ -72,6 +74,9 @@ const commandStops = {
 
 /** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
+
+/** Longer than a node waits for the successor at a floating address. */
+const handOverMs = 15_000
 
 const overlayStopNotice =
   'stopping the ingress: containers on overlay networks keep running, but without DNS and traffic ' +
@@ -227,6 +232,12 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   await readEdgeLabels(store.view.catalog)
   const shared = { node, view: () => store.view, clock, random, log }
+  // Starts before the ingress, to withdraw the claims of before a reboot, and stops after it.
+  const { publishAddr } = config
+  const floating = scope.use(
+    new FloatingAddresses({ node, store, clock, log, publishAddr, host: systemAddressHost() }),
+  )
+  scope.defer(() => void (stopRequest.leaveRunning && floating.detach()))
   const peers = connectPeers({ ...shared, detours }, scope)
   const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(
@@ -242,7 +253,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
     listenAddr: dataPathHost,
-    publishAddr: config.publishAddr,
+    publishAddr,
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
     engine: config.ingressEngine,
@@ -264,6 +275,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   void stopped.promise.then(() => ingress.expectStop())
   ingress.onStopRequested(() => stopped.resolve(normalStop))
   usage.follow(ingress)
+  floating.follow(ingress)
   const waker = new Waker({ ...shared, ...peers })
   ingress.onWake((serviceId) => waker.wake(serviceId))
 
@@ -370,6 +382,10 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   stopRequest = await stopped.promise
   log.info({ ...stopRequest }, 'stopping')
+  // The other nodes have dropped the records of a removed one, so none would take over from it.
+  if (stopRequest.membership === 'removed') floating[Symbol.dispose]()
+  else if (!stopRequest.leaveRunning)
+    await shutdown.run('addresses', floating.handOver(), handOverMs)
   if (stopRequest.membership !== 'kept') {
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
     await shutdown.run('snapshots', snapshots.clear())

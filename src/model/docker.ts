@@ -504,6 +504,8 @@ export interface Node {
   readonly ManagerStatus?: { readonly Addr: string }
   /** Only in a worker's projection of another node, while the edge has constraints. */
   readonly IsEdgeNode?: boolean
+  /** Likewise: the floating addresses with constraints that the node meets. */
+  readonly SelectedAddresses?: readonly string[]
   /** Extension: the node's identities and addresses in the mesh. */
   readonly Mesh: {
     readonly PeerId: string

@@ -6,6 +6,7 @@ import type { CatalogReader, ObjectKind, StoredObject } from '#mesh/catalog/type
 import type { CatalogKind } from './catalog-object.ts'
 import { projectOrder } from './certificates/acme-order.ts'
 import {
+  addressEvent,
   dataEvent,
   networkEvent,
   nodeEvent,
@@ -75,6 +76,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   node: [saved(reduceNode), 'recorded', nodeEvent, 'Nodes', 'bundled', 'audited'],
   certificate: [saved(reduceEdgeKey), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
   edge: [saved(reduceEdge), 'restored', 'no-events', 'unwatched', 'bundled', 'audited'],
+  address: [saved(inFull), 'added', addressEvent, 'unwatched', 'private', 'audited'],
   volume: [saved(reduceVolume), 'added', 'no-events', 'unwatched', 'bundled', 'audited'],
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],

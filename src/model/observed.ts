@@ -9,6 +9,7 @@ import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
 
 declare module '#mesh/discovery/types.ts' {
   interface RecordKinds {
+    readonly 'address/': true
     readonly 'backup/': true
     readonly 'container/': true
     readonly 'edge/challenges': true
@@ -35,6 +36,8 @@ export interface Observed {
   readonly volumes: ReadonlyMap<NodeId, ReadonlyMap<string, VolumeRecord>>
   /** The progress of transfers by their destination, then by transfer id. */
   readonly transfers?: ReadonlyMap<NodeId, ReadonlyMap<string, TransferRecord>>
+  /** What each node reports about the floating addresses, by node and then by address. */
+  readonly addresses?: ReadonlyMap<NodeId, ReadonlyMap<string, AddressRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
   /** The nodes whose daemon has not finished its restart. No revision lists them. */
   readonly restoring?: ReadonlySet<NodeId>
@@ -342,4 +345,48 @@ export interface TransferRecord {
   readonly error: string
   /** The failure does not depend on the destination, so a drain tries no other. */
   readonly isSourceFault?: boolean
+}
+
+/**
+ * What a node does with a floating address. In every state but `none`, its kernel has the address.
+ *
+ * - `resuming`: its daemon has just started, and has found the address. Another node may have taken it over.
+ * - `releasing`: it waits for a successor, and then for its open connections to end.
+ */
+export const claimStates = ['none', 'resuming', 'holding', 'releasing'] as const
+export type ClaimState = (typeof claimStates)[number]
+
+/** Why a node cannot hold a floating address, by its own account. `addresses/report.ts` words each. */
+export const claimObstacles = [
+  'stopping',
+  'no-ingress',
+  'publish-addr',
+  'no-subnet',
+  'no-carrier',
+  'own',
+  'router',
+  'taken',
+  'failed',
+] as const
+export type ClaimObstacle = (typeof claimObstacles)[number]
+
+/** The number of its MAC addresses that a node reports. */
+export const maxReportedMacs = 16
+
+/** The value of the gossiped record `address/<IP address>`. Each node has one for each floating address. */
+export interface AddressRecord {
+  readonly state: ClaimState
+  /** When the state began, by the node's wall clock. */
+  readonly sinceMs: number
+  readonly problem?: ClaimObstacle
+  /** The errno name of `failed`. */
+  readonly errno?: string
+  /** Those of all its interfaces, because Linux responds to ARP on each. */
+  readonly macs: readonly string[]
+  /** Its own address in the subnet of the floating one. */
+  readonly linkAddress?: string
+  /** The MAC address of another machine that has responded for the address, and should not have. */
+  readonly responder?: string
+  /** The holder did not respond to this node's last probe. */
+  readonly isHolderSilent?: true
 }

@@ -67,6 +67,8 @@ export type ToIngress =
     }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
+  /** The daemon has added an address to the machine, which needs sockets before it is announced. */
+  | { readonly kind: 'address-added' }
   /** The response to a `resolver-query` in Base64, or null if there is none. */
   | { readonly kind: 'resolver-response'; readonly id: number; readonly response: string | null }
   /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
@@ -309,6 +311,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
     credentials: edgeCredentialsSchema.nullable(),
   }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
+  z.object({ kind: z.literal('address-added') }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
   z.object({

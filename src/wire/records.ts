@@ -6,11 +6,15 @@ import type { Json } from '#mesh/base/json.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
+  claimObstacles,
+  claimStates,
   maxGenericResources,
   maxPlugins,
   maxReportedDetours,
+  maxReportedMacs,
   startConditions,
   transferStages,
+  type AddressRecord,
   type ContainerRecord,
   type NodeRecord,
   type TaskRecord,
@@ -99,6 +103,26 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
 /** Decodes the value of a `transfer/<id>` record, like `decodeTaskRecord`. */
 export const decodeTransferRecord = (json: Json): TransferRecord | null =>
   transferRecord.safeParse(json).data ?? null
+
+const macAddress = z.string().regex(/^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/)
+
+const addressRecord: z.ZodType<AddressRecord> = z.object({
+  state: z.enum(claimStates),
+  sinceMs: count.max(10 ** 13),
+  problem: z.enum(claimObstacles).exactOptional(),
+  errno: z
+    .string()
+    .regex(/^E[A-Z0-9]{1,20}$/)
+    .exactOptional(),
+  macs: z.array(macAddress).max(maxReportedMacs),
+  linkAddress: z.union([z.ipv4(), z.ipv6()]).exactOptional(),
+  responder: macAddress.exactOptional(),
+  isHolderSilent: z.literal(true).exactOptional(),
+})
+
+/** Decodes the value of an `address/<IP address>` record, like `decodeTaskRecord`. */
+export const decodeAddressRecord = (json: Json): AddressRecord | null =>
+  addressRecord.safeParse(json).data ?? null
 
 const setAsideFolder = text.refine((name) => setAsideAtMs(name) !== null)
 const maxWrittenAtMs = 10 ** 13

@@ -262,6 +262,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/ingress/growth.test.ts': 'it needs a spare core',
   'test/long/lifecycle/disk-faults.test.ts': 'it needs loop devices, and takes three minutes',
   'test/long/lifecycle/disk-space.test.ts': 'it needs loop devices, and takes minutes',
+  'test/long/lifecycle/floating-address.test.ts': 'it measures outages, and takes three minutes',
   'test/long/lifecycle/slow-manager.test.ts': 'it stalls disks, and takes four minutes',
   'test/long/lifecycle/upgrade-from-previous.test.ts': 'it needs the npm registry',
   'test/long/loop-latency.test.ts': 'it measures latency',
@@ -342,6 +343,7 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
     MESH_SIM_CPU_SECONDS: '120',
     MESH_SIM_CONTROL_SEEDS: '30',
     MESH_SIM_HOSTILE_SEEDS: '100',
+    MESH_SIM_ADDRESS_SEEDS: '300',
     MESH_FUZZ_INPUTS: '100000',
   }
   const jobs = (files: readonly string[]): Job[] => longJobsOf(files.filter(isSelected), env)

@@ -40,6 +40,7 @@ export const promises: Readonly<Record<string, string>> = {
   'no packet waits behind a download': 'no flow of the overlay waits for the connection',
   'a bad canary is rolled back, and a site wakes': 'npm start serves on three addresses',
   'a worker behind NAT': 'a worker behind a masquerading router joins and serves',
+  'a floating address': 'a floating address survives a move and a power cut of the only manager',
   'the package': 'an upgrade keeps tasks, connections, the settings and the files in use',
 }
 

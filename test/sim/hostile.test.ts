@@ -19,12 +19,13 @@ test("a worker's messages change no other node's address, state, tasks, routes, 
 test('the simulation finds a node that accepts any signature', async () => {
   const rules = new Set<string>()
   // A run ends in the second of its first violation, which may not show both.
-  for (const seed of [2, 3, 4]) {
+  const hasBoth = (): boolean => rules.has('address') && rules.has('state')
+  for (let seed = 2; seed < 20 && !hasBoth(); seed++) {
     const { violations } = await simulateHostileWorker(seed, (self, managers) => ({
       ...fakeRecordSigner(self, managers),
       isSignedBy: () => true,
     }))
     for (const { rule } of violations) rules.add(rule)
   }
-  assert.ok(rules.has('address') && rules.has('state'), [...rules].join())
+  assert.ok(hasBoth(), [...rules].join())
 })

@@ -1,5 +1,6 @@
 import { servicesCheck } from '#manager/alerts/services-check.ts'
 import { trafficCheck } from '#manager/traffic/findings.ts'
+import { addressesCheck } from '#model/addresses/findings.ts'
 import { backupsCheck } from '#model/diagnosis/backup-rules.ts'
 import type { DoctorCheck } from '#model/diagnosis/check.ts'
 import { certificatesCheck, raftCheck } from '#model/diagnosis/cluster-rules.ts'
@@ -34,6 +35,7 @@ export const doctorChecks: readonly DoctorCheck[] = [
   certificatesCheck,
   servicesCheck,
   publishedPortsCheck,
+  addressesCheck,
   routesCheck,
   networksCheck,
   volumesCheck,

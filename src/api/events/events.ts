@@ -74,9 +74,10 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
 const withoutExecCommand = (line: string): string =>
   line.replaceAll(/(?<="(?:Action|status)":"exec_\w+):(?:[^"\\]|\\.)*/g, '')
 
-/** The engine does not know the filter `task`, and would ignore it. */
+/** The engine does not know the filters `task` and `address`, and would ignore them. */
 const canMatchEngine = (filters: Filters): boolean =>
   !filters.has('task') &&
+  !filters.has('address') &&
   matchesFilter(filters, 'scope', (scope) => scope !== 'swarm') &&
   matchesFilter(filters, 'type', (type) => type === 'network' || !isClusterKind(type))
 

@@ -115,8 +115,9 @@ export class EventJournal {
       return [createEvent(object, 'create', initial, object.updatedAtMs)]
     }
     const differences = diffAttributes(eventAttributesOf(before)?.tracked ?? {}, tracked)
-    // Most task updates are the leader's bookkeeping and of no interest to clients.
-    if (object.kind === 'task' && Object.keys(differences).length === 0) return []
+    // Other updates of these kinds are bookkeeping, and of no interest to clients.
+    const isTrackedOnly = object.kind === 'task' || object.kind === 'address'
+    if (isTrackedOnly && Object.keys(differences).length === 0) return []
     const changed = { ...identity, ...differences, ...reason }
     return [createEvent(object, 'update', changed, object.updatedAtMs)]
   }

@@ -107,3 +107,19 @@ export function checkKeptPaths(catalog: CatalogReader, labels: LabelValues | und
   const what = `${sanitizePathLabel}=false needs meshd 0.7 on every node`
   throw conflict(what, `node ${older}`, 'upgrade that node')
 }
+
+/**
+ * Refuses a floating address while a node runs 0.6. As a manager, that version would keep the address from
+ * its workers. Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkFloatingAddress(catalog: CatalogReader): void {
+  const [older] = nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  throw conflict(
+    'a floating address needs meshd 0.7 on every node',
+    `node ${older}`,
+    'upgrade that node',
+  )
+}

@@ -9,6 +9,7 @@ import type { NodeLabels } from '#model/cluster/node-preset.ts'
 import type { NodeSpec, ServiceSpec, NetworkSpec } from '#model/docker.ts'
 import type { DataKind, DataSpec } from '#model/secrets/data-object.ts'
 import { AccessClient } from './access-client.ts'
+import { AddressClient } from './address-client.ts'
 import { BackupClient } from './backup-client.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { DoctorClient } from './doctor-client.ts'
@@ -79,6 +80,10 @@ export class MeshClient implements Disposable {
 
   get access(): AccessClient {
     return new AccessClient(this.#http)
+  }
+
+  get addresses(): AddressClient {
+    return new AddressClient(this.#http)
   }
 
   get backups(): BackupClient {

@@ -28,6 +28,7 @@ const commandModules: readonly CommandModule[] = [
   [['edge', 'route'], async () => (await import('./edge/commands.ts')).addEdgeCommands],
   [['cert'], async () => (await import('./cert/commands.ts')).addCertCommands],
   [['ingress'], async () => (await import('./ingress/commands.ts')).addIngressCommands],
+  [['address'], async () => (await import('./address/commands.ts')).addAddressCommands],
   [['events', 'info'], async () => (await import('./system/commands.ts')).addSystemCommands],
   [
     ['exec', 'port-forward'],

@@ -228,6 +228,8 @@ export class IngressMain {
         return this.#setEdgeCredentials(message)
       case 'drain':
         return this.#pool.drain(message.task)
+      case 'address-added':
+        return this.#updateBinds()
       case 'resolver-response':
         return this.#deps.relay?.receive(message.id, message.response)
       case 'daemon-addresses':

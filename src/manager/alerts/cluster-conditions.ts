@@ -14,6 +14,7 @@ import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { findVolumeProblem } from '../homes/locate.ts'
+import { addressConditions } from './address-conditions.ts'
 import {
   detailOfError,
   defaultHoldMs,
@@ -38,6 +39,7 @@ const certificateHoldMs = 3 * 60_000
 export function* clusterConditions(facts: ClusterFacts): Generator<AlertCondition[]> {
   const { view } = facts
   yield nodesOf(view.catalog).flatMap((node) => [...nodeDown(view, node), ...disk(view, node)])
+  yield addressConditions(view, facts.nowMs)
   yield backups(facts)
   yield certificates(facts)
   yield transfers(facts)

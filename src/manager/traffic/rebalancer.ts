@@ -3,6 +3,7 @@ import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
+import { defaultDrainMs } from '#model/labels/service-labels.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { presenceOf, type ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -27,7 +28,6 @@ const budget = { nodesPerMove: 10, pauseMs: 10_000, minReadyMs: 300_000, restMs:
 const maxSearchesPerRound = 10
 /** The time for the routes to change, and for the reports to show it. */
 const reportDelayMs = 4000
-const defaultDrainMs = 10_000
 /** The scheduler has chosen the node just before, so a successor that waits for one has lost it. */
 const maxPendingMs = 10_000
 

@@ -2,7 +2,9 @@
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { canonicalIp, isBindableIp, sourceKeyOf } from '#mesh/base/ip-address.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { sourceAddressFor } from '#mesh/transport/local-address.ts'
+import { listAddresses } from '#platform/kernel/interfaces.ts'
 
 type InterfaceAddresses = NodeJS.Dict<
   readonly { address: string; family: string; internal: boolean }[]
@@ -32,9 +34,21 @@ function readShortLived(): Set<string> {
   }
 }
 
+/** Lists the floating addresses that this machine has now. */
+const readFloating = (): string[] =>
+  (orNull(listAddresses) ?? []).flatMap(({ address, isLeased }) => (isLeased ? address : []))
+
+/** Selects the IPv4 addresses that are not floating. */
+export function lastingIpv4<Entry extends { readonly address: string }>(
+  entries: readonly Entry[],
+): Entry[] {
+  const floating = readFloating()
+  return entries.filter(({ address }) => !address.includes(':') && !floating.includes(address))
+}
+
 /**
- * Lists the addresses of the interfaces, without loopback and the bridges of containers. They are the IPv4
- * addresses, or on a machine without any, the lasting IPv6 addresses that are not link-local.
+ * Lists the lasting addresses of the interfaces, without loopback and the bridges of containers. They are
+ * the IPv4 addresses, or on a machine without any, the IPv6 addresses that are not link-local.
  */
 export function hostAddressesOf(
   interfaces: InterfaceAddresses,
@@ -44,7 +58,7 @@ export function hostAddressesOf(
     .filter(([name]) => !/^(?:docker|br-|veth|virbr|cni|podman|mesh|m[bt]-)/.test(name))
     .flatMap(([name, addresses = []]) => addresses.map((each) => ({ ...each, name })))
     .filter(({ internal }) => !internal)
-  const ipv4 = all.filter(({ family }) => family === 'IPv4')
+  const ipv4 = lastingIpv4(all)
   return ipv4.length > 0 ? ipv4 : lastingIpv6(all, shortLived())
 }
 
@@ -59,11 +73,12 @@ export const lastingIpv6 = <Entry extends { readonly address: string }>(
 
 /**
  * Returns the source address of the route to `target`; null if there is no route, or only a link-local
- * source. The kernel prefers a temporary address, so a lasting one of the same /64 replaces that.
+ * or floating source. The kernel prefers a temporary address, so a lasting one of the same /64 replaces that.
  */
 export async function lastingSourceFor(target: string): Promise<string | null> {
   const source = await sourceAddressFor(target)
-  if (source === null || !source.includes(':')) return source
+  if (source === null || readFloating().includes(source)) return null
+  if (!source.includes(':')) return source
   if (!isBindableIp(source)) return null
   const shortLived = readShortLived()
   if (!shortLived.has(source)) return source

@@ -7,7 +7,7 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
 import type { InitOrJoinRequest } from '#api/cluster/join-request.ts'
 import { badRequest } from '#api/server/api-error.ts'
-import { hostAddressesOf, lastingIpv6 } from '../config/host-addresses.ts'
+import { hostAddressesOf, lastingIpv4, lastingIpv6 } from '../config/host-addresses.ts'
 
 /** The result of `os.networkInterfaces()`. */
 type Interfaces = NodeJS.Dict<Pick<NetworkInterfaceInfo, 'address' | 'family' | 'internal'>[]>
@@ -89,7 +89,7 @@ function splitAddress(text: string): { host: string; port?: string } {
 function resolveHost(host: string, interfaces: Interfaces): string | null {
   if (isIP(host) !== 0) return host
   const all = Object.hasOwn(interfaces, host) ? (interfaces[host] ?? []) : []
-  const ipv4 = all.filter(({ family }) => family === 'IPv4')
+  const ipv4 = lastingIpv4(all)
   const usable = ipv4.length > 0 ? ipv4 : lastingIpv6(all)
   const addresses = usable.map(({ address }) => address)
   if (addresses.length < 2) return addresses[0] ?? null

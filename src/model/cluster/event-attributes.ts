@@ -4,6 +4,7 @@ import { typedBody } from '../catalog-object.ts'
 import { visibleDesiredState, visibleSlot } from '../jobs/job.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { modeView } from '../service-mode.ts'
+import { addressKind } from './floating-address.ts'
 
 /** The attributes of an event's actor, by name. */
 export type Attributes = Readonly<Record<string, string>>
@@ -80,4 +81,15 @@ export function dataEvent(object: StoredObject): EventAttributes {
 /** Only the name, because a network's spec never changes. */
 export function networkEvent(object: StoredObject): EventAttributes {
   return { identity: { name: typedBody('network', object).Spec.Name }, tracked: {}, reason: {} }
+}
+
+/** Tracks the holder that the leader has last recorded. */
+export function addressEvent(object: StoredObject): EventAttributes {
+  const { Address, History = [] } = typedBody(addressKind, object)
+  const { NodeName = '', Reason = '' } = History.at(-1) ?? {}
+  return {
+    identity: { name: Address },
+    tracked: { holder: NodeName },
+    reason: Reason === '' ? {} : { reason: Reason },
+  }
 }

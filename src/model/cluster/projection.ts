@@ -7,8 +7,9 @@ import { taskHostname } from '../container-template.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
+import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { siteOf } from './sites.ts'
-import { nodeById } from '../node.ts'
+import { nodeById, nodeView } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import { imageKeysOf, networksOfVersions, serviceView, servingOf } from '../service.ts'
@@ -44,11 +45,12 @@ export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImage
   return isRunnable && !hasEnded ? [imageRefOf(spec.image)] : []
 }
 
-/** Covers what the reducers read beyond their own object: the edge's nodes, and the worker's labels. */
+/** Covers what the reducers read beyond their own object: the nodes of the edge and of addresses, and the worker's labels. */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
+    constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
   ])
 
@@ -120,8 +122,8 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
 }
 
 /**
- * Of another node, only its name, state and addresses, whether it serves the edge, and the labels that
- * the worker has too, which make its sites.
+ * Of another node, only its name, state and addresses, whether it serves the edge or may hold a floating
+ * address, and the labels that the worker has too, which make its sites.
  */
 export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   if (object.id === worker) return object
@@ -131,6 +133,8 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
   const labels = Object.entries(Spec.Labels ?? {}).filter(
     ([label, value]) => siteOf(nodeById(catalog, worker), label) === value,
   )
+  const constrained = constrainedAddressesOf(catalog)
+  const selected = constrained.filter((it) => isSelectedFor(catalog, it, nodeView(object)))
   return withBody(object, {
     Spec: {
       Name: Spec.Name,
@@ -143,6 +147,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
     ManagerStatus,
     Mesh,
     ...(hasConstraints && { IsEdgeNode: servesEdge(catalog, object.id) }),
+    ...(constrained.length > 0 && { SelectedAddresses: selected.map(({ Address }) => Address) }),
   })
 }
 

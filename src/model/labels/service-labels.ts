@@ -13,6 +13,9 @@ export const stoppedLabel = 'mesh.stopped'
 /** The label that limits the time of a job's run. */
 export const jobTimeoutLabel = 'mesh.job.timeout'
 
+/** How long open connections may take to end, without the label `mesh.drain`. */
+export const defaultDrainMs = 10_000
+
 /** With `stay`, a drain does not move the volumes of a service. */
 export const onDrainLabel = 'mesh.volume.on-drain'
 

@@ -16,6 +16,8 @@ export type AlertKind =
   | 'job-overdue'
   | 'backup-failed'
   | 'volume-stuck'
+  | 'address-moved'
+  | 'address-failing'
   | 'certificate'
   | 'host'
   | 'reference'

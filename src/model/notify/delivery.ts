@@ -53,6 +53,8 @@ export function pendingEvents(state: AlertState, receiver: string): AlertEvent[]
     const firing = { ...alert.Fired, status: 'firing', alert } as const
     if (alert.Resolved === undefined) return [firing]
     if (alert.Resolved.Seq <= AddedSeq) return []
+    // A move has no end that is worth a message.
+    if (alert.Kind === 'address-moved') return [firing]
     return [firing, { ...alert.Resolved, status: 'resolved', alert }]
   })
     .filter((event) => event.Seq > Seq)

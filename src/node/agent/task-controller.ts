@@ -12,6 +12,7 @@ import type {
 import type { Mount } from '#model/container-spec.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { defaultDrainMs } from '#model/labels/service-labels.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
 import { portsOfTask, type TaskPorts } from '#model/task-ports.ts'
@@ -63,7 +64,6 @@ export interface TaskControllerDeps extends TaskServices {
 }
 
 const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
-const defaultDrainMs = 10_000
 const drainMarginMs = 5_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
 const retryMs = 2_000

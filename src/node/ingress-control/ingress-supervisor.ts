@@ -93,6 +93,7 @@ export class IngressSupervisor {
   readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
+  #onWorkingChange = (): void => {}
   readonly #countsListeners: CountsListener[] = []
   #onWake = (_serviceId: string): void => {}
   readonly #stopListeners: (() => void)[] = []
@@ -157,6 +158,11 @@ export class IngressSupervisor {
   /** Whether an ingress serves the tables of an earlier daemon: an adopted one, or a predecessor. */
   get isServing(): boolean {
     return this.#isAdopted || this.#predecessors.inherited !== null
+  }
+
+  /** Whether an ingress is connected, and it or its predecessor serves a route table. */
+  get isWorking(): boolean {
+    return this.#link !== null && (this.#appliedVersion > 0 || this.isServing)
   }
 
   /** The pids of the replaced ingress processes that still run. */
@@ -233,6 +239,11 @@ export class IngressSupervisor {
     this.#countsListeners.push(listener)
   }
 
+  /** Sets the listener that is called when `isWorking` may have changed. */
+  onWorkingChange(listener: () => void): void {
+    this.#onWorkingChange = listener
+  }
+
   /** Sets the listener for clients that wait for a sleeping service. The id may be any text. */
   onWake(listener: (serviceId: string) => void): void {
     this.#onWake = listener
@@ -280,6 +291,11 @@ export class IngressSupervisor {
     this.#networks = table
     const signed = this.#signed(table)
     for (const link of this.#configuredLinks) link.sendNetworks(signed)
+  }
+
+  /** Makes the ingress open its ports on a new address of the machine now, and not within a second. */
+  notifyAddressAdded(): void {
+    this.#link?.send({ kind: 'address-added' })
   }
 
   /**
@@ -502,7 +518,7 @@ export class IngressSupervisor {
         return this.#onStatusReport()
       case 'applied':
         this.#appliedVersion = message.version
-        return
+        return this.#onWorkingChange()
       case 'edge-credentials-applied':
         if (message.version === this.#credentials?.version) this.#credentialsApplied.resolve()
         return
@@ -579,6 +595,7 @@ export class IngressSupervisor {
     if (this.#link !== link) return
     this.#link = null
     this.#removeSource(link)
+    this.#onWorkingChange()
     if (this.#isStopping) return this.#exited.resolve()
     // Uptime ends at the last message, so that the time of a hang does not count.
     const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs

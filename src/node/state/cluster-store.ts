@@ -8,6 +8,7 @@ import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type {
+  AddressRecord,
   ClusterView,
   ContainerRecord,
   NodeContact,
@@ -20,6 +21,7 @@ import type {
 import { tasksByNode, tasksByService } from '#model/task.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 import {
+  decodeAddressRecord,
   decodeContainerRecord,
   decodeNodeRecord,
   decodeTaskRecord,
@@ -31,6 +33,7 @@ const taskIndexes = [tasksByNode, tasksByService]
 const taskPrefix = 'task/'
 const volumePrefix = 'volume/'
 const transferPrefix = 'transfer/'
+const addressPrefix = 'address/'
 const containerPrefix = 'container/'
 /** A container id is longer than a task id, so that a record cannot pass for a task. */
 const containerKey = /^container\/[0-9a-f]{64}$/
@@ -50,6 +53,7 @@ export class ClusterStore implements Disposable {
   readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly #transfers = new Map<NodeId, Map<string, TransferRecord>>()
+  readonly #addresses = new Map<NodeId, Map<string, AddressRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #restoring = new Set<NodeId>()
   readonly #dataPath = new Map<NodeId, boolean>()
@@ -89,6 +93,7 @@ export class ClusterStore implements Disposable {
         containers: this.#containers,
         volumes: this.#volumes,
         transfers: this.#transfers,
+        addresses: this.#addresses,
         nodes: this.#nodes,
         restoring: this.#restoring,
         dataPath: this.#dataPath,
@@ -156,6 +161,11 @@ export class ClusterStore implements Disposable {
     if (key.startsWith(transferPrefix)) {
       // Every pass of the leader reads these, so no revision lists them.
       applyKeyed(this.#transfers, record, transferPrefix, decodeTransferRecord)
+      return null
+    }
+    if (key.startsWith(addressPrefix)) {
+      // There are few, and each election reads them all.
+      applyKeyed(this.#addresses, record, addressPrefix, decodeAddressRecord)
       return null
     }
     if (key.startsWith(volumePrefix)) {

@@ -52,6 +52,11 @@ export const nativeFunctions = {
 
   namespaces: { setns: { return: 'int32', arguments: ['int32', 'int32'] } },
 
+  datagrams: {
+    send: { return: 'int32', arguments: ['int32', 'pointer', 'uint32', 'int32'] },
+    recv: { return: 'int32', arguments: ['int32', 'pointer', 'uint32', 'int32'] },
+  },
+
   messages: {
     sendmsg: { return: 'int32', arguments: ['int32', 'pointer', 'int32'] },
     recvmsg: { return: 'int32', arguments: ['int32', 'pointer', 'int32'] },

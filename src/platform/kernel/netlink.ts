@@ -1,8 +1,9 @@
 // Netlink sockets and the framing of their messages (netlink(7)). Every supported CPU is little-endian.
 
 import { orNull } from '#mesh/base/mesh-error.ts'
+import { lazyNative } from './native.ts'
 import { readInEventLoop } from './readable-descriptor.ts'
-import { getSyscalls, O_NONBLOCK_CLOEXEC } from './syscalls.ts'
+import { ENOSYS, getSyscalls, KernelError, O_NONBLOCK_CLOEXEC } from './syscalls.ts'
 
 const AF_NETLINK = 16
 const SOCK_RAW = 3
@@ -15,6 +16,12 @@ const attributeHeaderBytes = 4
 const attributeTypeMask = 0x3fff
 /** The kernel fills a datagram up to this size. */
 const maxDatagramBytes = 32 * 1024
+const NLMSG_ERROR = 2
+const NLMSG_DONE = 3
+/** `NLM_F_REQUEST` with `NLM_F_ACK`; `NLM_F_DUMP`; or `NLM_F_ACK`, `NLM_F_REPLACE` and `NLM_F_CREATE`. */
+const requestFlags = { single: 0x005, dump: 0x301, replace: 0x505 } as const
+
+const getDatagramCalls = lazyNative((binder) => binder.bindFunctions('datagrams'))
 
 /** One message. `payload` follows the header, and is valid only during the call that delivers it. */
 export interface NetlinkMessage {
@@ -63,6 +70,61 @@ export function openNetlink(options: NetlinkOptions): Disposable | null {
   if (socket === undefined) return null
   socket.unref().on('error', options.onLost)
   return { [Symbol.dispose]: () => void socket.destroy() }
+}
+
+/**
+ * Sends one request of rtnetlink(7), and reads its response. The kernel handles it within these calls, so
+ * nothing is waited for.
+ *
+ * @param payload - The header of the message's type, and its attributes.
+ * @returns The payloads of the response, without the acknowledgement.
+ * @throws KernelError if the kernel refuses the request, or with `ENOSYS` without `node:ffi`.
+ */
+export function requestRouting(
+  type: number,
+  mode: keyof typeof requestFlags,
+  ...payload: readonly Uint8Array[]
+): Buffer[] {
+  const calls = process.platform === 'linux' ? getSyscalls() : null
+  const datagrams = calls && getDatagramCalls()
+  if (calls === null || datagrams === null) throw new KernelError('netlink', ENOSYS)
+  const request = Buffer.concat([Buffer.alloc(messageHeaderBytes), ...payload])
+  request.writeUInt32LE(request.length)
+  request.writeUInt16LE(type, 4)
+  request.writeUInt16LE(requestFlags[mode], 6)
+  const checked = (result: number): number => {
+    if (result < 0) throw new KernelError('netlink', calls.errno())
+    return result
+  }
+  const fd = checked(calls.socket(AF_NETLINK, SOCK_RAW | O_NONBLOCK_CLOEXEC, protocols.route))
+  try {
+    checked(datagrams.send(fd, request, request.length, 0))
+    const buffer = Buffer.allocUnsafeSlow(maxDatagramBytes)
+    const payloads: Buffer[] = []
+    for (;;) {
+      const length = checked(datagrams.recv(fd, buffer, buffer.length, 0))
+      for (const message of parseMessages(Buffer.from(buffer.subarray(0, length)))) {
+        if (message.type !== NLMSG_ERROR && message.type !== NLMSG_DONE) {
+          payloads.push(message.payload)
+          continue
+        }
+        const status = message.payload.readInt32LE()
+        if (status < 0) throw new KernelError('netlink', -status)
+        return payloads
+      }
+    }
+  } finally {
+    calls.close(fd)
+  }
+}
+
+/** Encodes one attribute, with its padding. */
+export function encodeAttribute(type: number, value: Uint8Array): Buffer {
+  const bytes = Buffer.alloc(attributeHeaderBytes + aligned(value.length))
+  bytes.writeUInt16LE(attributeHeaderBytes + value.length)
+  bytes.writeUInt16LE(type, 2)
+  bytes.set(value, attributeHeaderBytes)
+  return bytes
 }
 
 const aligned = (length: number): number => Math.ceil(length / 4) * 4

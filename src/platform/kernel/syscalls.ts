@@ -10,6 +10,8 @@ import { lazyNative, type NativeBinder } from './native.ts'
 export const O_NONBLOCK_CLOEXEC = 0x80800
 /** `-EAGAIN`, as io_uring and `Pipe` report it. */
 export const wouldBlock = -11
+/** The errno of a call that this system or this build of Node lacks. */
+export const ENOSYS = 38
 
 /**
  * The OpenSSL objects that a thread must free: sessions, and contexts, which hold the private key.

@@ -6,14 +6,14 @@ import type { RecordKey, RecordKind } from '#mesh/discovery/types.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { runRecordKey } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
-import { transferStages } from '#model/observed.ts'
+import { claimObstacles, claimStates, transferStages, type AddressRecord } from '#model/observed.ts'
 import type { ContainerRecord, TransferRecord, VolumeRecord } from '#model/observed.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { runRecordSchema } from '#wire/backup-record.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { arbitrary, pick } from './arbitrary.ts'
 import { challengeToken } from './readers.ts'
-import { chosenPath, newVolumes, type TargetCluster } from './target-cluster.ts'
+import { chosenPath, floatingAddress, newVolumes, type TargetCluster } from './target-cluster.ts'
 
 /** Returns a key and a value. `Required` in a generator makes a new field of a record an error here. */
 type Generators = { readonly [Kind in RecordKind]: () => readonly [RecordKey<Kind>, unknown] }
@@ -25,6 +25,7 @@ export class HostileRecords {
   /** It stays the same, because only a lasting report has an effect. */
   readonly #unreachablePeers: readonly NodeId[]
   readonly #generators: Generators = {
+    'address/': () => [`address/${floatingAddress.Address}`, this.#address()],
     'backup/': () => this.#backup(),
     'container/': () => [`container/${this.#pick(['a', 'b']).repeat(64)}`, this.#container()],
     'edge/challenges': () => ['edge/challenges', [challengeToken]],
@@ -55,6 +56,21 @@ export class HostileRecords {
   next(): [key: RecordKey, value: Json] {
     const [key, value] = this.#pick(Object.values(this.#generators))()
     return [key, value as Json]
+  }
+
+  /** A claim to an address for which it is no candidate. `test/sim/addresses` also runs the driver. */
+  #address(): AddressRecord {
+    const { problem, ...record }: Required<AddressRecord> = {
+      state: this.#pick(claimStates),
+      sinceMs: 0,
+      problem: this.#pick(claimObstacles),
+      errno: 'EPERM',
+      macs: ['02:00:00:00:00:01'],
+      linkAddress: '10.6.6.6',
+      responder: '02:00:00:00:00:02',
+      isHolderSilent: true,
+    }
+    return this.#pick([record, { ...record, problem }])
   }
 
   /** A status with any node's name. */

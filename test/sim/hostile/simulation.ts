@@ -8,6 +8,7 @@ import { DiscoveryDriver } from '#mesh/node/gossip/discovery-driver.ts'
 import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
 import type { RecordSigner } from '#mesh/node/gossip/record-signer.ts'
 import { reconcile } from '#manager/orchestrator/reconcile.ts'
+import { reportAddresses } from '#model/addresses/report.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -109,8 +110,10 @@ class HostileWorld {
         ({ services, endpoints }) => [services, endpoints.filter(isOther)],
       ),
     )
+    const addresses = this.honest.flatMap((it) => reportAddresses(this.#viewOf(it), 0))
     return {
       ...this.cluster.describe(),
+      addresses: JSON.stringify(addresses.map((it) => [it.Status, it.Holders, it.Candidates])),
       networks: JSON.stringify(networks),
       nodes: JSON.stringify(nodes.filter(({ id }) => id !== this.#workerId)),
       routes: JSON.stringify(routes),

@@ -7,12 +7,16 @@ import { repositoriesOf } from '#model/backup/repository.ts'
 import { targetKind } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
+import { addressObject } from '#model/cluster/floating-address.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { project } from '#model/kinds.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { createVolume, volumesOf, type Volume } from '#model/volumes/volume.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
+
+/** The hostile worker is no candidate for it. */
+export const floatingAddress = { Address: '10.0.0.50', Constraints: ['node.role==manager'] }
 
 /** The path that the hostile worker names. No spec has it. */
 export const chosenPath = '/srv/chosen'
@@ -66,6 +70,7 @@ export class TargetCluster extends FakeCluster {
       },
     })
     this.apply([{ kind: 'create', object: edgeObject({ ...defaultEdgeSettings, Enabled: true }) }])
+    this.apply([{ kind: 'create', object: addressObject(floatingAddress) }])
     this.converge()
     this.#requestBackup()
   }

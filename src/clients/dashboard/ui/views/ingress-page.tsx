@@ -8,6 +8,7 @@ import { listLabelProblems } from '../logic/label-problems.ts'
 import { routeLink } from '../logic/links.ts'
 import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
+import { AddressPanel } from './address-panel.tsx'
 import {
   Empty,
   Endpoint,
@@ -45,6 +46,7 @@ export function IngressPage(): JSX.Element {
         </Notice>
       )}
       <LabelProblems routers={routing.routers.data ?? []} />
+      <AddressPanel />
       <Panel title="Ports">
         <Loaded from={ingress} what="the ports">
           {() => <Ports reports={reports} hasEdgeNodes={constraints !== ''} />}

@@ -1,0 +1,43 @@
+// The floating addresses, with their holders.
+import type { JSX } from 'preact'
+import type { AddressReport } from '#model/addresses/report.ts'
+import type { Tone } from '../logic/health.ts'
+import { usePolled } from '../polling.ts'
+import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements.tsx'
+
+/** Renders nothing in a cluster without a floating address. */
+export function AddressPanel(): JSX.Element | null {
+  const rows = usePolled<readonly AddressReport[]>('/mesh/addresses', 3000).data ?? []
+  if (rows.length === 0) return null
+  return (
+    <Panel title="Floating addresses">
+      <Table label="Floating addresses" columns={columns} rows={rows} keyOf={(it) => it.Address} />
+    </Panel>
+  )
+}
+
+const tones: Readonly<Record<AddressReport['Status'], Tone>> = {
+  held: 'good',
+  unconfirmed: 'warn',
+  conflict: 'bad',
+  unheld: 'bad',
+}
+
+const columns: TableColumn<AddressReport>[] = [
+  { title: 'Address', cell: ({ Address }) => <b>{Address}</b> },
+  {
+    title: 'Holder',
+    class: 'wrap',
+    cell: (report) => (
+      <>
+        <Status tone={tones[report.Status]}>{report.Holders.join(', ') || 'none'}</Status>
+        {report.Reason && <div class="note">{report.Reason}</div>}
+      </>
+    ),
+  },
+  {
+    title: 'Since',
+    cell: ({ SinceMs }) => (SinceMs === undefined ? '–' : <RelativeTime atMs={SinceMs} />),
+  },
+  { title: 'Candidates', class: 'wrap wide', cell: ({ Candidates }) => Candidates.join(', ') },
+]

@@ -1,0 +1,92 @@
+import type { Command } from 'commander'
+import type { AddressResult } from '#model/addresses/report.ts'
+import { humanDuration } from '#model/formats/units.ts'
+import { collect, listFormatHelp } from '../flags/common-flags.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { printWarnings, removeEach, type Session, type WithSession } from '../session/session.ts'
+
+const examples = `
+It works where a machine may claim an address by ARP or NDP, which most clouds forbid.
+
+Examples:
+  meshctl address add 192.168.1.50
+  meshctl address add fd00::50 --constraint node.labels.edge==true`
+
+/** Declares `address`. */
+export function addAddressCommands(program: Command, withSession: WithSession): void {
+  const address = program
+    .command('address')
+    .description('Manage floating addresses, which move to another node when theirs fails')
+  address
+    .command('add <ip>')
+    .description("Add an unused address of the nodes' subnet, and wait until a node holds it")
+    .option(
+      '--constraint <constraint>',
+      "Use only nodes that meet this placement constraint (default: the edge's constraints)",
+      collect,
+    )
+    .addHelpText('after', examples)
+    .action(withSession(addAddress))
+  address
+    .command('ls')
+    .description('List floating addresses, with their holders and candidates')
+    .option('-q, --quiet', 'Print only the addresses')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listAddresses))
+  address
+    .command('move <address> <node>')
+    .description('Hand an address over to another node')
+    .action(withSession(moveAddress))
+  address
+    .command('rm <address...>')
+    .description('Remove floating addresses')
+    .action(withSession(removeAddresses))
+}
+
+function printResult(session: Session, result: AddressResult): void {
+  const { Address, Holders } = result
+  session.io.out(`${Address} is ${Holders.length > 0 ? `on ${Holders.join(', ')}` : 'added'}\n`)
+  printWarnings(session, result)
+}
+
+async function addAddress(
+  session: Session,
+  address: string,
+  { constraint = [] }: { readonly constraint?: readonly string[] },
+): Promise<void> {
+  printResult(session, await session.client.addresses.add(address, constraint))
+}
+
+async function moveAddress(session: Session, address: string, node: string): Promise<void> {
+  printResult(session, await session.client.addresses.move(address, node))
+}
+
+const removeAddresses = (session: Session, addresses: readonly string[]): Promise<void> =>
+  removeEach(addresses, session, (address) => session.client.addresses.remove(address))
+
+const columns = {
+  Address: 'ADDRESS',
+  Holder: 'HOLDER',
+  Candidates: 'CANDIDATES',
+  Since: 'SINCE',
+  Reason: 'REASON',
+}
+
+async function listAddresses({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const rows = (await client.addresses.list()).map((report) => {
+    const { Address, Status, SinceMs, Reason } = report
+    const fields = {
+      ID: Address,
+      Name: Address,
+      Address,
+      Status,
+      Holder: report.Holders.join(','),
+      Candidates: report.Candidates.join(','),
+      Constraints: report.Constraints.join(','),
+      Since: SinceMs === undefined ? '' : `${humanDuration(io.nowMs() - SinceMs)} ago`,
+      Reason,
+    }
+    return { fields }
+  })
+  printListing(io, columns, rows, flags)
+}

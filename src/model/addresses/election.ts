@@ -1,0 +1,129 @@
+// Decides from gossiped state which node holds a floating address. Every node computes it for itself.
+import { hash32 } from '#mesh/base/hash.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { isSelectedFor, type FloatingAddress } from '../cluster/floating-address.ts'
+import { nodesOf, type NodeView } from '../node.ts'
+import { presenceOf } from '../observed.ts'
+import type { ClaimObstacle, AddressRecord, ClusterView, Observed } from '../observed.ts'
+
+/** In the order of preference. With `no-daemon`, the node's data path still responds. */
+const livenesses = ['alive', 'suspect', 'no-daemon', 'gone'] as const
+type Liveness = (typeof livenesses)[number]
+
+/** Why a node is no candidate. */
+export type Exclusion = 'constraint' | 'drained' | 'gone' | 'no-record' | ClaimObstacle
+
+/** One node in the election of one address. */
+export interface Contender {
+  readonly id: NodeId
+  readonly name: string
+  readonly record: AddressRecord | undefined
+  readonly liveness: Liveness
+  readonly exclusion: Exclusion | null
+}
+
+/** The state of one address, as one node sees it. */
+export interface Election {
+  /** All nodes: the target of a move, and then by the hash of address and node. */
+  readonly nodes: readonly Contender[]
+  /** Those that are alive and not excluded, in the same order. */
+  readonly candidates: readonly Contender[]
+  /** The claims that count. The first one keeps the address. */
+  readonly holders: readonly Contender[]
+  /** The candidate that an operator wants as the holder, or null. */
+  readonly moveTarget: NodeId | null
+}
+
+/** Whether the node reports that its kernel has the address. */
+export const hasAddress = ({ record }: Contender): boolean => (record?.state ?? 'none') !== 'none'
+
+const hasClaim = ({ record }: Contender): boolean =>
+  record?.state === 'holding' || record?.state === 'resuming'
+
+/** Ranks the nodes for an address. The claim of a node that is excluded does not count. */
+export function elect(view: ClusterView, address: FloatingAddress): Election {
+  const rankOf = ({ id }: NodeView): number =>
+    id === address.Move?.To ? -1 : hash32(`${address.Address} ${id}`)
+  const nodes = nodesOf(view.catalog)
+    .map((node) => ({ node, rank: rankOf(node) }))
+    .sort((a, b) => a.rank - b.rank || (a.node.id < b.node.id ? -1 : 1))
+    .map(({ node }) => contenderOf(view, address, node))
+  const included = nodes.filter(({ exclusion }) => exclusion === null)
+  const candidates = included.filter(({ liveness }) => liveness === 'alive')
+  const weaknessOf = ({ liveness, record }: Contender): number =>
+    2 * livenesses.indexOf(liveness) + Number(record?.state === 'resuming')
+  const holders = included.filter(hasClaim).sort((a, b) => weaknessOf(a) - weaknessOf(b))
+  const moveTarget = candidates.find(({ id }) => id === address.Move?.To)?.id ?? null
+  return { nodes, candidates, holders, moveTarget }
+}
+
+function contenderOf(view: ClusterView, address: FloatingAddress, node: NodeView): Contender {
+  const { id, name } = node
+  const record = view.observed.addresses?.get(id)?.get(address.Address)
+  const liveness = livenessOf(view.observed, id)
+  const exclusionOf = (): Exclusion | null => {
+    if (!isSelectedFor(view.catalog, address, node)) return 'constraint'
+    if (node.availability === 'drain') return 'drained'
+    if (record?.problem === 'stopping') return 'stopping'
+    if (liveness === 'gone') return 'gone'
+    return record === undefined ? 'no-record' : (record.problem ?? null)
+  }
+  return { id, name, record, liveness, exclusion: exclusionOf() }
+}
+
+/** After a restart, membership never learns of a node that was already dead. */
+function livenessOf(observed: Observed, node: NodeId): Liveness {
+  const presence = presenceOf(observed, node)
+  if (presence === 'alive' || presence === 'suspect') return presence
+  const isReachable = observed.dataPath.get(node)
+  if (presence === 'unseen') return isReachable === false ? 'gone' : 'suspect'
+  return isReachable === true ? 'no-daemon' : 'gone'
+}
+
+/**
+ * What a node does next.
+ *
+ * - `keep`: it is the holder.
+ * - `concede`: of two holders it is the weaker. It drops the address once the other responds on the segment.
+ * - `release`: it has the address, and hands it over.
+ * - `contend`: it probes the segment, and claims the address if `mayReplace` all that respond.
+ * - `verify`: it is the next candidate, and checks that the holder responds.
+ */
+export type AddressIntent = 'keep' | 'concede' | 'release' | 'contend' | 'verify' | 'idle'
+
+/** Returns what the node `self` does next. */
+export function intentOf(election: Election, self: NodeId): AddressIntent {
+  const { nodes, candidates, holders, moveTarget } = election
+  const [holder] = holders
+  if (holder?.id === self) return 'keep'
+  if (holders.some(({ id }) => id === self))
+    return holder?.id === moveTarget ? 'release' : 'concede'
+  const isCandidate = candidates.some(({ id }) => id === self)
+  if (isCandidate && (holder?.liveness !== 'alive' || moveTarget === self)) return 'contend'
+  if (nodes.some((node) => node.id === self && hasAddress(node))) return 'release'
+  return candidates.find((node) => !holders.includes(node))?.id === self ? 'verify' : 'idle'
+}
+
+/** A holder without a daemon is replaced after this time, before its kernel lets the address expire. */
+const maxDaemonOutageMs = 20_000
+
+/**
+ * Whether `self` may claim the address although `other` still responds for it.
+ *
+ * @param outageMs - How long the daemon of `other` has been absent.
+ */
+export function mayReplace(
+  { holders, moveTarget }: Election,
+  self: NodeId,
+  other: Contender,
+  outageMs: number,
+): boolean {
+  if (!holders.includes(other) || moveTarget === self) return true
+  return other.liveness === 'no-daemon' && outageMs >= maxDaemonOutageMs
+}
+
+/** Returns the holders that are known to run. A suspect counts only while none is alive. */
+export function activeHolders({ holders }: Election): Contender[] {
+  const best = holders[0]?.liveness
+  return holders.filter(({ liveness }) => liveness === best && liveness !== 'no-daemon')
+}

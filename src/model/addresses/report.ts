@@ -1,0 +1,123 @@
+// The response of `GET /mesh/addresses`, and the wording that the doctor and notifications share with it.
+import { isInFuture } from '#mesh/base/clock.ts'
+import { floatingAddressesOf, type FloatingAddress } from '../cluster/floating-address.ts'
+import { listOf, namesOf } from '../diagnosis/report.ts'
+import type { ClusterView } from '../observed.ts'
+import { activeHolders, elect, type Contender, type Election, type Exclusion } from './election.ts'
+
+/** One floating address, as the responding node sees it. Nodes are given by their names. */
+export interface AddressReport {
+  readonly Address: string
+  readonly Constraints: readonly string[]
+  /** `unconfirmed`: it has one holder, which does not respond on the segment of the next candidate. */
+  readonly Status: 'held' | 'unconfirmed' | 'conflict' | 'unheld'
+  readonly Holders: readonly string[]
+  /** In the order in which they would take over. The holder is among them. */
+  readonly Candidates: readonly string[]
+  /** When the holder claimed it. */
+  readonly SinceMs?: number
+  /** What is wrong; if nothing is, why it last moved. May be empty. */
+  readonly Reason: string
+  /** Why the other nodes are no candidates. */
+  readonly Exclusions: readonly string[]
+}
+
+/** The response of `POST /mesh/addresses` and of a move. */
+export interface AddressResult extends AddressReport {
+  readonly Warnings: readonly string[]
+}
+
+const exclusionTexts: Readonly<Record<Exclusion, string>> = {
+  constraint: 'does not meet the constraints',
+  drained: 'is drained',
+  gone: 'is down',
+  'no-record': 'has not reported on the address',
+  stopping: 'was stopped',
+  'no-ingress': 'has no working ingress',
+  'publish-addr': 'publishes ports only on its --publish-addr',
+  'no-subnet': 'has no Ethernet interface in a subnet with this host address',
+  'no-carrier': 'has no carrier on its interface in that subnet',
+  own: 'has it as an address of its own',
+  router: 'uses it as its router',
+  taken: 'finds it in use by the machine',
+  failed: 'cannot manage addresses',
+}
+
+/** Says why a node is no candidate, without its name. */
+function describeExclusion({ exclusion, record }: Contender): string {
+  if (exclusion === null) return 'does not respond'
+  const text = exclusionTexts[exclusion]
+  if (exclusion === 'taken') return `${text} ${record?.responder}`
+  return exclusion === 'failed' ? `${text} (${record?.errno}); meshd needs root for that` : text
+}
+
+/** Says why a node is no candidate, such as `n1 is drained`. */
+export const explainExclusion = (node: Contender): string =>
+  `${node.name} ${describeExclusion(node)}`
+
+/** Gives one line for each reason. It names the first node, and the others in parentheses. */
+function explainExclusions({ nodes, candidates }: Election): string[] {
+  const excluded = nodes
+    .filter((node) => !candidates.includes(node))
+    .sort((a, b) => a.name.localeCompare(b.name))
+  return [...Map.groupBy(excluded, describeExclusion)].map(([text, group]) => {
+    const [first, ...others] = namesOf(group)
+    return `${first} ${text}${others.length > 0 ? ` (also ${listOf(others)})` : ''}`
+  })
+}
+
+/** Two nodes may both claim an address, until each has received the other's record. */
+const settleMs = 5000
+
+/** Reports every floating address. */
+export const reportAddresses = (view: ClusterView, nowMs: number): AddressReport[] =>
+  floatingAddressesOf(view.catalog).map((address) => reportAddress(view, address, nowMs))
+
+/** Reports one floating address. */
+export function reportAddress(
+  view: ClusterView,
+  address: FloatingAddress,
+  nowMs: number,
+): AddressReport {
+  const election = elect(view, address)
+  const holders = activeHolders(election)
+  const [holder] = holders
+  const Exclusions = explainExclusions(election)
+  const { Address, Constraints } = address
+  const Candidates = namesOf(election.candidates)
+  const report = { Address, Constraints, Holders: namesOf(holders), Candidates, Exclusions }
+  if (holder === undefined) {
+    return { ...report, Status: 'unheld', Reason: explainVacancy(election, Exclusions) }
+  }
+  const last = address.History?.at(-1)
+  const change = last?.NodeID === holder.id ? last : undefined
+  const held = { ...report, SinceMs: change?.SinceMs ?? holder.record?.sinceMs ?? nowMs }
+  const lasting = holders.filter(({ record: { sinceMs = 0 } = {} }) => {
+    return nowMs - sinceMs >= settleMs || isInFuture(sinceMs, nowMs)
+  })
+  const conflict =
+    lasting.length > 1 ? `${listOf(namesOf(lasting))} each hold it` : findRival(election, holder)
+  if (conflict !== null) return { ...held, Status: 'conflict', Reason: conflict }
+  const verifier = election.candidates.find(({ record }) => record?.isHolderSilent)
+  if (verifier === undefined) return { ...held, Status: 'held', Reason: change?.Reason ?? '' }
+  const Reason = `${holder.name} holds it, but ${verifier.name} gets no response for it on its segment`
+  return { ...held, Status: 'unconfirmed', Reason }
+}
+
+function explainVacancy({ holders, candidates }: Election, exclusions: readonly string[]): string {
+  const [holder] = holders
+  if (holder !== undefined) {
+    return `meshd does not run on ${holder.name}, which keeps the address for at most 30 s without it`
+  }
+  const [next] = candidates
+  return next === undefined ? exclusions.join('; ') : `${next.name} has not claimed it yet`
+}
+
+/** Names the machine that the holder has found on the segment. The record of a live node is more recent. */
+function findRival({ nodes }: Election, holder: Contender): string | null {
+  const mac = holder.record?.responder
+  if (mac === undefined) return null
+  const owner = nodes.find((it) => it.exclusion !== 'constraint' && it.record?.macs.includes(mac))
+  if (owner?.liveness === 'alive' && owner.record?.problem !== 'own') return null
+  return `${holder.name} holds it, but ${owner?.name ?? `the machine ${mac}`} also responds for it`
+}

@@ -1,0 +1,510 @@
+import { backoffMs } from '#mesh/base/backoff.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { elect, hasAddress, intentOf, mayReplace } from '#model/addresses/election.ts'
+import type { AddressIntent, Contender, Election } from '#model/addresses/election.ts'
+import { toJson } from '#model/catalog-object.ts'
+import type { FloatingAddress } from '#model/cluster/floating-address.ts'
+import { defaultDrainMs } from '#model/labels/service-labels.ts'
+import type { ClaimObstacle, AddressRecord, ClaimState } from '#model/observed.ts'
+import { servicesOf } from '#model/service.ts'
+import { leaseMs } from '#platform/kernel/interfaces.ts'
+import { KernelError } from '#platform/kernel/syscalls.ts'
+import type { ClusterStore } from '../state/cluster-store.ts'
+import type { AddressHost } from './address-host.ts'
+import { isInSubnet, placeAddress } from './placement.ts'
+import type { AddressPlacement, HostLinks, SegmentLink } from './placement.ts'
+import { SegmentProbe } from './segment-probe.ts'
+
+/** Whether the node could serve an address. While it is `starting`, that is not known. */
+export type NodeFitness = 'fit' | 'starting' | 'stopping' | 'no-ingress' | 'publish-addr'
+
+interface AddressKeeperDeps {
+  readonly node: Pick<MeshNode, 'self' | 'publish'>
+  readonly store: Pick<ClusterStore, 'view'>
+  readonly host: AddressHost
+  /** A cached `host.read`, which `onAddressChange` invalidates. */
+  readonly readLinks: () => HostLinks
+  readonly onAddressChange: (isAdded: boolean) => void
+  /** Makes the owner call `update` soon. */
+  readonly requestUpdate: () => void
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** The period of renewals, of announcements, and of the holder's search for rivals. */
+const periodMs = 5000
+/** By this time, the kernel of a machine without a daemon no longer has the address. */
+const expiredMs = leaseMs + periodMs
+/** A holder keeps the address this long without a carrier or an ingress, as in a failover to the standby. */
+const graceMs = 1500
+/** Each candidate waits this much longer than the one before it, which may never claim the address. */
+const rankDelayMs = 2000
+/** The records of other nodes arrive within this time after a start. */
+const resumeMs = 3000
+/** In a handover, the ingress gets this time to open its UDP ports and `listen` addresses. */
+const bindMs = 400
+/** The successor has announced the address within this time. */
+const overlapMs = 1500
+const maxSuccessorWaitMs = 8000
+const connectionsPeriodMs = 500
+const verifyPeriodMs = 60_000
+const maxFailureRetryMs = 300_000
+
+/** What the keeper knows of its current state. Times are monotonic, except `sinceMs`. */
+interface Claim {
+  readonly state: ClaimState
+  readonly sinceMs: number
+  enteredAtMs: number
+  /** `holding`: the time of the next announcement, and how many are left of a burst. */
+  announceAtMs: number
+  burst: number
+  /** `holding`: a machine that may still have the address has responded before the claim. */
+  readonly isContested: boolean
+  /** `releasing`: when the successor was first seen, and when to look for connections next. */
+  successorAtMs: number | null
+  checkAtMs: number
+  isHandedOver: boolean
+  isIdle: boolean
+}
+
+/** The rounds of probes under one intent. */
+interface Probing {
+  readonly key: string
+  rounds: number
+  endedAtMs: number
+  /** `contend`: the end of the first of the latest rounds that would all allow a claim. */
+  freeSinceMs?: number | null
+  /** `verify`: in the last round, the holder has not responded. */
+  isHolderSilent?: boolean
+}
+
+/**
+ * This node's part in one floating address. It is level-triggered: `update` compares the election with the
+ * kernel, takes one step, publishes the node's record, and sets one timer for the next step that is due.
+ */
+export class AddressKeeper {
+  readonly #address: string
+  readonly #deps: AddressKeeperDeps
+  readonly #segment: SegmentProbe
+  #placement: AddressPlacement = { link: null, problem: null, leasedOn: null, macs: [] }
+  #claim: Claim
+  #probing: Probing = { key: '', rounds: 0, endedAtMs: 0 }
+  #problem: ClaimObstacle | null = null
+  #unfitSinceMs: number | null = null
+  #failure: { readonly errno: string; readonly count: number; readonly atMs: number } | null = null
+  /** A machine that has responded, and should not have. */
+  #rival: { readonly mac: string; readonly sinceMs: number } | null = null
+  /** The node that gets the segments of its open connections. `isReady` once the rules exist. */
+  #predecessor: { readonly id: NodeId; isReady: boolean } | null = null
+  /** Its record is trusted during a handover, even if it no longer meets the constraints. */
+  #lastHolder: NodeId | null = null
+  /** The states of all nodes at the last announcement. */
+  #announcedStates = ''
+  #renewedAtMs = -Infinity
+  #wakeAtMs = Infinity
+  #cancelWake = (): void => {}
+
+  constructor(address: string, deps: AddressKeeperDeps) {
+    this.#address = address
+    this.#deps = deps
+    this.#segment = new SegmentProbe(address, { ...deps, onChange: deps.requestUpdate })
+    this.#claim = this.#newClaim('none')
+  }
+
+  /** Whether no new connection to the address depends on this node. */
+  get isHandedOver(): boolean {
+    return this.#claim.state === 'none' || this.#claim.isHandedOver || this.#problem === 'failed'
+  }
+
+  update(address: FloatingAddress, fitness: NodeFitness): void {
+    this.#cancelWake()
+    this.#wakeAtMs = Infinity
+    try {
+      this.#followHost(fitness)
+      if (this.#problem === null && this.#isTaken(address)) this.#problem = 'taken'
+      this.#publish()
+      this.#step(elect(this.#deps.store.view, address))
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error
+      this.#fail(error)
+    }
+    this.#publish()
+    if (this.#wakeAtMs === Infinity) return
+    const { clock, requestUpdate } = this.#deps
+    this.#cancelWake = clock.after(this.#wakeAtMs - this.#nowMs, requestUpdate)
+  }
+
+  /** Ends the keeper, removes the address from the kernel, and deletes the record. */
+  remove(): void {
+    this.#close(() => this.#drop('this node no longer keeps it'))
+    this.#deps.node.publish(`address/${this.#address}`, null)
+  }
+
+  /** Ends the keeper, and leaves the address and the record. */
+  detach(): void {
+    const { link } = this.#placement
+    this.#close(() => {
+      if (this.#claim.state !== 'none' && link !== null) this.#renew(link)
+    })
+  }
+
+  #close(lastStep: () => void): void {
+    this.#cancelWake()
+    this.#segment[Symbol.dispose]()
+    try {
+      lastStep()
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error
+      this.#deps.log.warn({ address: this.#address, err: error }, 'cannot change the address')
+    }
+  }
+
+  get #nowMs(): number {
+    return this.#deps.clock.monotonicMs()
+  }
+
+  /** Whether a time has come. If it has not, the keeper is updated then. */
+  #isDue(atMs: number): boolean {
+    if (this.#nowMs >= atMs) return true
+    this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
+    return false
+  }
+
+  /** Reads the kernel's state, and sets the problem that follows from it and from `fitness`. */
+  #followHost(fitness: NodeFitness): void {
+    const { readLinks, onAddressChange } = this.#deps
+    if (this.#failure !== null) {
+      const { atMs, count } = this.#failure
+      if (!this.#isDue(atMs + backoffMs(count, periodMs, maxFailureRetryMs))) return
+    }
+    const hadAddress = this.#claim.state !== 'none'
+    // After a long pause of this process, a renewal must not bring back an address that has expired.
+    if (hadAddress && this.#nowMs - this.#renewedAtMs > 2 * periodMs) onAddressChange(false)
+    const { link, problem, leasedOn } = (this.#placement = placeAddress(this.#address, readLinks()))
+    if (hadAddress && leasedOn === null) this.#drop('it has expired, or another program removed it')
+    if (!hadAddress && leasedOn !== null) this.#enter('resuming')
+    if (link !== null && problem === null) this.#segment.open(link)
+    if (fitness === 'starting' && this.#claim.state === 'resuming')
+      this.#claim.enteredAtMs = this.#nowMs
+    this.#problem = this.#afterGrace(problem ?? this.#problemOf(fitness))
+    const isMisplaced = problem !== null && this.#problem !== null
+    const hasMoved = leasedOn !== null && leasedOn !== link?.index
+    if (isMisplaced || hasMoved) this.#drop(problem ?? 'its interface has changed')
+  }
+
+  #problemOf(fitness: NodeFitness): ClaimObstacle | null {
+    if (fitness === 'starting') return this.#claim.state === 'none' ? 'no-ingress' : null
+    return fitness === 'fit' ? null : fitness
+  }
+
+  #afterGrace(problem: ClaimObstacle | null): ClaimObstacle | null {
+    const mayPass = problem === 'no-carrier' || problem === 'no-ingress'
+    this.#unfitSinceMs = mayPass ? (this.#unfitSinceMs ?? this.#nowMs) : null
+    if (this.#unfitSinceMs === null || this.#claim.state === 'none') return problem
+    return this.#isDue(this.#unfitSinceMs + graceMs) ? problem : null
+  }
+
+  /** The record of a node that has just claimed the address may arrive after its response. */
+  #isTaken(address: FloatingAddress): boolean {
+    if (this.#rival === null || this.#claim.state !== 'none') return false
+    const election = elect(this.#deps.store.view, address)
+    if (this.#claimantsOf(election, this.#rival.mac).length > 0) this.#rival = null
+    return this.#rival !== null
+  }
+
+  #fail(error: KernelError): void {
+    const last = this.#failure
+    const isRepeated = last !== null && this.#nowMs - last.atMs < 2 * maxFailureRetryMs
+    if (!isRepeated)
+      this.#deps.log.warn({ address: this.#address, err: error }, 'cannot manage the address')
+    const count = isRepeated ? last.count + 1 : 0
+    this.#failure = { errno: error.code, count, atMs: this.#nowMs }
+    this.#problem = 'failed'
+    this.#segment.clear()
+    // Without renewals, the kernel removes the address.
+    if (this.#claim.state !== 'none') this.#enter('releasing')
+    this.#deps.requestUpdate()
+  }
+
+  #publish(): void {
+    const { link, macs } = this.#placement
+    const record: AddressRecord = {
+      state: this.#claim.state,
+      sinceMs: this.#claim.sinceMs,
+      macs,
+      ...(this.#problem !== null && { problem: this.#problem }),
+      ...(this.#problem === 'failed' && this.#failure && { errno: this.#failure.errno }),
+      ...(link !== null && { linkAddress: link.address }),
+      ...(this.#rival !== null && { responder: this.#rival.mac }),
+      ...(this.#probing.isHolderSilent === true && { isHolderSilent: true }),
+    }
+    this.#deps.node.publish(`address/${this.#address}`, toJson(record))
+  }
+
+  #step(election: Election): void {
+    const { link } = this.#placement
+    const intent = intentOf(election, this.#deps.node.self)
+    const [holder] = election.holders
+    this.#lastHolder = holder?.id ?? this.#lastHolder
+    const key = intent === 'contend' ? intent : `${intent} ${holder?.id}`
+    if (key !== this.#probing.key) {
+      this.#segment.clear()
+      this.#probing = { key, rounds: 0, endedAtMs: this.#nowMs }
+    }
+    this.#reviewPredecessor(election, intent)
+    if (link === null || this.#problem === 'failed') return
+    if (intent === 'keep') this.#keep(election, link)
+    else if (intent === 'concede' && holder) this.#concede(holder, link)
+    else if (intent === 'verify' && holder) this.#verify(holder, link)
+    else if (intent === 'contend') this.#contend(election, link)
+    else if (intent === 'release') this.#release(election)
+    else if (this.#problem === 'taken') this.#searchRival(election, link)
+    if (this.#claim.state === 'none') return
+    if (this.#isDue(this.#renewedAtMs + periodMs)) this.#renew(link)
+    if (this.#claim.state === 'holding') this.#announce(election, link, intent)
+  }
+
+  /**
+   * Starts a round `pauseMs` after the last one, or after the intent has changed.
+   *
+   * @returns The other machines that have responded, once for each round that has ended. Otherwise null.
+   */
+  #probe(link: SegmentLink, pauseMs: number, isBrief = false): string[] | null {
+    const { round } = this.#segment
+    if (round === null && this.#isDue(this.#probing.endedAtMs + pauseMs))
+      this.#segment.start(link, isBrief)
+    if (round === null || round.state === 'running') return null
+    this.#segment.clear()
+    this.#probing.rounds += 1
+    this.#probing.endedAtMs = this.#nowMs
+    this.#deps.requestUpdate()
+    if (round.state === 'unsent') return null
+    return [...round.responders].filter((mac) => !this.#placement.macs.includes(mac))
+  }
+
+  get #retryMs(): number {
+    return this.#probing.rounds === 0 ? 0 : backoffMs(this.#probing.rounds - 1, 250, periodMs)
+  }
+
+  /** The nodes with this MAC address. One that does not meet the constraints could name the router's. */
+  #ownersOf({ nodes }: Election, mac: string): Contender[] {
+    const trusted = [this.#lastHolder, this.#predecessor?.id]
+    return nodes.filter(
+      (node) => hasMac(node, mac) && (node.exclusion !== 'constraint' || trusted.includes(node.id)),
+    )
+  }
+
+  #claimantsOf(election: Election, mac: string): Contender[] {
+    return this.#ownersOf(election, mac).filter(hasAddress)
+  }
+
+  #setRival(mac: string | undefined): void {
+    if (mac === this.#rival?.mac) return
+    this.#rival = mac === undefined ? null : { mac, sinceMs: this.#nowMs }
+    if (mac !== undefined)
+      this.#deps.log.warn({ address: this.#address, mac }, 'another machine has the address')
+  }
+
+  #outageMs({ id, liveness }: Contender): number {
+    const sinceMs = this.#deps.store.view.observed.members.get(id)?.sinceMs ?? this.#nowMs
+    return liveness === 'no-daemon' ? this.#nowMs - sinceMs : 0
+  }
+
+  #contend(election: Election, link: SegmentLink): void {
+    const { self } = this.#deps.node
+    if (this.#predecessor !== null) {
+      if (this.#predecessor.isReady) this.#take(link, true)
+      return
+    }
+    const rank = election.candidates.findIndex(({ id }) => id === self)
+    const responders = this.#probe(link, this.#probing.rounds === 0 ? 0 : rank * rankDelayMs)
+    if (responders === null) return
+    const foreign = responders.find((mac) => this.#claimantsOf(election, mac).length === 0)
+    if (foreign !== undefined) {
+      this.#drop('another machine has it')
+      return this.#setRival(foreign)
+    }
+    const others = responders.flatMap((mac) => this.#claimantsOf(election, mac))
+    const isFree = others.every((other) => mayReplace(election, self, other, this.#outageMs(other)))
+    const { endedAtMs, freeSinceMs } = this.#probing
+    this.#probing.freeSinceMs = isFree ? (freeSinceMs ?? endedAtMs) : null
+    // One late PONG makes a node whose daemon restarts look gone, so that needs a second round.
+    const waitMs = rank * rankDelayMs + Number(others.some(isGone))
+    if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
+    const predecessor = others.find((other) => !isGone(other))
+    const next = predecessor?.record?.linkAddress ?? ''
+    if (predecessor === undefined || !isInSubnet(next, link.subnet))
+      return this.#take(link, others.length > 0)
+    const handover = { id: predecessor.id, isReady: false }
+    this.#predecessor = handover
+    void this.#forward(next).then(() => {
+      handover.isReady = true
+      this.#deps.requestUpdate()
+    })
+  }
+
+  #take(link: SegmentLink, isContested: boolean): void {
+    this.#renew(link)
+    this.#enter('holding', isContested)
+    this.#deps.onAddressChange(true)
+    if (this.#predecessor !== null) this.#claim.announceAtMs += bindMs
+    this.#deps.log.info({ address: this.#address, link: link.name }, 'this node holds the address')
+  }
+
+  #keep(election: Election, link: SegmentLink): void {
+    if (this.#claim.state === 'resuming') {
+      if (this.#isDue(this.#claim.enteredAtMs + resumeMs)) this.#enter('holding')
+      return
+    }
+    const responders = this.#probe(link, periodMs, this.#rival === null)
+    if (responders === null) return
+    const ownersOf = (mac: string) => this.#ownersOf(election, mac)
+    const isLeaving = ({ id, record }: Contender): boolean =>
+      id === this.#predecessor?.id || record?.state === 'releasing'
+    const mac = responders.find((each) => !ownersOf(each).some(isLeaving))
+    this.#setRival(mac)
+    const rival = this.#rival
+    if (rival === null || this.#nowMs - rival.sinceMs < expiredMs) return
+    // It may be a router that was off at the time of the claim.
+    if (ownersOf(rival.mac).some(({ record }) => record?.problem !== 'own')) return
+    this.#drop('another machine has it')
+    this.#rival = rival
+  }
+
+  #concede(winner: Contender, link: SegmentLink): void {
+    const responders = [...(this.#segment.round?.responders ?? [])]
+    if (responders.some((mac) => hasMac(winner, mac))) this.#drop(`${winner.name} also holds it`)
+    else this.#probe(link, this.#retryMs)
+  }
+
+  #verify(holder: Contender, link: SegmentLink): void {
+    const { rounds, isHolderSilent = false } = this.#probing
+    const laterMs = isHolderSilent ? periodMs : verifyPeriodMs
+    const responders = this.#probe(link, rounds === 0 ? overlapMs : laterMs)
+    if (responders !== null)
+      this.#probing.isHolderSilent = !responders.some((mac) => hasMac(holder, mac))
+  }
+
+  #searchRival(election: Election, link: SegmentLink): void {
+    const responders = this.#probe(link, this.#retryMs)
+    if (responders !== null)
+      this.#setRival(responders.find((mac) => this.#claimantsOf(election, mac).length === 0))
+  }
+
+  #release({ holders, candidates }: Election): void {
+    const { node, store, host, requestUpdate } = this.#deps
+    if (this.#claim.state !== 'releasing') return this.#enter('releasing')
+    const claim = this.#claim
+    if (holders[0]?.liveness === 'alive') claim.successorAtMs ??= this.#nowMs
+    const { successorAtMs, enteredAtMs } = claim
+    const waitMs = candidates.some(({ id }) => id !== node.self) ? maxSuccessorWaitMs : 0
+    claim.isHandedOver ||= this.#isDue(
+      successorAtMs === null ? enteredAtMs + waitMs : successorAtMs + overlapMs,
+    )
+    if (!claim.isHandedOver) return
+    if (claim.isIdle) return this.#drop('it was handed over')
+    const drainMs = servicesOf(store.view.catalog).reduce(
+      (max, { mesh }) => Math.max(max, mesh.drainMs ?? 0),
+      defaultDrainMs,
+    )
+    if (this.#isDue((successorAtMs ?? enteredAtMs) + drainMs))
+      return this.#drop('the drain deadline has passed')
+    if (!this.#isDue(claim.checkAtMs)) return
+    claim.checkAtMs = Infinity
+    void host.hasConnections(this.#address).then((hasConnections) => {
+      claim.isIdle = !hasConnections
+      claim.checkAtMs = this.#nowMs + connectionsPeriodMs
+      requestUpdate()
+    })
+  }
+
+  #reviewPredecessor({ nodes }: Election, intent: AddressIntent): void {
+    if (this.#predecessor === null) return
+    const node = nodes.find(({ id }) => id === this.#predecessor?.id)
+    const isServing =
+      node !== undefined && hasAddress(node) && !isGone(node) && this.#outageMs(node) < expiredMs
+    if (!isServing || !['contend', 'keep', 'concede'].includes(intent)) this.#stopForwarding()
+  }
+
+  #stopForwarding(): void {
+    this.#predecessor = null
+    void this.#forward(null)
+  }
+
+  async #forward(to: string | null): Promise<void> {
+    await this.#deps.host.forward(this.#address, to).catch((error: unknown) => {
+      const fields = { address: this.#address, reason: describeFault(error) }
+      if (to === null) this.#deps.log.debug(fields, 'cannot remove the rules of a handover')
+      else this.#deps.log.warn(fields, 'cannot keep the open connections of the previous holder')
+    })
+  }
+
+  #renew(link: SegmentLink): void {
+    this.#deps.host.lease(link.index, this.#address)
+    this.#renewedAtMs = this.#nowMs
+    this.#isDue(this.#renewedAtMs + periodMs)
+  }
+
+  /** A client keeps the MAC address of a node that has given up, so each change is followed by a burst. */
+  #announce({ nodes }: Election, link: SegmentLink, intent: AddressIntent): void {
+    const claim = this.#claim
+    const states = nodes.map(({ liveness, record }) => `${liveness} ${record?.sinceMs}`)
+    const summary = `${link.hasCarrier} ${states.join()}`
+    if (intent === 'keep' && summary !== this.#announcedStates) {
+      this.#announcedStates = summary
+      if (claim.burst === 0) claim.announceAtMs = this.#nowMs
+      claim.burst = 3
+    }
+    if (!this.#isDue(claim.announceAtMs)) return
+    this.#segment.announce(link)
+    const isContested = claim.isContested && this.#nowMs - claim.enteredAtMs < expiredMs
+    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : isContested ? 1000 : periodMs)
+    claim.burst = Math.max(0, claim.burst - 1)
+    this.#isDue(claim.announceAtMs)
+  }
+
+  /** Removes the address from the kernel, if this node has it. */
+  #drop(reason: string): void {
+    if (this.#predecessor !== null) this.#stopForwarding()
+    if (this.#claim.state === 'none') return
+    const { host, log, readLinks, onAddressChange } = this.#deps
+    this.#enter('none')
+    log.info({ address: this.#address, reason }, 'this node has given up the address')
+    onAddressChange(false)
+    const { leasedOn } = placeAddress(this.#address, readLinks())
+    onAddressChange(false)
+    if (leasedOn !== null) host.remove(leasedOn, this.#address)
+  }
+
+  #enter(state: ClaimState, isContested = false): void {
+    // A daemon that was killed in a handover has left its rules.
+    if (this.#claim.state === 'none' && this.#predecessor === null) void this.#forward(null)
+    this.#claim = this.#newClaim(state, isContested)
+    this.#rival = null
+    this.#deps.requestUpdate()
+  }
+
+  #newClaim(state: ClaimState, isContested = false): Claim {
+    const nowMs = this.#nowMs
+    return {
+      state,
+      sinceMs: Math.floor(this.#deps.clock.nowMs()),
+      enteredAtMs: nowMs,
+      announceAtMs: nowMs,
+      burst: 3,
+      isContested,
+      successorAtMs: null,
+      checkAtMs: nowMs,
+      isHandedOver: false,
+      isIdle: false,
+    }
+  }
+}
+
+const isGone = ({ liveness }: Contender): boolean => liveness === 'gone'
+
+const hasMac = ({ record }: Contender, mac: string): boolean => record?.macs.includes(mac) === true

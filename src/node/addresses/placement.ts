@@ -1,0 +1,72 @@
+// Finds the interface on which this machine would hold a floating address. Pure.
+import { ipToBytes, isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
+import { maxReportedMacs, type ClaimObstacle } from '#model/observed.ts'
+import type { EthernetLink, LinkAddress } from '#platform/kernel/interfaces.ts'
+
+/** The network configuration of a machine. */
+export interface HostLinks {
+  readonly links: readonly EthernetLink[]
+  readonly addresses: readonly LinkAddress[]
+  /** The next hops of its default routes. */
+  readonly routers: readonly string[]
+}
+
+/** An interface in the subnet of a floating address. */
+export interface SegmentLink extends EthernetLink {
+  /** The interface's own address in that subnet. */
+  readonly address: string
+  /** Such as `192.168.1.2/24`. */
+  readonly subnet: string
+}
+
+/** What a machine's configuration means for one floating address. */
+export interface AddressPlacement {
+  readonly link: SegmentLink | null
+  readonly problem: ClaimObstacle | null
+  /** The index of the interface on which the kernel has the address as a floating one, or null. */
+  readonly leasedOn: number | null
+  /** That of `link` comes first. */
+  readonly macs: readonly string[]
+}
+
+/** The devices of containers, which no client shares. `br-lan` and `veth0` are not among them. */
+const containerDevice = /^(?:docker|podman|cni|m[brt]-|br-[\da-f]{12}$|veth[\da-f]{7,}$)/
+
+/** Of several interfaces in the subnet, it prefers the one that has the address, and then one with a carrier. */
+export function placeAddress(address: string, host: HostLinks): AddressPlacement {
+  const links = host.links.filter(({ name }) => !containerDevice.test(name))
+  const copies = host.addresses.filter((each) => each.address === address)
+  const leasedOn = copies.find(({ isLeased }) => isLeased)?.link ?? null
+  const inSubnet = host.addresses.flatMap((own) => {
+    const found = isHostIn(address, own) && links.find(({ index }) => index === own.link)
+    const subnet = `${own.address}/${own.prefixLength}`
+    return found ? { ...found, address: own.address, subnet } : []
+  })
+  const link =
+    inSubnet.find(({ index }) => index === leasedOn) ??
+    inSubnet.find(({ hasCarrier }) => hasCarrier) ??
+    inSubnet[0] ??
+    null
+  const problemOf = (): ClaimObstacle | null => {
+    if (copies.some(({ isLeased }) => !isLeased)) return 'own'
+    if (host.routers.includes(address)) return 'router'
+    if (link === null) return 'no-subnet'
+    return link.hasCarrier ? null : 'no-carrier'
+  }
+  const macs = new Set([link ?? [], links].flat().map(({ mac }) => mac))
+  return { link, problem: problemOf(), leasedOn, macs: [...macs].slice(0, maxReportedMacs) }
+}
+
+/** Whether `address` is in a subnet, such as `192.168.1.2/24`. */
+export function isInSubnet(address: string, subnet: string): boolean {
+  const range = parseIpRange(subnet)
+  return range !== null && isInRanges(address, [range])
+}
+
+/** The first address of a subnet names it or its routers, and the last one of IPv4 is for broadcasts. */
+function isHostIn(address: string, own: LinkAddress): boolean {
+  if (!isInSubnet(address, `${own.address}/${own.prefixLength}`)) return false
+  const bits = Array.from(ipToBytes(address), (byte) => byte.toString(2).padStart(8, '0'))
+  const hostBits = bits.join('').slice(own.prefixLength)
+  return hostBits.includes('1') && (address.includes(':') || hostBits.includes('0'))
+}

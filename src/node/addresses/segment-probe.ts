@@ -1,0 +1,107 @@
+import type { Clock } from '#mesh/base/clock.ts'
+import type { AddressHost, SegmentSocket } from './address-host.ts'
+import type { SegmentLink } from './placement.ts'
+
+/** A round has three steps. An outage of the holder that is shorter than a round moves nothing. */
+const steps = 3
+const stepMs = 300
+const maxResponders = 16
+
+/** One round of probes. */
+export interface ProbeRound {
+  /** The MAC addresses that have responded so far. */
+  readonly responders: ReadonlySet<string>
+  /** `unsent`: a probe could not be sent, so silence means nothing. */
+  readonly state: 'running' | 'done' | 'unsent'
+}
+
+interface SegmentProbeDeps {
+  readonly host: Pick<AddressHost, 'open'>
+  readonly clock: Clock
+  /** A round has a new responder, or has ended. */
+  readonly onChange: () => void
+}
+
+/**
+ * Finds the machines on the segment that respond for one address, and announces the address there. Each
+ * step has a timer of its own, so a pause of this process cannot hide a response.
+ */
+export class SegmentProbe implements Disposable {
+  readonly #address: string
+  readonly #deps: SegmentProbeDeps
+  #opened: { readonly key: string; readonly socket: SegmentSocket } | null = null
+  #round: { readonly responders: Set<string>; state: ProbeRound['state'] } | null = null
+  #cancelStep = (): void => {}
+
+  constructor(address: string, deps: SegmentProbeDeps) {
+    this.#address = address
+    this.#deps = deps
+  }
+
+  /** The latest round, until `clear`. */
+  get round(): ProbeRound | null {
+    return this.#round
+  }
+
+  /**
+   * Starts a round.
+   *
+   * @param isBrief - It sends one probe in place of three.
+   * @throws KernelError if the socket cannot be opened.
+   */
+  start(link: SegmentLink, isBrief = false): void {
+    this.clear()
+    const socket = this.open(link)
+    const round = { responders: new Set<string>(), state: 'running' as ProbeRound['state'] }
+    this.#round = round
+    let isSent = true
+    const step = (at: number): void => {
+      if (at === steps) {
+        round.state = isSent && socket.isOpen ? 'done' : 'unsent'
+        return this.#deps.onChange()
+      }
+      if (at === 0 || !isBrief) isSent = socket.probe() && isSent
+      this.#cancelStep = this.#deps.clock.after(stepMs, () => step(at + 1))
+    }
+    step(0)
+  }
+
+  /** Ends and forgets the round. */
+  clear(): void {
+    this.#cancelStep()
+    this.#round = null
+  }
+
+  /** @throws KernelError if the socket cannot be opened. */
+  announce(link: SegmentLink): void {
+    this.open(link).announce()
+  }
+
+  [Symbol.dispose](): void {
+    this.clear()
+    this.#opened?.socket[Symbol.dispose]()
+    this.#opened = null
+  }
+
+  /**
+   * Opens the socket, unless it is open on this interface.
+   *
+   * @throws KernelError
+   */
+  open(link: SegmentLink): SegmentSocket {
+    const key = `${link.index} ${link.mac} ${link.address}`
+    if (this.#opened?.key === key && this.#opened.socket.isOpen) return this.#opened.socket
+    this.#opened?.socket[Symbol.dispose]()
+    const socket = this.#deps.host.open(link, this.#address, (mac) => this.#onResponse(mac))
+    this.#opened = { key, socket }
+    return socket
+  }
+
+  #onResponse(mac: string): void {
+    if (this.#round?.state !== 'running') return
+    const { responders } = this.#round
+    if (responders.has(mac) || responders.size === maxResponders) return
+    responders.add(mac)
+    this.#deps.onChange()
+  }
+}

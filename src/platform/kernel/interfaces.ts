@@ -1,0 +1,128 @@
+// The links and addresses of this network namespace (rtnetlink(7)). Every function throws `KernelError`.
+
+import { ipFromBytes, ipToBytes } from '#mesh/base/ip-address.ts'
+import { encodeAttribute, findAttribute, requestRouting } from './netlink.ts'
+import { KernelError } from './syscalls.ts'
+
+const AF_INET = 2
+const AF_INET6 = 10
+const RTM_GETLINK = 18
+const RTM_NEWADDR = 20
+const RTM_DELADDR = 21
+const RTM_GETADDR = 22
+const RTM_GETROUTE = 26
+/** The sizes of `struct ifinfomsg`, `struct ifaddrmsg` and `struct rtmsg`. */
+const headerBytes = { link: 16, address: 8, route: 12 } as const
+const ARPHRD_ETHER = 1
+const IFF_NOARP = 0x80
+const IFF_LOWER_UP = 0x10000
+const IFLA_ADDRESS = 1
+const IFLA_IFNAME = 3
+const IFA_ADDRESS = 1
+const IFA_LOCAL = 2
+const IFA_CACHEINFO = 6
+const IFA_F_NODAD = 0x02
+const RTA_DST = 1
+const RTA_GATEWAY = 5
+
+/** The kernel removes a leased address this long after its last renewal. */
+export const leaseMs = 30_000
+
+/** An Ethernet interface that resolves its neighbours by ARP and NDP. */
+export interface EthernetLink {
+  readonly index: number
+  readonly name: string
+  /** Such as `02:00:00:00:00:01`. */
+  readonly mac: string
+  readonly hasCarrier: boolean
+}
+
+/** One address of an interface. */
+export interface LinkAddress {
+  /** The index of the interface. */
+  readonly link: number
+  readonly address: string
+  readonly prefixLength: number
+  /** It has the form that `leaseAddress` gives it, which marks it as a floating address of meshd. */
+  readonly isLeased: boolean
+}
+
+/** Formats the six bytes of a MAC address. */
+export const formatMac = (bytes: Buffer): string => bytes.toString('hex').replace(/..(?!$)/g, '$&:')
+
+/** Lists the Ethernet interfaces. Tunnels and loopback are not among them. */
+export function listLinks(): EthernetLink[] {
+  return requestRouting(RTM_GETLINK, 'dump', Buffer.alloc(headerBytes.link)).flatMap((payload) => {
+    const flags = payload.readUInt32LE(8)
+    const attributes = payload.subarray(headerBytes.link)
+    const mac = findAttribute(attributes, IFLA_ADDRESS)
+    const name = findAttribute(attributes, IFLA_IFNAME)?.subarray(0, -1).toString() ?? ''
+    if (payload.readUInt16LE(2) !== ARPHRD_ETHER || flags & IFF_NOARP || mac === null) return []
+    const hasCarrier = (flags & IFF_LOWER_UP) !== 0
+    return { index: payload.readInt32LE(4), name, mac: formatMac(mac), hasCarrier }
+  })
+}
+
+/** Lists the IPv4 and IPv6 addresses, also those of interfaces without a carrier. */
+export function listAddresses(): LinkAddress[] {
+  const all = requestRouting(RTM_GETADDR, 'dump', Buffer.alloc(headerBytes.address))
+  return all.flatMap((payload) => {
+    const attributes = payload.subarray(headerBytes.address)
+    const bytes = findAttribute(attributes, IFA_LOCAL) ?? findAttribute(attributes, IFA_ADDRESS)
+    if (bytes === null || ![AF_INET, AF_INET6].includes(payload.readUInt8())) return []
+    const prefixLength = payload.readUInt8(1)
+    const lifetimes = findAttribute(attributes, IFA_CACHEINFO)
+    const isLeased =
+      prefixLength === bytes.length * 8 &&
+      lifetimes?.readUInt32LE() === 0 &&
+      lifetimes.readUInt32LE(4) <= leaseMs / 1000
+    return { link: payload.readUInt32LE(4), address: ipFromBytes(bytes), prefixLength, isLeased }
+  })
+}
+
+/** Returns the next hop of the route to `target`. Null if it is on the link, or if there is no route. */
+export function findRouter(target: string): string | null {
+  const bytes = ipToBytes(target)
+  try {
+    const destination = encodeAttribute(RTA_DST, bytes)
+    const header = headerOf(bytes, headerBytes.route)
+    const [route] = requestRouting(RTM_GETROUTE, 'single', header, destination)
+    const gateway = route && findAttribute(route.subarray(headerBytes.route), RTA_GATEWAY)
+    return gateway ? ipFromBytes(gateway) : null
+  } catch (error) {
+    if (error instanceof KernelError) return null
+    throw error
+  }
+}
+
+/**
+ * Adds or renews an address, as `ip addr replace ADDRESS dev LINK valid_lft 30 preferred_lft 0 nodad` does.
+ * It is deprecated, so that the machine's own connections never use it. Duplicate address detection would
+ * fail for good while the previous holder still has it.
+ */
+export function leaseAddress(link: number, address: string): void {
+  const lifetimes = Buffer.alloc(16)
+  lifetimes.writeUInt32LE(leaseMs / 1000, 4)
+  const cacheInfo = encodeAttribute(IFA_CACHEINFO, lifetimes)
+  requestRouting(RTM_NEWADDR, 'replace', ...addressMessage(link, address), cacheInfo)
+}
+
+/** Removes an address that `leaseAddress` has added. */
+export function removeAddress(link: number, address: string): void {
+  requestRouting(RTM_DELADDR, 'single', ...addressMessage(link, address))
+}
+
+/** The headers of addresses and of routes both begin with the family and the prefix length. */
+function headerOf(address: Uint8Array, length: number): Buffer {
+  const header = Buffer.alloc(length)
+  header.set([address.length === 4 ? AF_INET : AF_INET6, address.length * 8])
+  return header
+}
+
+function addressMessage(link: number, address: string): Buffer[] {
+  const bytes = ipToBytes(address)
+  const header = headerOf(bytes, headerBytes.address)
+  header.writeUInt8(bytes.length === 4 ? 0 : IFA_F_NODAD, 2)
+  header.writeUInt32LE(link, 4)
+  return [header, encodeAttribute(IFA_LOCAL, bytes), encodeAttribute(IFA_ADDRESS, bytes)]
+}

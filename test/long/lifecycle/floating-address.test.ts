@@ -1,0 +1,202 @@
+// What docs/floating-address.md promises, for IPv4 and IPv6, with a client on the segment.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { after, before, describe, test } from 'node:test'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
+import {
+  AddressLan,
+  addressesAt,
+  floatingAddresses,
+  ip,
+} from '#test/support/addresses/address-lan.ts'
+import type { ClientResult } from '#test/support/addresses/address-lan.ts'
+import { runProgram, sleep, waitUntilUp } from '#test/support/daemon.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { lines, ok } from '#test/support/meshctl.ts'
+import { namespacesUnavailable } from '#test/support/namespaces.ts'
+
+const udpPort = 5353
+const udpEcho = `
+const socket = require('node:dgram').createSocket('udp4')
+socket.on('message', (bytes, { address, port }) => socket.send(bytes, port, address))
+socket.bind(Number(process.env.PORT), process.env.HOST)`
+
+/** Sends one datagram to the address in its argument, from a socket that takes replies only from there. */
+const udpClient = `
+const host = process.argv[1]
+const socket = require('node:dgram').createSocket(host.includes(':') ? 'udp6' : 'udp4')
+socket.on('message', () => process.exit(0)).connect(${udpPort}, host, () => socket.send('ping'))
+setTimeout(() => process.exit(1), 3000)`
+
+/** Some connections are open at every moment of a handover. */
+const overlapping = { periodMs: 100, holdMs: 300 }
+
+function assertGaps({ gapsMs }: ClientResult, limitMs: number): void {
+  assert.ok(Math.max(...gapsMs) <= limitMs, `no service for ${gapsMs.join(' and ')} ms`)
+}
+
+describe('a floating address on two nodes', { skip: namespacesUnavailable('nft') ?? false }, () => {
+  let world: AddressLan
+  const inHost = (number: number, ...command: string[]): [string, string[]] => {
+    const [file = '', ...args] = [...world.host(number).prefix, ...command]
+    return [file, args]
+  }
+  const findingsOf = async (number: number): Promise<string[]> => {
+    const { stdout } = await world.node(number).meshctl('doctor', '--format', 'json')
+    return (JSON.parse(stdout) as DoctorReport).Findings.flatMap(({ Check, Severity, Problem }) =>
+      Check === 'addresses' ? `${Severity}: ${Problem}` : [],
+    )
+  }
+  const restart = async (number: number, flags: string[] = []): Promise<void> => {
+    await world.node(number).exited()
+    world.node(number).start(undefined, flags)
+    await waitUntilUp(world.node(number))
+    await world.waitForCandidates(2)
+  }
+
+  before(async () => {
+    world = await AddressLan.start(2)
+    for (const address of floatingAddresses) await ok(world.node(1), 'address', 'add', address)
+  })
+  after(() => world[Symbol.asyncDispose]())
+
+  test("refuses a node's own address, the router's, and one of no subnet", async () => {
+    ip(world.host(1).name, 'route', 'add', 'default', 'via', addressesAt(254)[0])
+    ip(world.host(2).name, 'route', 'add', 'default', 'via', addressesAt(254)[0])
+    const cases = [
+      [addressesAt(2)[0], /is the address of node n2/],
+      [addressesAt(2)[1], /n2 has it as an address of its own/],
+      [addressesAt(254)[0], /n1 uses it as its router/],
+      [addressesAt(255)[0], /n1 has no Ethernet interface in a subnet/],
+      ['2001:db8::50', /n1 has no Ethernet interface in a subnet/],
+    ] as const
+    for (const [address, reason] of cases) {
+      const { code, stderr } = await world.node(1).meshctl('address', 'add', address)
+      assert.equal(code, 4, address)
+      assert.match(stderr, reason)
+    }
+    assert.deepEqual(await lines(world.node(1), 'address', 'ls', '-q'), floatingAddresses)
+    assert.deepEqual(await findingsOf(1), [])
+  })
+
+  test('serves a UDP port right after each move', async () => {
+    const flags = ['--name', 'echo', '--publish', `${udpPort}:${udpPort}/udp`]
+    await ok(world.node(1), 'service', 'create', ...flags, 'node', process.execPath, '-e', udpEcho)
+    for (const number of [1, 2]) {
+      await world.moveTo(number)
+      for (const address of floatingAddresses) {
+        const client = inHost(3, process.execPath, '-e', udpClient, address)
+        assert.equal((await runProgram(...client)).code, 0, address)
+      }
+    }
+    await ok(world.node(1), 'service', 'rm', 'echo')
+  })
+
+  test('a drain fails no connection', async () => {
+    const drained = await world.underLoad(async () => {
+      await ok(world.node(1), 'node', 'update', '--availability', 'drain', 'n2')
+      await world.waitForOwner(1)
+    }, overlapping)
+    assert.deepEqual(drained.errors, [])
+    assert.match((await findingsOf(1))[0] ?? '', /^warning: no node can take .*: n2 is drained$/)
+    await ok(world.node(1), 'node', 'update', '--availability', 'active', 'n2')
+    await eventually(() =>
+      assert.doesNotMatch(String(execFileSync(...inHost(1, 'nft', 'list', 'tables'))), /handover/),
+    )
+  })
+
+  test('a stop of the only manager fails no connection', async () => {
+    await world.waitForCandidates(2)
+    const stopped = await world.underLoad(() => world.node(1).stop(), overlapping)
+    assert.deepEqual(stopped.errors, [])
+    assert.deepEqual(
+      floatingAddresses.flatMap((address) => world.ownersOf(address)),
+      [2, 2],
+    )
+    await restart(1)
+  })
+
+  test('a restart, and an upgrade that replaces the ingress, move nothing and fail no connection', async () => {
+    const logLength = world.node(1).log().length
+    const restarted = await world.underLoad(async () => {
+      for (const flags of [[], ['--ingress-engine', 'node']]) {
+        process.kill(world.node(2).pid, 'SIGUSR2')
+        await restart(2, flags)
+        await sleep(4000)
+      }
+    }, overlapping)
+    assert.deepEqual(restarted.errors, [])
+    assert.match(world.node(2).log(), /different version or settings; replacing it/)
+    assert.doesNotMatch(world.node(1).log().slice(logLength), /this node holds the address/)
+  })
+
+  test('a power cut of the only manager costs at most 4 s, and is an event when it is back', async () => {
+    await world.moveTo(1)
+    const sinceSeconds = String(Math.ceil(Date.now() / 1000))
+    await sleep(1000)
+    const cut = await world.underLoad(async () => {
+      await world.powerOff(1)
+      await world.waitForOwner(2)
+    })
+    assertGaps(cut, 4000)
+    await world.powerOn(1)
+    await world.waitForCandidates(2)
+    const range = ['--since', sinceSeconds, '--until', '0s', '--filter', 'type=address']
+    await eventually(async () => {
+      const format = '{{index .Actor.Attributes "holder.new"}}'
+      assert.deepEqual(await lines(world.node(1), 'events', ...range, '--format', format), [
+        'n2',
+        'n2',
+      ])
+    })
+    assert.deepEqual(
+      floatingAddresses.flatMap((address) => world.ownersOf(address)),
+      [2, 2],
+    )
+  })
+
+  test('after a split there is one holder within 5 s, and the client is served', async () => {
+    const ownerCounts = () => floatingAddresses.map((it) => world.ownersOf(it).length).join()
+    const setIsolated = (mode: 'on' | 'off'): void => {
+      for (const port of ['port2', 'port3'])
+        ip(world.lan.wire.name, 'link', 'set', port, 'type', 'bridge_slave', 'isolated', mode)
+    }
+    setIsolated('on')
+    await waitFor('both nodes hold the addresses', () => ownerCounts() === '2,2')
+    await sleep(12_000)
+    const healed = await world.underLoad(async () => {
+      setIsolated('off')
+      await waitFor('one node holds each address', () => ownerCounts() === '1,1', 5000)
+    })
+    assertGaps(healed, 2000)
+    await eventually(async () => assert.deepEqual(await findingsOf(1), []))
+  })
+
+  test('with daemon and ingress killed, it serves within 10 s, and is gone within 35 s', async () => {
+    await world.moveTo(2)
+    const killed = await world.underLoad(async () => {
+      const deadline = sleep(35_000).then(() => assert.fail('the address is still there'))
+      deadline.catch(() => {})
+      await world.node(2).killNode()
+      await eventually(async () =>
+        assert.match((await findingsOf(1)).join(), /^error: .*n1 holds it, but n2 also responds/),
+      )
+      await Promise.race([deadline, world.waitForOwner(1)])
+    })
+    assertGaps(killed, 10_000)
+    await restart(2)
+  })
+
+  test('a node that leaves keeps no address, and neither does any after `address rm`', async () => {
+    await world.moveTo(2)
+    const left = await world.underLoad(() => ok(world.node(2), 'swarm', 'leave'), overlapping)
+    assert.deepEqual(left.errors, [])
+    assert.deepEqual(
+      floatingAddresses.flatMap((address) => world.ownersOf(address)),
+      [1, 1],
+    )
+    await ok(world.node(1), 'address', 'rm', ...floatingAddresses)
+    const isGone = () => floatingAddresses.every((address) => world.ownersOf(address).length === 0)
+    await waitFor('the addresses are removed', isGone, 5000)
+  })
+})
