@@ -118,6 +118,13 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   hidesClientAddress: z.boolean().exactOptional(),
   listen: z.array(z.string().refine((text) => canonicalIp(text) !== null, 'not an IP address')),
   trust: z.array(z.string()),
+  connections: z
+    .object({
+      isHttp1Only: z.boolean().exactOptional(),
+      maxIdle: count.exactOptional(),
+      maxIdleMs: z.number().positive().exactOptional(),
+    })
+    .exactOptional(),
   connectTimeoutMs: z.number().positive(),
   failoverTimeoutMs: z.number().positive().exactOptional(),
   idleTimeoutMs: z.number().nonnegative().nullable(),
@@ -232,6 +239,7 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
           path: z.string(),
           headers: z.record(z.string(), z.string()),
           status: count,
+          followsRedirects: z.boolean().exactOptional(),
         })
         .exactOptional(),
     })

@@ -9,6 +9,7 @@ const timeBits = 48n
 const timeMask = (1n << timeBits) - 1n
 /** Bounds a bucket's time to fill, so that times fit their bits. It is about a year. */
 const maxRefillMicros = 2 ** 45
+const maxEarlyMicros = 500_000
 /** A thread that loses this often against others treats the bucket as empty. */
 const maxUpdateAttempts = 16
 
@@ -43,7 +44,8 @@ export class BucketTable {
   }
 
   /**
-   * Takes a token from the bucket of `key`.
+   * Takes a token from the bucket of `key`. One that is due within half an interval is taken early, as
+   * Traefik waits for it, so that a client at the allowed rate passes although its requests vary in time.
    *
    * @param nowMs - A monotonic time with the same origin in all threads.
    * @returns 0, or the milliseconds until the bucket has a token.
@@ -60,7 +62,8 @@ export class BucketTable {
       const cell = Atomics.load(this.#cells, at)
       const fullAt =
         Math.max(now, cell >> timeBits === tag ? Number(cell & timeMask) : 0) + interval
-      if (fullAt - now > refill) return (fullAt - now - refill) / 1000
+      if (fullAt - now > refill + Math.min(interval / 2, maxEarlyMicros))
+        return (fullAt - now - refill) / 1000
       const next = (tag << timeBits) | (BigInt(fullAt) & timeMask)
       if (Atomics.compareExchange(this.#cells, at, cell, next) === cell) return 0
     }

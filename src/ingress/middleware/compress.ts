@@ -26,8 +26,10 @@ export function compress(config: CompressMiddleware): MiddlewareStep {
       if (!isCompressible(response, config)) return
       addVary(fields, names.acceptEncoding.text)
       if (typeof framing === 'number' && framing < Math.max(1, config.minBytes)) return
-      const accepted = request.fields.values(names.acceptEncoding).join(',')
-      const encoding = chooseEncoding(accepted, config.encodings)
+      const accepted = request.fields.values(names.acceptEncoding)
+      const isAny = accepted.length === 0 || accepted.join() === '*'
+      const encoding =
+        (isAny && config.defaultEncoding) || chooseEncoding(accepted.join(), config.encodings)
       if (encoding === null || !BodyCompressor.hasCapacity) return
       fields.remove(names.contentLength)
       fields.remove(names.acceptRanges)

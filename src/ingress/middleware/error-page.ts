@@ -21,6 +21,9 @@ export function errorPage(
   clock: Clock,
 ): MiddlewareStep {
   const { statuses, rewrites, target, upstream } = config
+  const listed = config.requestHeaders?.map((name) => name.toLowerCase())
+  const isSent = (name: string): boolean =>
+    !conditionalName.test(name) && listed?.includes(name.toLowerCase()) !== false
   const fetchPage = (original: number, request: EdgeRequest): PendingStep => {
     const status = rewrites.find(([range]) => contains(range, original))?.[1] ?? original
     const fallback = { status, reason: 'the error page is not available' }
@@ -32,7 +35,7 @@ export function errorPage(
       .replaceAll('{url}', () => escapeQuery(`${scheme}://${host}${request.target}`))
     const url = path.length > maxTargetLength ? null : URL.parse(`http://${host}${path}`)
     if (url === null) return { result: Promise.resolve(fallback), cancel: () => {} }
-    const fields = request.fields.toList().filter(([name]) => !conditionalName.test(name))
+    const fields = request.fields.toList().filter(([name]) => isSent(name))
     const purpose = `the error page of ${upstream}`
     const { affinity } = request
     const { response, cancel } = startSubrequest(send, { url, fields, affinity, purpose }, clock)

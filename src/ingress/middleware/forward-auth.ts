@@ -13,6 +13,12 @@ import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 /** Of all cookies that are added to one response. */
 const maxCookieBytes = 16 * 1024
 const setCookieName = new FieldName('Set-Cookie')
+const responseTooLarge = {
+  status: 401,
+  reason: 'the authentication server sent too large a response',
+}
+/** Tests a folded name. */
+const isForwardHeader = (name: string): boolean => /^x-(?:forwarded-|real-ip$)/.test(name)
 
 /**
  * Traefik's `forwardauth`. It sends the request's header fields to another server. A 2xx response
@@ -51,9 +57,10 @@ export class ForwardAuth implements MiddlewareStep {
   }
 
   #fieldsOf(request: EdgeRequest): TextFields {
+    const { trustsForwardHeaders, dropsForwardHeaders } = this.#config
     const received = request.fields.toList()
     const trusted = (name: string): string[] =>
-      this.#config.trustsForwardHeaders
+      trustsForwardHeaders
         ? received.filter(([each]) => fold(each) === fold(name)).map(([, value]) => value)
         : []
     const orTrusted = (name: string, value: string) => [name, trusted(name)[0] ?? value] as const
@@ -63,10 +70,13 @@ export class ForwardAuth implements MiddlewareStep {
       orTrusted('X-Forwarded-Proto', request.isTls ? 'https' : 'http'),
       orTrusted('X-Forwarded-Host', request.host),
       orTrusted('X-Forwarded-Uri', request.target),
+      ...(dropsForwardHeaders ? [['X-Forwarded-Port', portOf(request)] as const] : []),
     ]
     const replaced = new Set(forwarded.map(([name]) => fold(name)))
     const isSent = (name: string): boolean =>
-      this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
+      (trustsForwardHeaders || dropsForwardHeaders) && isForwardHeader(fold(name))
+        ? trustsForwardHeaders
+        : this.#requestNames.size === 0 || this.#requestNames.has(name.toLowerCase())
     return [...received.filter(([name]) => isSent(name) && !replaced.has(fold(name))), ...forwarded]
   }
 
@@ -74,7 +84,11 @@ export class ForwardAuth implements MiddlewareStep {
     const { status, body } = response
     const fields = response.fields.filter(([name]) => !new FieldName(name).isReserved)
     if (status < 200 || status > 599) throw new Error(`forwardauth got the status ${status}`)
-    if (status >= 300) return { status, reason: '', fields, body }
+    const { maxResponseBytes = Infinity, signInUrl } = this.#config
+    if (body.length > maxResponseBytes) return responseTooLarge
+    if (status === 401 && signInUrl !== undefined)
+      return { status: 302, reason: 'see the Location header', fields: [['Location', signInUrl]] }
+    if (status >= 300) return { status, reason: '', fields: this.#resolveLocation(fields), body }
     // The client's own values go even if the server sends none, or it could claim to be anyone.
     for (let index = 0; index < request.fields.fieldCount; index++) {
       if (this.#isCopied(request.fields.nameAt(index))) request.fields.removeAt(index)
@@ -92,6 +106,15 @@ export class ForwardAuth implements MiddlewareStep {
     throw new Error(`forwardauth got more than ${maxCookieBytes} bytes of cookies`)
   }
 
+  /** A relative address means a page of the server, but the client would look for it at the route's host. */
+  #resolveLocation(fields: TextFields): TextFields {
+    if (this.#config.keepsLocation) return fields
+    return fields.map(([name, value]) => {
+      const isRelative = fold(name) === 'location' && value !== '' && !URL.canParse(value)
+      return [name, (isRelative && URL.parse(value, this.#config.url)?.href) || value]
+    })
+  }
+
   #isCopied(name: string): boolean {
     if (this.#responseNames.has(fold(name))) return true
     const pattern = this.#responsePattern
@@ -107,6 +130,9 @@ function addCookies({ fields }: EdgeResponse, { authCookies }: EdgeRequest): voi
   fields.remove(setCookieName)
   for (const cookie of [...kept, ...authCookies]) fields.add(setCookieName, ascii(cookie))
 }
+
+const portOf = ({ host, hostname, isForwardedHttps, isTls }: EdgeRequest): string =>
+  host.slice(hostname.length + 1) || (isTls || isForwardedHttps ? '443' : '80')
 
 const cookieNameOf = (cookie: string): string => (cookie.split('=')[0] ?? '').trim()
 

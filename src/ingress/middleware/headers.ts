@@ -18,10 +18,12 @@ const originName = new FieldName('Origin')
 const requestMethodName = new FieldName('Access-Control-Request-Method')
 const allowOriginName = new FieldName('Access-Control-Allow-Origin')
 const varyName = new FieldName('Vary')
+/** Traefik's status. */
+const hostNotAllowed = { status: 500, reason: 'this host is not in allowedHosts' }
 
 /**
  * Traefik's `headers`. Edits of fields that describe the framing or the connection are ignored,
- * because each hop writes those itself. Without CORS it does not allocate.
+ * because each hop writes those itself. Edits alone do not allocate.
  */
 export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
   const requestEdits = compileEdits(config.request)
@@ -29,17 +31,31 @@ export function editHeaders(config: HeadersMiddleware): MiddlewareStep {
   const tlsEdits = compileEdits(config.tlsResponse)
   const host = hostOf(config.request)
   const cors = config.cors && new Cors(config.cors)
+  const hidesPeer = config.request.some(
+    ([name, value]) => /^x-forwarded-for$/i.test(name) && !value,
+  )
+  const isAllowed = config.allowedHosts && compileHostCheck(config.allowedHosts)
+  const markers = (config.tlsMarkers ?? []).map(
+    ([name, value]) => [new FieldName(name), value] as const,
+  )
+  const isMarked = ({ fields }: EdgeRequest): boolean => {
+    for (const marker of markers) if (fields.get(marker[0]) === marker[1]) return true
+    return false
+  }
   const onRequest = (request: EdgeRequest): DirectResponse | null => {
     applyEdits(requestEdits, request.fields)
     if (host !== null) request.setHost(host)
-    return cors?.respondToPreflight(request) ?? null
+    if (hidesPeer) request.hidesPeer = true
+    return (
+      cors?.respondToPreflight(request) ?? (isAllowed?.(request) === false ? hostNotAllowed : null)
+    )
   }
   if (responseEdits.length + tlsEdits.length === 0 && cors === undefined) return { onRequest }
   return {
     onRequest,
     onResponse({ fields }, request) {
       applyEdits(responseEdits, fields)
-      if (request.isTls) applyEdits(tlsEdits, fields)
+      if (request.isTls || isMarked(request)) applyEdits(tlsEdits, fields)
       cors?.addFields(fields, request)
     },
   }
@@ -61,6 +77,17 @@ function applyEdits(edits: readonly CompiledEdit[], fields: EditableFields): voi
   for (const { name, value } of edits) {
     if (value.length === 0) fields.remove(name)
     else fields.set(name, value)
+  }
+}
+
+function compileHostCheck({
+  names,
+  fields,
+}: NonNullable<HeadersMiddleware['allowedHosts']>): (request: EdgeRequest) => boolean {
+  const proxyNames = fields.map((name) => new FieldName(name))
+  return (request) => {
+    const stated = proxyNames.map((name) => request.fields.get(name)).find((value) => value !== '')
+    return names.includes((stated ?? request.host).toLowerCase())
   }
 }
 

@@ -78,7 +78,7 @@ export class MiddlewareCompiler {
       case 'redirect-regex':
         return redirectRegex(config)
       case 'strip-prefix':
-        return stripPrefix(config.prefixes)
+        return stripPrefix(config.prefixes, config.forcesSlash)
       case 'strip-prefix-regex':
         return stripPrefixRegex(config.patterns)
       case 'add-prefix':
@@ -91,6 +91,8 @@ export class MiddlewareCompiler {
         return refuseEscapes(config.refused)
       case 'body-limit':
         return bufferBodies(config)
+      case 'retry':
+        throw new Error('retry belongs to the action of a route')
       default:
         return unreachable(config)
     }

@@ -13,13 +13,14 @@ const replacedPathName = new FieldName('X-Replaced-Path')
 const dotSegment = { status: 400, reason: 'the rewritten path has a dot segment' }
 
 /** Traefik's `stripprefix`. The first prefix that fits is removed, also within a segment. */
-export function stripPrefix(prefixes: readonly string[]): MiddlewareStep {
+export function stripPrefix(prefixes: readonly string[], forcesSlash = false): MiddlewareStep {
   const encoded = prefixes.map(encodePath)
   return {
     onRequest(request) {
       const { path } = request
       const prefix = encoded.find((each) => path.startsWith(each))
-      return prefix === undefined ? null : strip(request, prefix, path.slice(prefix.length))
+      if (prefix === undefined) return null
+      return strip(request, prefix, path.slice(prefix.length) || (forcesSlash ? '/' : ''))
     },
   }
 }
@@ -44,7 +45,9 @@ export function stripPrefixRegex(patterns: readonly string[]): MiddlewareStep {
 /** Traefik's `addprefix`. */
 export function addPrefix(prefix: string): MiddlewareStep {
   const encoded = encodePath(prefix)
-  return { onRequest: (request) => setPath(request, encoded + request.path) }
+  return {
+    onRequest: (request) => setPath(request, encoded + (request.isPathEmpty ? '' : request.path)),
+  }
 }
 
 /** Traefik's `replacepath`. */
@@ -52,12 +55,12 @@ export function replacePath(path: string): MiddlewareStep {
   return { onRequest: (request) => replace(request, path) }
 }
 
-/** Traefik's `replacepathregex`. */
+/** Traefik's `replacepathregex`. Version 3 matches the escaped path, and earlier ones the decoded one. */
 export function replacePathRegex(pattern: string, replacement: string): MiddlewareStep {
   const rewrite = compileReplacement(pattern, replacement)
   return {
     onRequest(request) {
-      const path = rewrite(decodePath(request.path))
+      const path = rewrite(request.path) ?? rewrite(decodePath(request.path))
       return typeof path === 'string' ? replace(request, path) : path
     },
   }
@@ -78,5 +81,6 @@ function setPath(request: EdgeRequest, path: string): DirectResponse | null {
   const absolute = path.startsWith('/') ? path : `/${path}`
   if (/\/\.\.?(?:\/|$)/.test(absolute)) return dotSegment
   request.setPath(absolute)
+  request.isPathEmpty = path === ''
   return null
 }

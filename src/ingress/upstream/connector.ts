@@ -91,6 +91,8 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
   isTraffic = true
   /** Takes the outcome of the attempt at `endpoint`. Null unless that is evidence about a canary. */
   attempt: CanaryAttempt | null = null
+  /** From a `retry` middleware: how long it goes on dialling tasks that do not accept. 0 without one. */
+  waitMs = 0
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -190,7 +192,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     if (failure.kind === 'failed') this.#failedDials += 1
     if (this.#failedDials <= maxDialRetries) this.#tryNextHost()
     // The tasks of a service that has just woken may all run before any of them listens.
-    else if (this.#heldIn !== null) this.#waitForHost()
+    else if (this.#heldIn !== null || this.waitMs > 0) this.#waitForHost()
     else this.#fail('connect')
   }
 
@@ -294,7 +296,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const { clock, routes } = this.#deps
     this.#cancelRouteWatch?.()
     this.#cancelRouteWatch = routes.onceChanged(() => this.#onHostsChanged())
-    this.#cancelWait ??= this.#expireAfter(maxWaitMs)
+    this.#cancelWait ??= this.#expireAfter(Math.max(maxWaitMs, this.waitMs))
     this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
     this.#holdForWake()
   }
@@ -310,7 +312,7 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     this.#heldIn = load
     this.#heldIn.held += 1
     this.#cancelWait?.()
-    this.#cancelWait = this.#expireAfter(control.sleep.timeoutMs)
+    this.#cancelWait = this.#expireAfter(Math.max(control.sleep.timeoutMs, this.waitMs))
   }
 
   #expireAfter(waitMs: number): () => void {

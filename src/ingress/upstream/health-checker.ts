@@ -4,6 +4,7 @@ import { request as httpsRequest } from 'node:https'
 import { connect, isIP } from 'node:net'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { formatServer } from '#model/edge/declarations.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { socketLookup as lookup } from '#platform/runtime/name-lookup.ts'
@@ -103,7 +104,11 @@ export class HealthChecker {
 }
 
 /** Returns null if the server is healthy. It rejects if the server does not respond. */
-async function probe(target: CheckTarget, signal: AbortSignal): Promise<string | null> {
+async function probe(
+  target: CheckTarget,
+  signal: AbortSignal,
+  redirects = 0,
+): Promise<string | null> {
   const { host, port, check, verification } = target
   if (check.request === undefined) {
     const socket = connect({ host, port, signal, lookup })
@@ -111,7 +116,7 @@ async function probe(target: CheckTarget, signal: AbortSignal): Promise<string |
     socket.destroy()
     return null
   }
-  const { isTls, status: expected, ...request } = check.request
+  const { isTls, status: expected, followsRedirects, ...request } = check.request
   const options = { ...request, host, port, signal, lookup, agent: false } as const
   const name = verification?.serverName ?? target.serverName ?? host
   const tls = {
@@ -125,6 +130,30 @@ async function probe(target: CheckTarget, signal: AbortSignal): Promise<string |
     outgoing.on('error', () => {}).destroy(),
   )) as [IncomingMessage]
   const { statusCode: status = 0 } = response.on('error', () => {})
+  const next = followsRedirects === true ? redirectedPath(target, response) : null
+  if (next !== null) {
+    if (redirects === maxRedirects) return `more than ${maxRedirects} redirects`
+    const followed = { ...check, request: { ...check.request, path: next } }
+    return probe({ ...target, check: followed }, signal, redirects + 1)
+  }
   const isHealthy = expected === 0 ? status >= 200 && status < 400 : status === expected
   return isHealthy ? null : `status ${status}`
+}
+
+const maxRedirects = 10
+
+/**
+ * Returns where a response redirects to on the same server, or null. Another address may lead back
+ * through the edge, and a server that had failed once would then never recover.
+ */
+function redirectedPath(
+  { host, port, check }: CheckTarget,
+  { statusCode = 0, headers }: IncomingMessage,
+): string | null {
+  const { request } = check
+  if (!request || !headers.location || ![301, 302, 303, 307, 308].includes(statusCode)) return null
+  const authority = request.headers['Host'] ?? formatServer({ host, port })
+  const current = URL.parse(`${request.isTls ? 'https' : 'http'}://${authority}${request.path}`)
+  const next = current && URL.parse(headers.location, current.href)
+  return next && next.origin === current?.origin ? next.pathname + next.search : null
 }

@@ -155,8 +155,9 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     name,
     entryPoints,
     matcher,
-    middlewares,
+    middlewares: middlewares.filter(({ kind }) => kind !== 'retry'),
     action: actionOf(linked),
+    ...(router.isUnlogged && { isUnlogged: router.isUnlogged }),
     isTls: true,
     ...(allowsSeparators(linked) && { allowsSeparators: true }),
     ...(linked.service.keepsPath && { keepsPath: true }),
@@ -192,15 +193,17 @@ const allowsSeparators = ({ service, middlewares }: LinkedRouter): boolean =>
       !(step.refused.includes('%2F') && step.refused.includes('%5C')),
   )
 
-function actionOf({ target }: LinkedRouter): HttpRoute['action'] {
+function actionOf({ target, middlewares }: LinkedRouter): HttpRoute['action'] {
   if (target.kind === 'respond' || target.kind === 'ping') return target
   if (target.kind === 'none') return { kind: 'respond', status: 404 }
   const { passesHostHeader, stickyCookie } = target.upstream.backend
+  const waitMs = Math.max(0, ...middlewares.map((one) => (one.kind === 'retry' ? one.waitMs : 0)))
   return {
     kind: 'forward',
     upstream: target.upstream.key,
     passesHostHeader,
     ...(stickyCookie && { stickyCookie }),
+    ...(waitMs > 0 && { waitMs }),
   }
 }
 

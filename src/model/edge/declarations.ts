@@ -1,4 +1,5 @@
 // What the labels of one service declare, before names are resolved across services.
+import type { UpstreamConnections } from '../labels/ingress-options.ts'
 import type { Middleware } from './middleware.ts'
 import type { Matcher, ServerHealthCheck, StickyCookie } from './route-model.ts'
 
@@ -39,6 +40,8 @@ export interface RouterDeclaration {
   readonly domains: readonly string[]
   /** The name of `tls.options` in the dynamic file. */
   readonly tlsOptions?: string
+  /** `observability.accessLogs=false`. */
+  readonly isUnlogged?: true
   /** References such as `auth` or `auth@file`. */
   readonly middlewares: readonly string[]
   /** A reference to a backend of any service. */
@@ -55,6 +58,10 @@ export interface BackendDeclaration {
   readonly scheme: 'http' | 'https' | 'h2c'
   readonly passesHostHeader: boolean
   readonly stickyCookie?: StickyCookie
+  /** From `strategy`. Default: power of two choices. */
+  readonly balance?: 'round-robin' | 'source-hash'
+  /** `server.weight=0`: the tasks of the declaring service get no requests. */
+  readonly isIdle?: true
   /** A reference to a servers transport of the dynamic file. */
   readonly transport?: string
   readonly proxyProtocol?: 'v1' | 'v2'
@@ -94,6 +101,8 @@ export interface ServersTransport {
   readonly caPem?: string
   readonly connectTimeoutMs?: number
   readonly responseTimeoutMs?: number
+  /** Absent if none of its options is set. */
+  readonly connections?: UpstreamConnections
 }
 
 /** The objects of the dynamic file. */

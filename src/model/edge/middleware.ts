@@ -24,10 +24,17 @@ export type Middleware =
       readonly replacement: string
       readonly isPermanent: boolean
     }
-  | { readonly kind: 'strip-prefix'; readonly prefixes: readonly string[] }
+  /** Without `forcesSlash`, a path that is stripped to nothing gets no slash after a later prefix. */
+  | {
+      readonly kind: 'strip-prefix'
+      readonly prefixes: readonly string[]
+      readonly forcesSlash?: true
+    }
   | { readonly kind: 'strip-prefix-regex'; readonly patterns: readonly string[] }
   | { readonly kind: 'add-prefix' | 'replace-path'; readonly path: string }
   | { readonly kind: 'replace-path-regex'; readonly pattern: string; readonly replacement: string }
+  /** Traefik's `retry`. It becomes `ForwardAction.waitMs`, and is no step of a route. */
+  | { readonly kind: 'retry'; readonly waitMs: number }
   /** Refuses a path that has one of these escapes, such as `%2F`. */
   | { readonly kind: 'encoded-characters'; readonly refused: readonly string[] }
 
@@ -56,6 +63,10 @@ export interface HeadersMiddleware {
   readonly response: readonly HeaderEdit[]
   /** Applied only to responses over TLS, such as `Strict-Transport-Security`. */
   readonly tlsResponse: readonly HeaderEdit[]
+  /** A request with one of these fields counts as one over TLS. */
+  readonly tlsMarkers?: readonly HeaderEdit[]
+  /** The only hosts that pass, in lower case. The first of `fields` that a request has replaces its Host. */
+  readonly allowedHosts?: { readonly names: readonly string[]; readonly fields: readonly string[] }
   readonly cors?: CorsPolicy
 }
 
@@ -95,6 +106,14 @@ export interface ForwardAuthMiddleware {
   readonly responseHeaders: readonly string[]
   readonly responseHeaderPattern?: string
   readonly responseCookies: readonly string[]
+  /** `trustForwardHeader=false`: the server gets no forwarded field that it could take for the edge's. */
+  readonly dropsForwardHeaders?: true
+  /** A relative `Location` stays as it is, and is not resolved against `url`. */
+  readonly keepsLocation?: true
+  /** A 401 becomes a redirect to it. */
+  readonly signInUrl?: string
+  /** An answer with a larger body is a refusal. */
+  readonly maxResponseBytes?: number
 }
 
 /** The first and the last of a range of status codes. */
@@ -110,6 +129,8 @@ export interface ErrorPageMiddleware {
   readonly upstream: string
   /** The page's path and query, with the placeholders `{status}`, `{originalStatus}` and `{url}`. */
   readonly target: string
+  /** The client's fields that are sent. Absent means all. */
+  readonly requestHeaders?: readonly string[]
 }
 
 /** Takes the client's address from `X-Forwarded-For`, as Traefik's `ipStrategy`. */
@@ -157,6 +178,8 @@ export interface CompressMiddleware {
   readonly kind: 'compress'
   /** In order of preference among equal weights. */
   readonly encodings: readonly ('gzip' | 'br' | 'zstd')[]
+  /** For a request that has no `Accept-Encoding`, or accepts any. */
+  readonly defaultEncoding?: 'gzip' | 'br' | 'zstd'
   readonly minBytes: number
   readonly includedTypes: readonly string[]
   readonly excludedTypes: readonly string[]

@@ -41,6 +41,8 @@ export interface HttpRoute extends RouteBase {
   readonly allowsSeparators?: boolean
   /** Its middlewares and its task get a path with its empty and dot segments. */
   readonly keepsPath?: boolean
+  /** Its requests are left out of the access log. */
+  readonly isUnlogged?: true
 }
 
 /** Sends the request to a task. */
@@ -51,6 +53,8 @@ export interface ForwardAction {
   /** If false, the task gets its own address as `Host`. */
   readonly passesHostHeader: boolean
   readonly stickyCookie?: StickyCookie
+  /** How long a request goes on looking for a task that accepts it. Default: three tasks or a second. */
+  readonly waitMs?: number
 }
 
 /** Answers after the middlewares, without a task: 503 for a route that could not be built. */
@@ -87,6 +91,8 @@ export interface ServerHealthCheck {
     readonly headers: Readonly<Record<string, string>>
     /** 0: any from 200 to 399. */
     readonly status: number
+    /** A redirect to the same server is followed. */
+    readonly followsRedirects?: boolean
   }
 }
 

@@ -17,6 +17,8 @@ export interface UpstreamMember {
   readonly serviceName: string
   readonly port: number
   readonly isOnHostNetwork: boolean
+  /** Its weight is 0, so its tasks get no requests. */
+  readonly isIdle?: true
 }
 
 /** An upstream without its tasks. */
@@ -84,12 +86,15 @@ export class UpstreamRegistry {
     const [oldest] = known.members
     if (
       oldest !== undefined &&
-      !isSameDeclaration({ ...known.backend, port: 0 }, { ...backend, port: 0 })
+      !isSameDeclaration(sharedPartOf(known.backend), sharedPartOf(backend))
     ) {
       this.#rejected.add(`${service.id} ${key}`)
       return `${backend.protocol} service ${backend.name} is defined differently by ${oldest.serviceName}; rename it`
     }
-    known.members.push(memberOf(service, backend.port))
+    known.members.push({
+      ...memberOf(service, backend.port),
+      ...(backend.isIdle && { isIdle: true }),
+    })
     return null
   }
 
@@ -193,6 +198,10 @@ export class UpstreamRegistry {
     return this.#transports.get(transport.replace(/@file$/, ''))
   }
 }
+
+/** What the services that are balanced together must agree on. */
+const sharedPartOf = ({ port: _port, isIdle: _isIdle, ...shared }: BackendDeclaration): object =>
+  shared
 
 const lastUpstreams = new WeakMap<BackendDeclaration, EdgeUpstream>()
 

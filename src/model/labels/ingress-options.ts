@@ -22,6 +22,8 @@ export interface IngressOptions {
    * their connections must begin with a PROXY header.
    */
   readonly trust: readonly string[]
+  /** From a servers transport of the edge. No label sets it. */
+  readonly connections?: UpstreamConnections
   /** The timeout for connecting to a task. */
   readonly connectTimeoutMs: number
   /** Replaces `connectTimeoutMs` while another task can still be tried. No label sets it. */
@@ -58,6 +60,15 @@ export interface IngressOptions {
   readonly maxBodyBytes: number | null
   /** One request in this many is logged, sampled at random. Null disables the access log. */
   readonly accessLogEvery: number | null
+}
+
+/** Restricts the HTTP connections to a task. */
+export interface UpstreamConnections {
+  /** HTTP/2 is not offered to a task that speaks HTTPS. */
+  readonly isHttp1Only?: boolean
+  /** The idle HTTP/1.1 connections that a worker keeps to each task. 0: none is reused. */
+  readonly maxIdle?: number
+  readonly maxIdleMs?: number
 }
 
 /** Twice what Traefik allows. Swarm's published ports never probe a client. */

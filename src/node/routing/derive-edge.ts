@@ -157,7 +157,8 @@ export function endpointsOf(
 ): { readonly open: Endpoint[]; readonly closed: Endpoint[] } {
   const protocol = backend.protocol === 'udp' ? 'udp' : 'tcp'
   const endpoints = { open: [] as Endpoint[], closed: [] as Endpoint[] }
-  for (const { serviceId, port } of members) {
+  for (const { serviceId, port, isIdle } of members) {
+    if (isIdle) continue
     for (const task of serving(serviceId)) {
       // During an update, an old task is dialled at the port of its own spec.
       const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
@@ -229,9 +230,11 @@ function optionsOf(
   prefersLocal: boolean,
 ): IngressOptions {
   const defaults = optionsFor(settings)[backend.protocol === 'http' ? 'http' : 'stream']
-  const { connectTimeoutMs, responseTimeoutMs } = transport
+  const { connectTimeoutMs, responseTimeoutMs, connections } = transport
   const changes = {
     ...(backend.proxyProtocol && { proxyProtocol: backend.proxyProtocol }),
+    ...(backend.balance && { balance: backend.balance }),
+    ...(connections && { connections }),
     ...(connectTimeoutMs && { connectTimeoutMs }),
     ...(responseTimeoutMs && { responseTimeoutMs }),
     ...(prefersLocal && { prefer: 'local' as const }),

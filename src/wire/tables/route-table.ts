@@ -122,6 +122,7 @@ export type UpstreamOptions = Pick<
   | 'failoverTimeoutMs'
   | 'hidesClientAddress'
   | 'outageTimeoutMs'
+  | 'connections'
 >
 
 /** The options that apply to a client's connection, whatever route it takes. */

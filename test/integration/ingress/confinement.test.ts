@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync } from 'node:fs'
-import { rmSync, writeFileSync } from 'node:fs'
+import { readlinkSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -259,6 +259,9 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
     assert.equal(supervisor.engine.startsWith('io_uring'), probeRing() === null)
     assert.doesNotMatch(supervisor.engine, /fell back/)
     const pid = supervisor.pid ?? assert.fail()
+    const environment = readFileSync(`/proc/${pid}/environ`, 'utf8')
+    const spoolFd = new RegExp(`${spoolVariable}=/proc/self/fd/(\\d+)`).exec(environment)?.[1]
+    assert.equal(readlinkSync(`/proc/${pid}/fd/${spoolFd}`), createSpoolDir(dataDir))
     const fields = /^(?:Uid|Gid|Groups|Cap\w+|NoNewPrivs|Seccomp):.*/gm
     const twoCapabilities = ['Inh', 'Prm', 'Eff', 'Bnd', 'Amb'].map(
       (set) => `Cap${set}:\t0000000000002400`,

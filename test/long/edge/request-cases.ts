@@ -12,6 +12,8 @@ export interface ComparedRequest {
   readonly body?: string
   /** Of meshd's response. The default is 200. */
   readonly status?: number
+  /** The proxy writes the response itself, although a server has got a request. */
+  readonly isLocalReply?: boolean
   /** Traefik's value and meshd's, by the name of an observation such as `task url`. */
   readonly differences?: Readonly<Record<string, readonly [string | undefined, string | undefined]>>
 }
@@ -20,6 +22,8 @@ export interface ComparedRequest {
 interface RequestCase {
   readonly name: string
   readonly middleware?: Readonly<Record<string, string>>
+  /** A second middleware, which follows the first. */
+  readonly next?: Readonly<Record<string, string>>
   readonly service?: Readonly<Record<string, string>>
   readonly requests: readonly ComparedRequest[]
 }
@@ -27,6 +31,7 @@ interface RequestCase {
 /** Where the server for `forwardauth` listens. */
 export const authAddress = { host: '127.0.78.2', port: 9091 }
 
+const authUrl = `http://${authAddress.host}:${authAddress.port}`
 const paths = (...list: string[]): ComparedRequest[] => list.map((path) => ({ path }))
 const basic = (credentials: string): ComparedRequest['headers'] & object => ({
   authorization: `Basic ${Buffer.from(credentials).toString('base64')}`,
@@ -137,6 +142,17 @@ export const requestCases: readonly RequestCase[] = [
       requests: paths('/api/x?q', '/api', '/apix', '/other/api', '/api/a%2Fb%20c', '/%61pi/x'),
     }),
   ),
+  ...[{}, { 'stripprefix.forceslash': 'true' }].map((option) => ({
+    name: `stripprefix before addprefix ${Object.keys(option).join()}`,
+    middleware: { 'stripprefix.prefixes': '/api', ...option },
+    next: { 'addprefix.prefix': '/v1' },
+    requests: paths('/api', '/api/', '/api/x', '/'),
+  })),
+  {
+    name: 'replacepathregex with an escape',
+    middleware: { 'replacepathregex.regex': '^/a%20(.*)', 'replacepathregex.replacement': '/$1' },
+    requests: paths('/a%20b%20c'),
+  },
   {
     name: 'addprefix',
     middleware: { 'addprefix.prefix': '/v1' },
@@ -199,6 +215,34 @@ export const requestCases: readonly RequestCase[] = [
     requests: [{}, { isTls: true }],
   },
   {
+    name: 'headers that override security options',
+    middleware: {
+      'headers.framedeny': 'true',
+      'headers.contenttypenosniff': 'true',
+      'headers.stsseconds': '300',
+      'headers.customresponseheaders.X-Frame-Options': 'SAMEORIGIN',
+      'headers.customresponseheaders.X-Content-Type-Options': '',
+      'headers.customresponseheaders.Strict-Transport-Security': 'max-age=1',
+    },
+    requests: [{}, { isTls: true }],
+  },
+  {
+    name: 'headers behind a proxy',
+    middleware: {
+      'headers.stsseconds': '300',
+      'headers.sslproxyheaders.X-Tls': 'on',
+      'headers.allowedhosts': 'Good.test',
+      'headers.hostsproxyheaders': 'X-Host',
+      'headers.customrequestheaders.X-Forwarded-For': '',
+    },
+    requests: [
+      { status: 500 },
+      { headers: { 'x-host': 'good.test:80' }, status: 500 },
+      { headers: { 'x-host': 'GOOD.test' } },
+      { headers: { 'x-host': 'good.test', 'x-tls': 'on' } },
+    ],
+  },
+  {
     name: 'headers with CORS',
     middleware: {
       'headers.accesscontrolalloworiginlist': origin,
@@ -240,6 +284,34 @@ export const requestCases: readonly RequestCase[] = [
       },
     ],
   },
+  ...[
+    {},
+    { 'forwardauth.preservelocationheader': 'true' },
+    { 'forwardauth.trustforwardheader': 'false' },
+    {
+      'forwardauth.trustforwardheader': 'true',
+      'forwardauth.authrequestheaders': 'User-Agent,Accept-Encoding',
+    },
+  ].map((options) => ({
+    name: `forwardauth with a relative location ${Object.keys(options).join()}`,
+    middleware: { 'forwardauth.address': `${authUrl}/a/verify?location=../login`, ...options },
+    requests: [{ port: ':8000', headers: { 'user-agent': 'test', 'x-other': '1' }, status: 302 }],
+  })),
+  {
+    name: 'forwardauth with authsigninurl',
+    middleware: {
+      'forwardauth.address': `${authUrl}/?status=401`,
+      'forwardauth.authsigninurl': 'https://login.test/start',
+    },
+    requests: [{ headers: { 'user-agent': 'test' }, status: 302, isLocalReply: true }],
+  },
+  {
+    name: 'forwardauth with maxresponsebodysize',
+    middleware: { 'forwardauth.address': authUrl, 'forwardauth.maxresponsebodysize': '4' },
+    requests: [
+      { headers: { cookie: 'user', 'user-agent': 'test' }, status: 401, isLocalReply: true },
+    ],
+  },
   {
     name: 'forwardauth without a server',
     middleware: { 'forwardauth.address': 'http://127.0.0.1:1/' },
@@ -262,7 +334,39 @@ export const requestCases: readonly RequestCase[] = [
     requests: [
       { method: 'POST', body: '1234' },
       { method: 'POST', body: '12345', status: 413 },
+      { method: 'POST', body: '1234', headers: { 'transfer-encoding': 'chunked' } },
+      { method: 'POST', body: '12345', headers: { 'transfer-encoding': 'chunked' }, status: 413 },
     ],
+  },
+  {
+    name: 'buffering with maxresponsebodybytes',
+    middleware: { 'buffering.maxresponsebodybytes': '10000' },
+    requests: [
+      { path: '/?size=100&transfer-encoding=chunked' },
+      { path: '/?size=10000' },
+      // Traefik adds a length only to a body of up to 2 KiB.
+      {
+        path: '/?size=10000&transfer-encoding=chunked',
+        differences: { 'response content-length': [undefined, '10000'] },
+      },
+      { path: '/?size=10001', status: 500, isLocalReply: true },
+      { path: '/?size=10001&transfer-encoding=chunked', status: 500, isLocalReply: true },
+    ],
+  },
+  {
+    name: 'errors with errorrequestheaders',
+    middleware: {
+      'errors.status': '200',
+      'errors.service': 'c0',
+      'errors.query': '/page',
+      'errors.errorrequestheaders': 'X-Sent,Accept-Encoding',
+    },
+    requests: [{ headers: { 'x-sent': '1', cookie: 'secret' } }],
+  },
+  {
+    name: 'compress with defaultencoding',
+    middleware: { 'compress.defaultencoding': 'br' },
+    requests: [accepting('*'), accepting('gzip')],
   },
   {
     name: 'compress',

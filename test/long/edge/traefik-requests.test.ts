@@ -37,9 +37,12 @@ const task = createServer((request, response) => {
 const auth = createServer((request, response) => {
   record('auth', request)
   const { cookie } = request.headers
-  response.statusCode = cookie === undefined ? 302 : 200
+  const query = new URLSearchParams(request.url?.split('?')[1])
+  response.statusCode = Number(query.get('status') ?? (cookie === undefined ? 302 : 200))
   if (cookie === 'user') response.setHeader('x-user', 'ann').setHeader('x-auth-role', 'admin')
-  response.setHeader('location', 'https://login.test/').setHeader('set-cookie', ['s=1', 't=2'])
+  response
+    .setHeader('location', query.get('location') ?? 'https://login.test/')
+    .setHeader('set-cookie', ['s=1', 't=2'])
   response.end('from auth')
 })
 await once(task.listen(taskPort, taskHost), 'listening')
@@ -47,9 +50,10 @@ await once(auth.listen(authAddress), 'listening')
 
 /** One service has the routers of all cases. Case N has the host `cN.test`, with and without TLS. */
 const labels: Record<string, string> = {}
-for (const [at, { middleware = {}, service = {} }] of requestCases.entries()) {
+for (const [at, { middleware = {}, next, service = {} }] of requestCases.entries()) {
   const name = `c${at}`
   for (const [key, value] of Object.entries(middleware)) labels[`m.${name}.${key}`] = value
+  for (const [key, value] of Object.entries(next ?? {})) labels[`m.${name}-next.${key}`] = value
   for (const [key, value] of Object.entries({ 'server.port': `${taskPort}`, ...service })) {
     labels[`s.${name}.loadbalancer.${key}`] = value
   }
@@ -57,7 +61,8 @@ for (const [at, { middleware = {}, service = {} }] of requestCases.entries()) {
     labels[`r.${router}.rule`] = `Host(\`${name}.test\`)`
     labels[`r.${router}.service`] = name
     if (router !== name) labels[`r.${router}.tls`] = 'true'
-    if (Object.keys(middleware).length > 0) labels[`r.${router}.middlewares`] = name
+    if (Object.keys(middleware).length > 0)
+      labels[`r.${router}.middlewares`] = next ? `${name},${name}-next` : name
   }
 }
 
@@ -74,7 +79,15 @@ const ownBody = /^response (content-type|content-length|cache-control|x-content-
 async function observe(
   proxy: ProxyAddress,
   name: string,
-  { path = '/', method = 'GET', port = '', isTls = false, headers, body }: ComparedRequest,
+  {
+    path = '/',
+    method = 'GET',
+    port = '',
+    isTls = false,
+    headers,
+    body,
+    isLocalReply,
+  }: ComparedRequest,
 ): Promise<Record<string, string>> {
   received = {}
   const all = { host: `${name}.test${port}`, 'accept-encoding': 'identity', ...headers }
@@ -86,7 +99,7 @@ async function observe(
   const [response] = (await once(outgoing.end(body), 'response')) as [IncomingMessage]
   if (response.statusCode !== 101) await buffer(response)
   const fields = Object.entries({ ...response.headers, status: response.statusCode })
-  const isOwn = Object.keys(received).length === 0
+  const isOwn = isLocalReply ?? Object.keys(received).length === 0
   const isCoded = response.headers['content-encoding'] !== undefined
   const observed = [
     ...Object.entries(received),

@@ -1,3 +1,4 @@
+import type { UpstreamConnections } from '#model/labels/ingress-options.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { HostDialer, type HttpDial } from './host-dialer.ts'
 
@@ -31,6 +32,8 @@ export class ConnectionPool implements ConnectionOwner {
   /** Connections that are closing gracefully, with their deadlines. */
   readonly #closing = new Map<UpstreamStream, number>()
   readonly #shared = new Set<SharedConnection>()
+  /** As of the last `release`. */
+  #limits: UpstreamConnections | undefined
 
   constructor(isPrivate: boolean) {
     this.isPrivate = isPrivate
@@ -81,8 +84,10 @@ export class ConnectionPool implements ConnectionOwner {
   }
 
   /** Keeps a connection for reuse, or closes it if the pool is full or its idle timeout is too short. */
-  release(stream: UpstreamStream, nowMs: number): void {
-    const max = this.isPrivate ? maxPrivateIdleConnections : maxIdleConnections
+  release(stream: UpstreamStream, nowMs: number, limits?: UpstreamConnections): void {
+    this.#limits = limits
+    const ownMax = this.isPrivate ? maxPrivateIdleConnections : maxIdleConnections
+    const max = Math.min(ownMax, limits?.maxIdle ?? ownMax)
     if (this.#idle.length >= max || this.#maxIdleMs(stream) <= 0) {
       this.close(stream, nowMs)
       return
@@ -138,7 +143,13 @@ export class ConnectionPool implements ConnectionOwner {
     this.#closing.clear()
   }
 
-  #maxIdleMs({ keepAliveSeconds }: UpstreamStream): number {
+  #maxIdleMs(stream: UpstreamStream): number {
+    const idleMs = this.#safeIdleMs(stream)
+    return Math.min(idleMs, this.#limits?.maxIdleMs ?? idleMs)
+  }
+
+  /** How long the task is unlikely to close the connection. */
+  #safeIdleMs({ keepAliveSeconds }: UpstreamStream): number {
     if (keepAliveSeconds === null) return this.isPrivate ? privateIdleMs : defaultIdleMs
     const idleMs = keepAliveSeconds * 1000 - idleMarginMs
     return this.isPrivate ? Math.min(Math.max(idleMs, minPrivateIdleMs), privateIdleMs) : idleMs

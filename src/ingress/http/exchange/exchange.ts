@@ -505,6 +505,7 @@ export class Exchange
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
     this.#hasResponded = false
     this.#connector.stickyTask = null
+    this.#connector.waitMs = 0
     this.#record.begin()
   }
 
@@ -521,10 +522,11 @@ export class Exchange
     const action = route?.config.action
     const target = action?.kind === 'forward' ? deps.routes.routeTo(action.upstream) : undefined
     if (target !== undefined) this.#setRoute(target)
+    if (action?.kind === 'forward') this.#connector.waitMs = action.waitMs ?? 0
     if (route === null) this.#record.setRoute(unroutedId, edge.countersOf(unroutedId))
     else this.#record.setRoute(route.config.name, route.counters)
     const every = target?.options.accessLogEvery ?? this.#listener.options.accessLogEvery
-    this.#record.sample(head, every)
+    if (route?.config.isUnlogged !== true) this.#record.sample(head, every)
     this.#edge.run()
   }
 
@@ -551,7 +553,7 @@ export class Exchange
     const isReusable = stream.isReusable && isSent
     const isDraining = this.#context.isDraining || this.#requireHost().isDraining
     if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate))
-      pool.release(stream, this.#context.nowMs())
+      pool.release(stream, this.#context.nowMs(), this.#route.upstream.options.connections)
     else pool.close(stream, this.#context.nowMs())
   }
 
@@ -560,7 +562,8 @@ export class Exchange
    * authenticate an HTTP/2 connection. A gRPC call works only with HTTP/2.
    */
   get #upstreamScheme(): HttpDial['scheme'] {
-    const { scheme } = this.#route.upstream
+    const { scheme, options } = this.#route.upstream
+    if (scheme === 'https' && options.connections?.isHttp1Only === true) return 'http'
     const isLoginOverTls = this.#isBound && scheme === 'https' && !this.#mayBeCall
     return isLoginOverTls || this.#head?.upgrade ? 'http' : scheme
   }

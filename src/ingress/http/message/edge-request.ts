@@ -67,6 +67,10 @@ export class EdgeRequest implements RequestHead {
   maxBodyBytes: number | null = null
   /** Set by a middleware if both bodies are to be buffered. */
   buffering: BufferingPolicy | null = null
+  /** A middleware has removed X-Forwarded-For, so the task does not get the peer in it either. */
+  hidesPeer = false
+  /** A middleware has stripped the whole path, and its slash stands for nothing. */
+  isPathEmpty = false
   /** The Set-Cookie values that an authentication server has asked to add to the response. */
   authCookies = noCookies
   /** What the request holds until its response has ended. Null for a subrequest. */
@@ -193,6 +197,7 @@ export class EdgeRequest implements RequestHead {
   addPeer({ xForwardedFor }: DownstreamPeer): void {
     const { fields } = this
     const name = forwardedNames.for
+    if (this.hidesPeer && !fields.has(name)) return
     fields.beginField(name)
     for (let index = fields.indexOf(name); index >= 0; index = fields.indexOf(name, index + 1)) {
       fields.removeAt(index)
@@ -226,6 +231,8 @@ export class EdgeRequest implements RequestHead {
     this.affinity = peer.affinity
     this.maxBodyBytes = null
     this.buffering = null
+    this.hidesPeer = false
+    this.isPathEmpty = false
     this.authCookies = noCookies
     this.#hiddenTo = 0
   }

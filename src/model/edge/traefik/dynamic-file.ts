@@ -165,13 +165,23 @@ function readTransport(options: OptionReader): ServersTransport {
   }
   const connectTimeoutMs = options.durationMs('forwardingtimeouts.dialtimeout')
   const responseTimeoutMs = options.durationMs('forwardingtimeouts.responseheadertimeout')
-  options.skip('maxidleconnsperhost', 'disablehttp2', 'forwardingtimeouts')
-  options.refuse('certificates', 'peercerturi', 'spiffe')
+  const maxIdleMs = options.durationMs('forwardingtimeouts.idleconntimeout')
+  const maxIdle = options.integer('maxidleconnsperhost', -Number.MAX_SAFE_INTEGER)
+  const connections = {
+    ...(options.flag('disablehttp2') && { isHttp1Only: true }),
+    ...(maxIdle ? { maxIdle: Math.max(0, maxIdle) } : {}),
+    ...(maxIdleMs ? { maxIdleMs } : {}),
+  }
+  options.ignore('forwardingtimeouts.readidletimeout', 'forwardingtimeouts.pingtimeout')
+  options.ignore('ciphersuites', 'minversion', 'maxversion')
+  options.skip('forwardingtimeouts')
+  options.refuse('certificates', 'peercerturi', 'peercertsans', 'spiffe')
   return {
     skipsVerification: options.flag('insecureskipverify'),
     ...(serverName !== '' && { serverName }),
     ...(roots.length > 0 && { caPem: roots.join('\n') }),
     ...(connectTimeoutMs ? { connectTimeoutMs } : {}),
     ...(responseTimeoutMs ? { responseTimeoutMs } : {}),
+    ...(Object.keys(connections).length > 0 && { connections }),
   }
 }

@@ -3,7 +3,7 @@ import type { BackendDeclaration, RouteProtocol, ServerAddress } from '../declar
 import { parseHttpUrl } from '../http-url.ts'
 import type { ServerHealthCheck } from '../route-model.ts'
 import type { OptionReader } from './options.ts'
-import { readBackendSettings } from './routers.ts'
+import { readBackendSettings, readWeight } from './routers.ts'
 
 /** Every worker thread of every node checks each of them. */
 const maxServers = 64
@@ -26,7 +26,6 @@ export function readFileBackend(
   if (found.some((server) => server.scheme !== scheme)) {
     options.reject('loadbalancer.servers', 'must all have the same scheme')
   }
-  options.skip('loadbalancer.strategy', 'loadbalancer.passivehealthcheck')
   options.refuse('middlewares')
   const healthCheck = protocol === 'udp' ? null : readHealthCheck(protocol, scheme, options)
   return {
@@ -57,8 +56,7 @@ function readServer(
   for (const option of [`${path}.preservepath`, `${path}.tls`]) {
     if (options.flag(option)) options.reject(option, 'is not supported')
   }
-  const weight = options.integer(`${path}.weight`) ?? 1
-  if (weight > 1) options.warn(`${path}.weight`, 'is ignored: servers are picked by their load')
+  const weight = readWeight(options, `${path}.weight`)
   if (origin === null || weight === 0) return null
   const host = origin.host.replace(/^\[|\]$/g, '')
   return { host, port: origin.port, scheme: isH2c ? 'h2c' : origin.scheme }
@@ -95,9 +93,9 @@ function readHealthCheck(
       ...(hostname !== '' && { Host: hostname }),
     },
     status: options.integer(`${path}.status`, 0, 599) ?? 0,
+    followsRedirects: options.flag(`${path}.followredirects`, true),
   }
   if (/[^!-~]/.test(request.path)) options.reject(`${path}.path`, 'must be an escaped path')
-  options.flag(`${path}.followredirects`)
   if (options.choice(`${path}.mode`, 'http', 'grpc') !== 'grpc' && ownScheme !== 'h2c') {
     return { ...check, request }
   }

@@ -18,19 +18,29 @@ export function readHeaders(options: OptionReader): Middleware[] {
   const forcesSts = options.flag('forcestsheader')
   const publicKey = options.text('publickey')
   const cors = readCors(options)
-  options.skip('hostsproxyheaders', 'sslproxyheaders')
-  options.ignore('allowedhosts')
+  const tlsMarkers = options.fields('sslproxyheaders')
+  if (redirect.length > 0 && tlsMarkers.some(([name]) => !/^x-forwarded-proto$/i.test(name))) {
+    options.warn('sslproxyheaders', 'is ignored by sslredirect, which reads X-Forwarded-Proto')
+  }
+  const names = options.list('allowedhosts').map((name) => name.toLowerCase())
+  const allowedHosts = { names, fields: options.tokens('hostsproxyheaders') }
+  const custom = readCustomFields(options, 'customresponseheaders')
+  // As in Traefik, a custom field overrides a security option.
+  const overridden = new Set(custom.map(([name]) => name.toLowerCase()))
+  const kept = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
+    nonEmpty(edits).filter(([name]) => !overridden.has(name.toLowerCase()))
   const headers: Middleware = {
     kind: 'headers',
-    request: options.fields('customrequestheaders'),
+    request: readCustomFields(options, 'customrequestheaders'),
     response: [
-      ...options.fields('customresponseheaders'),
-      ...readSecurityFields(options),
-      ...(forcesSts && !isDevelopment ? sts : []),
+      ...custom,
+      ...kept([...readSecurityFields(options), ...(forcesSts && !isDevelopment ? sts : [])]),
     ],
     tlsResponse: isDevelopment
       ? []
-      : [...(forcesSts ? [] : sts), ...nonEmpty([['Public-Key-Pins', publicKey]])],
+      : kept([...(forcesSts ? [] : sts), ['Public-Key-Pins', publicKey]]),
+    ...(tlsMarkers.length > 0 && { tlsMarkers }),
+    ...(names.length > 0 && !isDevelopment && { allowedHosts }),
     ...(cors && { cors }),
   }
   return isDevelopment ? [headers] : [...redirect, headers]
@@ -39,16 +49,33 @@ export function readHeaders(options: OptionReader): Middleware[] {
 const nonEmpty = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
   edits.filter(([, value]) => value !== '')
 
+/** The ingress writes these itself for each hop. */
+const hopFieldPattern =
+  /^(?:connection|content-length|transfer-encoding|upgrade|expect|te|trailer|keep-alive|proxy-(?:connection|authenticate|authorization|authentication-info)|http2-settings)$/i
+
+function readCustomFields(options: OptionReader, path: string): HeaderEdit[] {
+  const edits = options.fields(path)
+  for (const [name] of edits.filter(([each]) => hopFieldPattern.test(each))) {
+    options.warn(`${path}.${name}`, 'is ignored: the edge writes the fields of a connection itself')
+  }
+  return edits
+}
+
 function readSecurityFields(options: OptionReader): HeaderEdit[] {
   const ifSet = (option: string, value: string): string => (options.flag(option) ? value : '')
   const frame = ifSet('framedeny', 'DENY')
   const xss = ifSet('browserxssfilter', '1; mode=block')
-  return nonEmpty([
+  const named = Object.entries(fieldsByOption).map(([path, name]): HeaderEdit => {
+    const value = options.text(path)
+    if (value.includes('$NONCE')) options.warn(path, 'has $NONCE, which is not replaced')
+    return [name, value]
+  })
+  return [
     ['X-Frame-Options', options.text('customframeoptionsvalue') || frame],
     ['X-Content-Type-Options', ifSet('contenttypenosniff', 'nosniff')],
     ['X-XSS-Protection', options.text('custombrowserxssvalue') || xss],
-    ...Object.entries(fieldsByOption).map(([path, name]): HeaderEdit => [name, options.text(path)]),
-  ])
+    ...named,
+  ]
 }
 
 function readSts(options: OptionReader): HeaderEdit[] {

@@ -42,6 +42,10 @@ const httpReaders: Readonly<Record<string, Reader>> = {
   basicauth: readBasicAuth,
   buffering: readBuffering,
   compress: readCompress,
+  contenttype: (options) => {
+    if (options.flag('autodetect', true)) options.warn('', 'is ignored: no type is ever detected')
+    return []
+  },
   encodedcharacters: (options) => {
     const refused = Object.entries(escapeOptions).filter(([option]) => !options.flag(option))
     return [{ kind: 'encoded-characters', refused: refused.map(([, escape]) => escape) }]
@@ -65,14 +69,11 @@ const httpReaders: Readonly<Record<string, Reader>> = {
   },
   replacepath: (options) => [{ kind: 'replace-path', path: readPath(options, 'path') }],
   replacepathregex: (options) => [{ kind: 'replace-path-regex', ...readReplacement(options) }],
-  // The ingress retries every request that is safe to repeat.
-  retry: (options) => {
-    options.skip('attempts', 'initialinterval', 'timeout')
-    return []
-  },
+  retry: readRetry,
   stripprefix: (options) => {
-    options.skip('forceslash')
-    return [{ kind: 'strip-prefix', prefixes: options.list('prefixes') }]
+    const forcesSlash = options.flag('forceslash')
+    const prefixes = options.list('prefixes')
+    return [{ kind: 'strip-prefix', prefixes, ...(forcesSlash && { forcesSlash }) }]
   },
   stripprefixregex: (options) => {
     const patterns = options.list('regex').map((one) => options.checkPattern('regex', one))
@@ -87,7 +88,7 @@ const tcpReaders: Readonly<Record<string, Reader>> = {
 }
 
 /** A route works without these, and is no more open. */
-const ignoredKinds = ['circuitbreaker', 'contenttype']
+const ignoredKinds = ['circuitbreaker']
 /** These may restrict access or be needed by the tasks, so their routes answer 503. */
 const unsupportedKinds = ['digestauth', 'grpcweb', 'passtlsclientcert', 'plugin']
 
@@ -161,6 +162,21 @@ function readBuffering(options: OptionReader): Middleware[] {
   return [{ kind: 'body-limit', maxRequestBytes, buffering }]
 }
 
+/** The ingress retries without this middleware too. Its intervals say how long a request may wait. */
+function readRetry(options: OptionReader): Middleware[] {
+  const attempts = options.integer('attempts') ?? 0
+  const intervalMs = options.durationMs('initialinterval') ?? 0
+  const timeoutMs = options.durationMs('timeout') || Infinity
+  options.skip('maxrequestbodybytes')
+  if (options.list('status').length > 0) options.warn('status', retryRule)
+  for (const path of ['retrynonidempotentmethod', 'disableretryonnetworkerror']) {
+    if (options.flag(path)) options.warn(path, retryRule)
+  }
+  // Traefik's interval grows to twice its start, and it gives up after 15 minutes.
+  const waitMs = Math.min(1.5 * intervalMs * (attempts - 1), timeoutMs, 900_000)
+  return waitMs > 0 ? [{ kind: 'retry', waitMs }] : []
+}
+
 /** The formats of htpasswd that Traefik verifies: MD5, SHA-1, and bcrypt up to its cost of 17. */
 const hashPattern =
   /^(?:\$(?:apr1|1)\$[^$]{0,8}\$[\w./]{22}|\$2[abxy]\$(?:0[4-9]|1[0-7])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
@@ -202,8 +218,12 @@ function readForwardAuth(options: OptionReader): Middleware[] {
   for (const path of ['forwardbody', 'preserverequestmethod']) {
     if (options.flag(path)) options.reject(path, 'is not supported')
   }
-  options.ignore('preservelocationheader', 'authsigninurl')
-  options.skip('maxbodysize', 'maxresponsebodysize', 'headerfield', 'tls.caoptional')
+  options.skip('maxbodysize', 'headerfield', 'tls.caoptional')
+  const signInUrl = options.text('authsigninurl')
+  if (/[^!-~]/.test(signInUrl)) options.reject('authsigninurl', 'must be an escaped URL')
+  const maxResponseBytes = options.integer('maxresponsebodysize', -Number.MAX_SAFE_INTEGER) ?? -1
+  const isTrustSet = options.has('trustforwardheader')
+  const trustsForwardHeaders = options.flag('trustforwardheader')
   options.section('tls')
   const patternPath = 'authresponseheadersregex'
   const responseHeaderPattern = options.checkPattern(patternPath, options.text(patternPath))
@@ -211,12 +231,16 @@ function readForwardAuth(options: OptionReader): Middleware[] {
     {
       kind: 'forward-auth',
       url,
-      trustsForwardHeaders: options.flag('trustforwardheader'),
+      trustsForwardHeaders,
+      ...(isTrustSet && !trustsForwardHeaders && { dropsForwardHeaders: true }),
       skipsVerification: options.flag('tls.insecureskipverify'),
       requestHeaders: options.tokens('authrequestheaders'),
       responseHeaders: options.tokens('authresponseheaders'),
       ...(responseHeaderPattern !== '' && { responseHeaderPattern }),
       responseCookies: options.tokens('addauthcookiestoresponse'),
+      ...(options.flag('preservelocationheader') && { keepsLocation: true }),
+      ...(signInUrl !== '' && { signInUrl }),
+      ...(maxResponseBytes >= 0 && { maxResponseBytes }),
     },
   ]
 }
@@ -232,7 +256,8 @@ function readErrors(options: OptionReader, id: string): Middleware[] {
       options.reject('statusrewrites', 'must give codes from 200 to 599')
     return [readRange('statusrewrites', range), Number(status)] as const
   })
-  options.ignore('errorrequestheaders', 'nginxheaders')
+  options.ignore('nginxheaders')
+  const requestHeaders = options.has('errorrequestheaders') && options.tokens('errorrequestheaders')
   const service = options.required('service')
   return [
     {
@@ -241,6 +266,7 @@ function readErrors(options: OptionReader, id: string): Middleware[] {
       rewrites,
       upstream: id.endsWith('@file') ? qualifyReference(service, 'file') : service,
       target: options.text('query').replace(/^\/?/, '/'),
+      ...(requestHeaders && { requestHeaders }),
     },
   ]
 }
@@ -296,13 +322,14 @@ function readCompress(options: OptionReader): Middleware[] {
   const named = options.list('encodings')
   const encodings = named.flatMap((name) => allEncodings.filter((known) => known === name))
   if (encodings.length < named.length) options.reject('encodings', 'must be gzip, br or zstd')
-  options.ignore('defaultencoding')
+  const defaultEncoding = options.choice('defaultencoding', ...allEncodings)
   const readTypes = (path: string): string[] =>
     options.list(path).map((type) => type.toLowerCase().replace(/ *;.*/, ''))
   return [
     {
       kind: 'compress',
       encodings: encodings.length > 0 ? encodings : allEncodings,
+      ...(defaultEncoding !== '' && { defaultEncoding }),
       minBytes: options.integer('minresponsebodybytes') || 1024,
       includedTypes: readTypes('includedcontenttypes'),
       excludedTypes: readTypes('excludedcontenttypes'),

@@ -58,8 +58,8 @@ function readMatching(
   const priority =
     options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
   const tls = readTls(protocol, options)
-  options.skip('observability')
-  const router = { rule, matcher, priority, ...tls, middlewares: options.list('middlewares') }
+  const middlewares = options.list('middlewares')
+  const router = { rule, matcher, priority, ...tls, ...readObservability(options), middlewares }
   if (parsed.kind === 'malformed') return { ...router, problem: `invalid rule: ${parsed.problem}` }
   if (protocol === 'tcp' && tls.tls === 'none' && needsClientHello(parsed.matcher)) {
     return {
@@ -68,6 +68,16 @@ function readMatching(
     }
   }
   return router
+}
+
+function readObservability(options: OptionReader): Pick<RouterDeclaration, 'isUnlogged'> {
+  const isLogged = options.flag('observability.accesslogs', true)
+  if (!options.flag('observability.metrics', true))
+    options.warn('observability.metrics', 'is ignored: every route is counted')
+  if (options.flag('observability.tracing'))
+    options.warn('observability.tracing', 'is ignored: the edge sends no traces')
+  options.skip('observability')
+  return isLogged ? {} : { isUnlogged: true }
 }
 
 function needsClientHello(matcher: Matcher): boolean {
@@ -108,11 +118,18 @@ export function readBackend(
   defaultPort: number | null,
 ): BackendDeclaration | null {
   options.refuse('weighted', 'mirroring', 'failover', 'middlewares', 'loadbalancer.server.url')
-  options.ignore('loadbalancer.healthcheck', 'loadbalancer.passivehealthcheck')
-  options.skip('loadbalancer.server.weight', 'loadbalancer.strategy')
+  options.ignore('loadbalancer.healthcheck')
+  const isIdle = readWeight(options, 'loadbalancer.server.weight') === 0
   const port = options.port('loadbalancer.server.port') ?? defaultPort
   const settings = readBackendSettings(protocol, name, options)
-  return port === null ? null : { protocol, name, port, ...settings }
+  return port === null ? null : { protocol, name, port, ...settings, ...(isIdle && { isIdle }) }
+}
+
+/** Reads the weight of a server. Only 0 has an effect, with which it gets no requests. */
+export function readWeight(options: OptionReader, path: string): number {
+  const weight = options.integer(path) ?? 1
+  if (weight > 1) options.warn(path, 'is ignored unless it is 0: servers are picked by their load')
+  return weight
 }
 
 /** The part of a backend that does not depend on where its servers are. */
@@ -126,21 +143,32 @@ export const readBackendSettings = (
 ): BackendSettings =>
   protocol === 'http' ? readHttpBackend(name, options) : readStreamBackend(options)
 
+/** `p2c` and `leasttime` are what the edge does by default. */
+const balanceByStrategy = { wrr: 'round-robin', hrw: 'source-hash' } as const
+
 function readHttpBackend(name: string, options: OptionReader): BackendSettings {
   // Responses are always streamed.
   options.durationMs('loadbalancer.responseforwarding.flushinterval')
   const transport = options.text('loadbalancer.serverstransport')
   const stickyCookie = readStickyCookie(name, options)
+  const strategy = options.choice('loadbalancer.strategy', 'wrr', 'p2c', 'hrw', 'leasttime')
+  if (options.skip('loadbalancer.passivehealthcheck')) {
+    const reason = 'is ignored: a task is always avoided for a while after five errors in a row'
+    options.warn('loadbalancer.passivehealthcheck', reason)
+  }
   return {
     scheme: options.choice('loadbalancer.server.scheme', 'http', 'https', 'h2c') || 'http',
     passesHostHeader: options.flag('loadbalancer.passhostheader', true),
     ...(stickyCookie && { stickyCookie }),
+    ...((strategy === 'wrr' || strategy === 'hrw') && { balance: balanceByStrategy[strategy] }),
     ...(transport !== '' && { transport }),
   }
 }
 
 function readStreamBackend(options: OptionReader): BackendSettings {
+  // A half-closed connection stays until both sides have ended it, which a longer delay asks for.
   options.skip('loadbalancer.terminationdelay')
+  options.ignore('loadbalancer.strategy', 'loadbalancer.passivehealthcheck')
   options.refuse('loadbalancer.serverstransport')
   if (options.flag('loadbalancer.server.tls')) {
     options.reject('loadbalancer.server.tls', 'is not supported')

@@ -242,8 +242,8 @@ test('threads share buckets, which refill, and a full table keeps the emptiest',
   assert.deepEqual(waits, [0, 0, 100])
   for (let source = 0; source < 8; source++) one.take(String(source), limit, 1000)
   assert.deepEqual(
-    [1060, 1100, 1100].map((nowMs) => other.take('key', limit, nowMs)),
-    [40, 0, 100],
+    [1040, 1060, 1100].map((nowMs) => other.take('key', limit, nowMs)),
+    [60, 0, 100],
   )
 })
 

@@ -4,11 +4,16 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, request, type IncomingMessage, type RequestListener } from 'node:http'
-import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2'
+import {
+  connect as connectHttp2,
+  createSecureServer,
+  createServer as createHttp2Server,
+} from 'node:http2'
 import { createServer as createHttpsServer } from 'node:https'
 import { connect, type AddressInfo, type Server } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { after } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { JsonObject } from '#mesh/base/json.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
@@ -35,6 +40,8 @@ const respondAs =
     const [, command, argument] = url.split(/[/?]/)
     if (command === 'status') response.statusCode = Number(argument)
     if (command === 'health') response.statusCode = sick.has(name) ? 500 : 204
+    if (command === 'moved') response.writeHead(302, { Location: '/health' })
+    if (command === 'moved') return void response.end()
     if (command === 'token') response.setHeader('X-Token', 'x'.repeat(Number(argument)))
     response.setHeader('Set-Cookie', `${name}=1`)
     if (command === 'size') response.end(Buffer.alloc(Number(argument)))
@@ -69,6 +76,20 @@ const h2c = await listen(
     response.writeHead(Number(/^\/status\/(\d+)/.exec(url)?.[1] ?? 200)).end(`h2c ${url}`)
   }),
 )
+const bothVersions = await listen(
+  createSecureServer({ cert, key, allowHTTP1: true }, ({ httpVersion }, response) => {
+    response.end(httpVersion)
+  }),
+)
+/** Responds with the number of the request on its connection. */
+const counts = new WeakMap<object, number>()
+const counting = await listen(
+  createServer(({ socket }, response) => {
+    counts.set(socket, (counts.get(socket) ?? 0) + 1)
+    response.end(String(counts.get(socket)))
+  }),
+)
+const latePort = await freePort()
 const dead = `${host}:1`
 const echo = createSocket('udp4').on('message', (bytes, from) => echo.send(bytes, from.port, host))
 await once(echo.bind(0, host).unref(), 'listening')
@@ -89,6 +110,16 @@ const services = {
     serversTransport: 'verified',
     healthCheck: { path: '/health', timeout: '60s' },
   }),
+  moved: balancer([`http://${a}`, `http://${b}`], {
+    healthCheck: { path: '/moved', status: 204, interval: '100ms', timeout: '60s' },
+  }),
+  hashed: balancer([`http://${a}`, `http://${b}`], { strategy: 'hrw' }),
+  http2: balancer([`https://${bothVersions}`], { serversTransport: 'unverified' }),
+  http1: balancer([`https://${bothVersions}`], { serversTransport: 'http1' }),
+  pooled: balancer([`http://${counting}`]),
+  unpooled: balancer([`http://${counting}`], { serversTransport: 'unpooled' }),
+  brief: balancer([`http://${counting}`], { serversTransport: 'brief' }),
+  late: balancer([`http://${host}:${latePort}`]),
   pages: balancer([`http://${pages}`]),
   multiplexed: balancer([`h2c://${h2c}`]),
   dead: balancer([`http://${dead}`]),
@@ -112,6 +143,7 @@ export const dynamicFile: JsonObject = {
       router('sso', 'a', 'signin', 'auth'),
       router('h2c', 'multiplexed', 'h2c'),
       router('token', 'a', 'token'),
+      router('patient', 'late', 'retry'),
       router('down', 'dead', 'errors'),
       router('nopage', 'a', 'nopage'),
       router('office', 'a', 'office'),
@@ -134,10 +166,14 @@ export const dynamicFile: JsonObject = {
       },
       auth: { forwardAuth: { address: `http://${b}/status/401` } },
       token: { forwardAuth: { address: `http://${b}/token/40000` } },
+      retry: { retry: { attempts: 40, initialInterval: '200ms' } },
       office: { ipAllowList: { sourceRange: ['192.0.2.0/24'] } },
     },
     serversTransports: {
       unverified: { insecureSkipVerify: true },
+      http1: { insecureSkipVerify: true, disableHTTP2: true },
+      unpooled: { maxIdleConnsPerHost: -1 },
+      brief: { forwardingTimeouts: { idleConnTimeout: '50ms' } },
       verified: { serverName: 'nas.test', rootCAs: [cert] },
     },
   },
@@ -250,6 +286,34 @@ export const fileCases: Readonly<Record<string, (proxy: EntryPorts) => Promise<v
     sick.delete('a')
     await eventually(async () => assert.match(await get(proxy, 'checked'), /^200 a /))
     sick.clear()
+  },
+  async 'a health check follows a redirect'(proxy) {
+    sick.add('a')
+    await waitForResponses(proxy, 'moved', ['200 b GET moved.test /'])
+    sick.clear()
+  },
+  async 'the strategy hrw keeps an address on one server'(proxy) {
+    const responses = await Promise.all(Array.from({ length: 20 }, () => get(proxy, 'hashed')))
+    assert.equal(new Set(responses).size, 1)
+  },
+  async 'a transport turns off HTTP/2, and limits the reuse of connections'(proxy) {
+    assert.deepEqual([await get(proxy, 'http2'), await get(proxy, 'http1')], ['200 2.0', '200 1.1'])
+    const second = async (name: string, pauseMs: number): Promise<string> => {
+      await get(proxy, name)
+      await sleep(pauseMs)
+      return get(proxy, name)
+    }
+    assert.equal(await second('pooled', 200), '200 2')
+    assert.equal(await second('unpooled', 0), '200 1')
+    assert.equal(await second('brief', 200), '200 1')
+  },
+  async 'retry waits for a server that is restarting'(proxy) {
+    const response = get(proxy, 'patient', '/', { method: 'POST' })
+    assert.match(await get(proxy, 'late'), /^502 /)
+    await sleep(300)
+    const server = createServer(respondAs('late')).listen(latePort, host)
+    assert.equal(await response, '200 late POST patient.test /')
+    server.close().closeAllConnections()
   },
   async 'TCP and UDP routers lead to servers'({ db, log }) {
     assert.match(await exchange(db, 'GET /x HTTP/1.0\r\nHost: db\r\n\r\n'), /b GET db \/x$/)

@@ -355,3 +355,42 @@ test('a closed TCP router without entry points leaves the HTTP ports alone', () 
   const [route] = compileLabels({ db: labels }, { EntryPoints }).routes.tcp
   assert.deepEqual([route?.entryPoints, route?.allowLists], [['db'], [[]]])
 })
+
+test('warns of each option that has no effect, and still serves the route', () => {
+  const service = 's.a.loadbalancer'
+  const warned = {
+    'm.m.buffering.retryexpression': 'IsNetworkError()',
+    'm.m.retry.status': '503',
+    'm.m.retry.retrynonidempotentmethod': 'true',
+    'm.m.headers.customrequestheaders.Upgrade': 'websocket',
+    'm.m.headers.customresponseheaders.Connection': 'close',
+    'm.m.headers.contentsecuritypolicy': 'script-src $NONCE',
+    'm.m.contenttype': 'true',
+    'r.a.observability.metrics': 'false',
+    [`${service}.server.weight`]: '3',
+    [`${service}.passivehealthcheck.maxfailedattempts`]: '3',
+  }
+  const silent = {
+    'm.m.contenttype.autodetect': 'false',
+    'm.m.forwardauth.preservelocationheader': 'true',
+    'r.a.observability.accesslogs': 'false',
+    [`${service}.strategy`]: 'p2c',
+  }
+  for (const [label, value] of Object.entries({ ...warned, ...silent })) {
+    const address = label.includes('forwardauth') && { 'm.m.forwardauth.address': 'http://b/' }
+    const use = label.startsWith('m.') && { 'r.a.middlewares': 'm' }
+    const compiled = compileLabels({ a: { ...hostA, ...use, ...address, [label]: value } })
+    assert.equal(problemsOf(compiled) !== '', label in warned, label)
+    assert.equal(compiled.routes.http[0]?.action.kind, 'forward', label)
+  }
+})
+
+test('retry becomes a wait of the route, and no step that an older ingress would not know', () => {
+  const retry = { 'm.m.retry.attempts': '5', 'm.m.retry.initialinterval': '1s' }
+  const routeWith = (labels = {}) =>
+    compileLabels({ a: { ...hostA, 'r.a.middlewares': 'm', ...retry, ...labels } }).routes.http[0]
+  assert.deepEqual(routeWith()?.middlewares, [])
+  assert.partialDeepStrictEqual(routeWith(), { action: { waitMs: 6000 } })
+  const limited = routeWith({ 'm.m.retry.timeout': '2s' })
+  assert.partialDeepStrictEqual(limited, { action: { waitMs: 2000 } })
+})

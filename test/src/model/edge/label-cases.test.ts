@@ -34,10 +34,12 @@ function deploy(services: ServiceLabels): void {
   )
   const { routes, upstreams } = compileLabels(services, { EntryPoints })
   const specs = upstreams.map(({ key, members }) => {
-    const addresses = members.map(({ serviceName }) => {
-      const address = tasks.get(serviceName)?.address() as AddressInfo
-      return [serviceName, `${host}:${address.port}`] as const
-    })
+    const addresses = members
+      .filter(({ isIdle }) => !isIdle)
+      .map(({ serviceName }) => {
+        const address = tasks.get(serviceName)?.address() as AddressInfo
+        return [serviceName, `${host}:${address.port}`] as const
+      })
     return [key, { tasks: Object.fromEntries(addresses) }] as const
   })
   const table = buildEdgeTable(node.id, { ...routes, upstreams: Object.fromEntries(specs) })

@@ -254,6 +254,20 @@ const labelCases: readonly LabelCase[] = [
     ['http://b.test/', 'a'],
   ),
   {
+    name: 'a weight of 0 in one of two services that are balanced together',
+    services: Object.fromEntries(
+      Object.entries({ blue: '0', green: '1' }).map(([name, weight]) => [
+        name,
+        {
+          'r.a.rule': hostA,
+          's.x.loadbalancer.server.port': port,
+          's.x.loadbalancer.server.weight': weight,
+        },
+      ]),
+    ),
+    probes: Array.from({ length: 8 }, (): Probe => ['http://a.test/', 'green']),
+  },
+  {
     name: 'one router name in two services',
     services: { b: { 'r.same.rule': hostA }, a: { 'r.same.rule': 'Host(`b.test`)' } },
     probes: [

@@ -66,6 +66,20 @@ test('the trusted proxies of a listener follow the networks and bridges of conta
   assert.deepEqual(isTrusted('10.199.0.5'), [false, false, false])
 })
 
+test('a weight of 0 takes the tasks out of their route, and replaces none', () => {
+  const labels = (weight: string): Record<string, string> =>
+    labelsOf('web', { 's.web.loadbalancer.server.weight': weight })
+  const cluster = enable(createCluster(labels('1')))
+  cluster.converge()
+  const tasks = idsOf(cluster)
+  const counts = ['0', '1'].map((weight) => {
+    cluster.patchSpec('web', { Labels: labels(weight) })
+    cluster.converge()
+    return targetsOf(cluster)?.length
+  })
+  assert.deepEqual([counts, idsOf(cluster)], [[0, 2], tasks])
+})
+
 test('mesh.prefer reaches the published ports and the routes of a running service', () => {
   const cluster = enable(createCluster(site))
   cluster.patchSpec('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } })
