@@ -2,6 +2,7 @@ import { fmix32, fnv1a } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
+import type { HostFailure } from './outlier-detector.ts'
 
 type Balance = RouteOptions['balance']
 
@@ -18,6 +19,9 @@ export interface HostCosts {
  * endpoint is demoted for being ejected, for being on a degraded node and, with `mesh.prefer`, for
  * being on another node or site. A demoted endpoint is still picked if there is no better one.
  *
+ * One client's requests can cause errors, so those do not override what the user has asked for. With
+ * `source-hash` only a refusal demotes, and with `mesh.prefer` error statuses demote least of all.
+ *
  * It runs for every request, so it is reused and does not allocate.
  */
 export class HostPicker {
@@ -29,6 +33,7 @@ export class HostPicker {
   /** The priority level of the candidates. Lower is better. */
   #rank = 0
   #preferredNode: NodeId | null = null
+  #hasPreference = false
   #balance: Balance = 'p2c'
 
   constructor(costs: HostCosts, random: Random) {
@@ -36,20 +41,25 @@ export class HostPicker {
     this.#random = random
   }
 
-  /** Starts a new selection on the node `self`. */
-  begin(self: NodeId, { prefer, balance }: Pick<RouteOptions, 'prefer' | 'balance'>): void {
+  /** Starts a new selection on the node `self`. `hasSites`: some endpoints are at another site. */
+  begin(
+    self: NodeId,
+    { prefer, balance }: Pick<RouteOptions, 'prefer' | 'balance'>,
+    hasSites = false,
+  ): void {
     this.#count = 0
     this.#preferredNode = prefer === 'local' ? self : null
+    this.#hasPreference = hasSites || prefer === 'local'
     this.#balance = balance
   }
 
-  offer(endpoint: Endpoint, isEjected: boolean): void {
+  offer(endpoint: Endpoint, ejection: HostFailure | null): void {
     const isRemote =
       endpoint.isOffSite === true ||
       (this.#preferredNode !== null && endpoint.node !== this.#preferredNode)
     // A node whose daemon restarts, or that is only suspected, still has the state of its clients.
     const isDegraded = !endpoint.preferred && this.#balance !== 'source-hash'
-    const rank = (isEjected ? 4 : 0) + (isDegraded ? 2 : 0) + (isRemote ? 1 : 0)
+    const rank = this.#rankOf(ejection) + (isDegraded ? 4 : 0) + (isRemote ? 2 : 0)
     if (this.#count > 0 && rank > this.#rank) return
     if (rank < this.#rank) this.#count = 0
     this.#rank = rank
@@ -75,6 +85,11 @@ export class HostPicker {
       case 'source-hash':
         return this.#pickRendezvous(source)
     }
+  }
+
+  #rankOf(ejection: HostFailure | null): number {
+    if (ejection === null || (ejection !== 'refusal' && this.#balance === 'source-hash')) return 0
+    return ejection === 'error' && this.#hasPreference ? 1 : 8
   }
 
   #candidateAt(index: number): Endpoint | null {

@@ -36,9 +36,9 @@ export class OutlierDetector {
     return this.#ejections === 0 || (nowMs >= this.#ejectedUntilMs && !this.#isProbing)
   }
 
-  /** Whether it is ejected because it does not accept connections, which no request can cause. */
-  isRefusing(nowMs: number): boolean {
-    return this.#lastFailure === 'refusal' && !this.isAvailable(nowMs)
+  /** Returns the kind of failure for which the host is ejected, or null if it is available. */
+  ejectionAt(nowMs: number): HostFailure | null {
+    return this.isAvailable(nowMs) ? null : this.#lastFailure
   }
 
   /**

@@ -1,7 +1,8 @@
 import { hash32 } from '#mesh/base/hash.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
-import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
+import type { HostFailure } from '../balancing/outlier-detector.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 
@@ -13,8 +14,8 @@ export interface LoadBalancerDeps {
 
 /** The load and the health of hosts, as this worker has observed them. */
 export interface HostStats extends HostCosts {
-  /** An ejected host is picked only if there is no other. Without this method, none is ejected. */
-  isEjected?(task: string, balance: RouteOptions['balance']): boolean
+  /** Returns why a host is ejected, or null. Without this method, none is ejected. */
+  ejectionOf?(task: string): HostFailure | null
 }
 
 /**
@@ -81,13 +82,13 @@ export class LoadBalancer {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
     if (self === undefined) return null
-    this.#picker.begin(self, options)
+    this.#picker.begin(self, options, upstream.hasSites)
     for (const endpoint of upstream.endpoints) {
       const { task } = endpoint
       if (isCanary !== null && (endpoint.isCanary === true) !== isCanary) continue
       if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
       if (task === stickyTask) return endpoint
-      this.#picker.offer(endpoint, this.#stats.isEjected?.(task, options.balance) ?? false)
+      this.#picker.offer(endpoint, this.#stats.ejectionOf?.(task) ?? null)
     }
     const sequence = upstream.pickSequence
     if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30

@@ -73,6 +73,8 @@ export class Upstream implements ListenerKey {
   control: UpstreamControl | undefined
   /** Some of its endpoints are servers outside the cluster. */
   hasServers = false
+  /** Its service prefers a site, and some of its endpoints are at another. */
+  hasSites = false
   /** It has left the route table. This is final. */
   isRemoved = false
   /** The number of round-robin picks so far. */
@@ -99,6 +101,7 @@ export class Upstream implements ListenerKey {
     this.options = config.options
     this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
+    this.hasSites = config.endpoints.some(({ isOffSite }) => isOffSite)
     this.control = config.control
     this.seriesId = 'key' in config ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {

@@ -1,7 +1,11 @@
 // What the labels of one service declare, before names are resolved across services.
-import type { UpstreamConnections } from '../labels/ingress-options.ts'
 import type { Middleware } from './middleware.ts'
-import type { Matcher, ServerHealthCheck, StickyCookie } from './route-model.ts'
+import type {
+  Matcher,
+  ServerHealthCheck,
+  StickyCookie,
+  UpstreamConnections,
+} from './route-model.ts'
 
 /** Routers, backends and middlewares have one namespace for each of these. */
 export type RouteProtocol = 'http' | 'tcp' | 'udp'

@@ -75,6 +75,15 @@ export interface StickyCookie {
   readonly attributes: string
 }
 
+/** Restricts the HTTP connections to a task. */
+export interface UpstreamConnections {
+  /** HTTP/2 is not offered to a task that speaks HTTPS. */
+  readonly isHttp1Only?: boolean
+  /** The idle HTTP/1.1 connections that a worker keeps to each task. 0: none is reused. */
+  readonly maxIdle?: number
+  readonly maxIdleMs?: number
+}
+
 /** How every node checks the servers outside the cluster. One failure takes a server out. */
 export interface ServerHealthCheck {
   readonly intervalMs: number

@@ -1,4 +1,5 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
+import type { UpstreamConnections } from '../edge/route-model.ts'
 import { parseByteSize } from '../formats/units.ts'
 import { parseDuration, type LabelRow } from './label-row.ts'
 
@@ -60,15 +61,6 @@ export interface IngressOptions {
   readonly maxBodyBytes: number | null
   /** One request in this many is logged, sampled at random. Null disables the access log. */
   readonly accessLogEvery: number | null
-}
-
-/** Restricts the HTTP connections to a task. */
-export interface UpstreamConnections {
-  /** HTTP/2 is not offered to a task that speaks HTTPS. */
-  readonly isHttp1Only?: boolean
-  /** The idle HTTP/1.1 connections that a worker keeps to each task. 0: none is reused. */
-  readonly maxIdle?: number
-  readonly maxIdleMs?: number
 }
 
 /** Twice what Traefik allows. Swarm's published ports never probe a client. */

@@ -1,4 +1,4 @@
-import type { UpstreamConnections } from '#model/labels/ingress-options.ts'
+import type { UpstreamConnections } from '#model/edge/route-model.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { HostDialer, type HttpDial } from './host-dialer.ts'
 

@@ -124,12 +124,8 @@ export class HttpUpstream implements HostStats {
     return host
   }
 
-  /** One client's requests can cause errors, so those must not move the others off their `source-hash`. */
-  isEjected(task: string, balance: RouteOptions['balance']): boolean {
-    const detector = this.#hosts.get(task)?.outlierDetector
-    if (detector === undefined) return false
-    const nowMs = this.#nowMs()
-    return balance === 'source-hash' ? detector.isRefusing(nowMs) : !detector.isAvailable(nowMs)
+  ejectionOf(task: string): HostFailure | null {
+    return this.#hosts.get(task)?.outlierDetector.ejectionAt(this.#nowMs()) ?? null
   }
 
   /** Power of two choices compares peak EWMA × requests in flight. `least` compares the requests. */

@@ -27,7 +27,8 @@ interface PickRequest {
 function pickHost(input: PickRequest): Endpoint | null {
   const picker = new HostPicker({ costOf: input.cost }, input.random)
   picker.begin(localNode, input)
-  for (const each of input.endpoints) picker.offer(each, input.ejected.has(each.task))
+  for (const each of input.endpoints)
+    picker.offer(each, input.ejected.has(each.task) ? 'refusal' : null)
   return picker.pick(input.source, input.sequence)
 }
 
@@ -123,10 +124,10 @@ test('discards the candidates of the previous selection', () => {
   const picker = new HostPicker({ costOf: () => 0 }, new SeededRandom(1))
   const options = { prefer: 'any', balance: 'p2c' } as const
   picker.begin(localNode, options)
-  for (const task of ['a', 'b', 'c']) picker.offer(endpoint(task), false)
+  for (const task of ['a', 'b', 'c']) picker.offer(endpoint(task), null)
   picker.begin(localNode, options)
   assert.equal(picker.pick('', 0), null)
-  picker.offer(endpoint('d', { preferred: false }), true)
+  picker.offer(endpoint('d', { preferred: false }), 'refusal')
   assert.equal(picker.pick('', 0)?.task, 'd')
 })
 
@@ -175,4 +176,19 @@ test('source-hash keeps a client on a task whose node is degraded', () => {
   const own = pickHost(request(healthy, { balance: 'source-hash' }))?.task
   const degraded = healthy.map(({ task }) => endpoint(task, { preferred: task !== own }))
   assert.equal(pickHost(request(degraded, { balance: 'source-hash' }))?.task, own)
+})
+
+test('error statuses move requests within the preferred node or site, and not away from it', () => {
+  const pick = (prefer: RouteOptions['prefer'], endpoints: readonly Endpoint[]): unknown => {
+    const picker = new HostPicker({ costOf: () => 0 }, new SeededRandom(1))
+    const hasSites = endpoints.some(({ isOffSite }) => isOffSite)
+    picker.begin(localNode, { prefer, balance: 'p2c' }, hasSites)
+    for (const each of endpoints) picker.offer(each, each.task === 'failing' ? 'error' : null)
+    return picker.pick('', 0)?.task
+  }
+  const failing = endpoint('failing', { node: localNode })
+  assert.equal(pick('any', [failing, endpoint('far')]), 'far')
+  assert.equal(pick('local', [failing, endpoint('far')]), 'failing')
+  assert.equal(pick('any', [failing, endpoint('far', { isOffSite: true })]), 'failing')
+  assert.equal(pick('local', [failing, endpoint('near', { node: localNode })]), 'near')
 })

@@ -242,6 +242,21 @@ test('a sticky request whose connection is closed is retried on its own task', a
   assert.deepEqual([String(body), headers['set-cookie'], seen], ['flaky', undefined, 2])
 })
 
+test('a route that has turned its access log off writes no line', async () => {
+  const http = [httpRoute('a.test', 'app', { isUnlogged: true }), httpRoute('b.test', 'app')]
+  edge.route({ http, options: { accessLogEvery: 1 } })
+  for (const host of ['a.test', 'b.test']) await edge.send('/', { host })
+  await eventually(() => {
+    const lines = messages.flatMap((each) => (each.kind === 'access' ? each.batch.lines : []))
+    assert.deepEqual(
+      lines.map(({ route }) => route),
+      ['b.test'],
+    )
+  })
+  messages.length = 0
+  worker.receive({ kind: 'access-taken' })
+})
+
 test('retries the rewritten request, and logs and counts it under its route', async () => {
   const broken = await edge.serve((request) => request.socket.destroy())
   const middlewares: HttpRoute['middlewares'] = [{ kind: 'add-prefix', path: '/v1' }]

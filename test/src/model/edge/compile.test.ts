@@ -377,7 +377,9 @@ test('warns of each option that has no effect, and still serves the route', () =
     [`${service}.strategy`]: 'p2c',
   }
   for (const [label, value] of Object.entries({ ...warned, ...silent })) {
-    const address = label.includes('forwardauth') && { 'm.m.forwardauth.address': 'http://b/' }
+    const address = label.includes('forwardauth') && {
+      'm.m.forwardauth.address': 'http://192.0.2.7/',
+    }
     const use = label.startsWith('m.') && { 'r.a.middlewares': 'm' }
     const compiled = compileLabels({ a: { ...hostA, ...use, ...address, [label]: value } })
     assert.equal(problemsOf(compiled) !== '', label in warned, label)

@@ -66,14 +66,18 @@ test('the trusted proxies of a listener follow the networks and bridges of conta
   assert.deepEqual(isTrusted('10.199.0.5'), [false, false, false])
 })
 
+const weighted = (weight: string): Record<string, string> =>
+  labelsOf('web', {
+    's.web.loadbalancer.server.port': '80',
+    's.web.loadbalancer.server.weight': weight,
+  })
+
 test('a weight of 0 takes the tasks out of their route, and replaces none', () => {
-  const labels = (weight: string): Record<string, string> =>
-    labelsOf('web', { 's.web.loadbalancer.server.weight': weight })
-  const cluster = enable(createCluster(labels('1')))
+  const cluster = enable(createCluster(weighted('1')))
   cluster.converge()
   const tasks = idsOf(cluster)
   const counts = ['0', '1'].map((weight) => {
-    cluster.patchSpec('web', { Labels: labels(weight) })
+    cluster.patchSpec('web', { Labels: weighted(weight) })
     cluster.converge()
     return targetsOf(cluster)?.length
   })
