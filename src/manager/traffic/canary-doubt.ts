@@ -73,8 +73,8 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
 }
 
 /**
- * Whether a canary may be promoted although it has failed one client. Other clients must have used it,
- * and that address must not be over a quarter of the stable version's traffic, as that of a proxy would be.
+ * Whether a canary may be promoted although it has failed one client. Other clients must have used it.
+ * That address must also not have over a quarter of the stable version's successes, as a proxy would.
  */
 export function mayIgnoreClient(
   counts: VersionPair,
@@ -82,10 +82,12 @@ export function mayIgnoreClient(
   { isPart }: Pick<DoubtScope, 'isPart'>,
 ): boolean {
   const others = outcomesOfPair(counts, rows)
-  const own = countSent(outcomesOfPair(counts).stable) - countSent(others.stable)
-  if (own >= minRequests && 3 * own > countSent(others.stable)) return false
+  const own = successesOf(outcomesOfPair(counts).stable) - successesOf(others.stable)
+  if (own >= minRequests && 3 * own > successesOf(others.stable)) return false
   return isPart || others.canary.responses >= minRequests
 }
+
+const successesOf = ({ responses, rejected }: OutcomeCounts): number => responses - rejected
 
 type BadShare = (outcomes: OutcomeCounts) => readonly [bad: number, all: number]
 

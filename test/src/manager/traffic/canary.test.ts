@@ -172,6 +172,8 @@ const singleClients = [
 for (const [name, row, others, decision] of singleClients) {
   test(`the errors of one client roll nothing back: ${name}`, () => {
     const cluster = inCanary('50%:1m')
+    // It has reached the old version while the tasks of the step started.
+    cluster.counterOf('stable').addOutcome('error', row, 1, 1000)
     cluster.run(70, () => {
       cluster.countRequests('stable', others)
       cluster.countRequests('canary', others)
