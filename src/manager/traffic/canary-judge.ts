@@ -76,7 +76,10 @@ export class CanaryJudge {
     const isDue = isOver || (round.step !== null && this.#doubtMs >= maxDoubtMs)
     const doubt = lasting ?? doubts[0]
     if (isDue && doubt !== undefined) return { kind: 'hold', reason: doubt.reason }
-    return isOver ? { kind: 'end-step', reason: describePair(counts) } : null
+    if (!isOver) return null
+    const ignored = findings.find(({ kind }) => kind === 'ignored')
+    const note = ignored ? `; ${ignored.reason}, but only for one client address` : ''
+    return { kind: 'end-step', reason: `${describePair(counts)}${note}` }
   }
 
   /** @param sumsFromEnd - The figures of no node, of the last one, of the last two, and so on. */

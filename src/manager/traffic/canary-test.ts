@@ -36,9 +36,9 @@ export interface CanaryConditions {
   readonly tasks: readonly string[]
 }
 
-/** What a test has found. `reason` has the figures. */
+/** What a test has found. With `ignored`, the canary is worse only for a single client. */
 export type CanaryFinding =
-  | { readonly kind: 'fail'; readonly reason: string }
+  | { readonly kind: 'fail' | 'ignored'; readonly reason: string }
   | ({ readonly kind: 'doubt' } & CanaryDoubt)
 
 type TestRound = CanaryConditions &
@@ -144,7 +144,8 @@ export class CanaryTest {
       return { kind: 'doubt', reason, isLasting }
     }
     const doubt = findDoubt(round.totals, scope)
-    return doubt && { kind: 'doubt', ...doubt }
+    if (doubt !== null) return { kind: 'doubt', ...doubt }
+    return failures[0] === undefined ? null : { kind: 'ignored', reason: failures[0].text }
   }
 
   #compare(round: TestRound): Failure[] {

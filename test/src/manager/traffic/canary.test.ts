@@ -180,6 +180,7 @@ for (const [name, row, others, decision] of singleClients) {
       cluster.counterOf('canary').addOutcome('error', row, 1, 500)
     })
     assert.equal(cluster.state.Decisions?.at(-1)?.Kind, decision)
+    assert.match(cluster.decisions.at(-1) ?? '', /for one client address/)
   })
 }
 
