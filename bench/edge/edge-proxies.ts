@@ -1,8 +1,10 @@
 // The proxies of the edge benchmark. All have the same certificate, host rules, backend and number
 // of threads.
 import { hostname } from 'node:os'
+import { join } from 'node:path'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { EdgeCertificate } from '#model/edge/credentials.ts'
+import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import { entryTable, hostRoute } from '#test/src/ingress/entry-point/entry-table.ts'
 import { testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
@@ -17,6 +19,14 @@ export interface EdgeSetup {
   readonly backend: string
   readonly certificate: EdgeCertificate
   readonly threads: number
+  /** Default: the proxy writes no access log. */
+  readonly accessLog?: AccessLogFormat
+}
+
+/** A proxy of this benchmark. */
+export interface EdgeProxy extends ProxyUnderTest {
+  /** The lines that its access log lacks. They count as failed requests. */
+  readonly lostLines?: () => number
 }
 
 export const domain = 'bench.test'
@@ -31,19 +41,24 @@ const hostsOf = (count: number): string[] =>
 
 /** Starts an ingress with `routes` host routes, each to a service of its own. */
 export async function startMeshdEdge(
-  { sandbox, backend, certificate, threads }: EdgeSetup,
+  { sandbox, backend, certificate, threads, accessLog }: EdgeSetup,
   identity: NodeIdentity,
   { name, host, engine, routes }: { name: string; host: string; engine: Engine; routes: number },
-): Promise<ProxyUnderTest> {
+): Promise<EdgeProxy> {
   const ingress = await startIngress(sandbox, identity, { host, engine, threads })
   const hosts = hostsOf(routes)
   const http = hosts.map((each) => hostRoute(each, each))
   const tasks = Object.fromEntries(hosts.map((each) => [each, backend]))
   ingress.setEdgeCredentials(testCredentials(certificate))
-  await ingress.applyRoutes(entryTable(identity.nodeId, { port, http, tasks }))
+  await ingress.applyRoutes(
+    entryTable(identity.nodeId, { port, http, tasks, ...(accessLog && { accessLog }) }),
+  )
+  ingress.accessLog.setEnabled(accessLog !== undefined)
   return {
     name,
-    pids: [ingress.pid],
+    // This process writes the file, so its time counts too.
+    pids: accessLog ? [ingress.pid, process.pid] : [ingress.pid],
+    lostLines: () => ingress.accessLog.observe()?.lostLines ?? 0,
     addresses: { http: `${host}:${port}` },
     settings: `engine ${engine}, ${threads} workers, ${routes} host routes, default labels`,
     needsWarmUp: true,
@@ -90,8 +105,15 @@ ${backends.join('')}`
 }
 
 export async function startTraefik(setup: EdgeSetup): Promise<ProxyUnderTest> {
-  const { sandbox, backend, certificate, threads } = setup
-  const address = `127.0.57.22:${port}`
+  const { sandbox, backend, certificate, threads, accessLog } = setup
+  const address = `127.0.57.22:${port + (accessLog ? { common: 1, json: 2 }[accessLog] : 0)}`
+  // Its defaults: without a buffer, and without the two header fields that meshd logs.
+  const logFlags = accessLog
+    ? [
+        `--accessLog.format=${accessLog}`,
+        `--accessLog.filePath=${join(sandbox.folder, `traefik-${accessLog}.log`)}`,
+      ]
+    : []
   const routers = hostsOf(fewRoutes).map((host, index) => [
     `site-${index}`,
     { rule: `Host(\`${host}\`)`, service: 'backend', tls: {} },
@@ -115,6 +137,12 @@ export async function startTraefik(setup: EdgeSetup): Promise<ProxyUnderTest> {
     '--global.sendAnonymousUsage=false',
     `--entryPoints.websecure.address=${address}`,
     `--providers.file.filename=${sandbox.write('traefik.yml', settings)}`,
+    ...logFlags,
   ])
-  return { name: 'Traefik', pids: [pid], addresses: { http: address }, settings }
+  return {
+    name: accessLog ? `Traefik with a ${accessLog} log` : 'Traefik',
+    pids: [pid],
+    addresses: { http: address },
+    settings,
+  }
 }

@@ -1,3 +1,4 @@
+import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import { handshakeLoad, requestLoad, type EdgeLoad } from './edge-load.ts'
 
 /** One workload of the edge benchmark. The limits apply to the `io_uring` engine. */
@@ -11,6 +12,8 @@ export interface EdgeRow {
   readonly goalOfHaproxy?: number
   /** Lengthens the warm-up: code that runs once per connection needs longer to be optimised. */
   readonly warmFactor?: number
+  /** meshd and Traefik both write an access log in this format. HAProxy takes no part. */
+  readonly accessLog?: AccessLogFormat
   /** meshd is compared with itself: with this many routes, its cost may be `maxGrowth` times as high. */
   readonly growth?: { readonly routes: number; readonly maxGrowth: number }
 }
@@ -41,5 +44,7 @@ export const edgeRows: readonly EdgeRow[] = [
     goalOfHaproxy: 0.8,
     warmFactor: 4,
   },
+  { id: 'access-log', ...http1, maxRatio: { Traefik: 0.5 }, accessLog: 'common' },
+  { id: 'access-log-json', ...http1, maxRatio: { Traefik: 0.5 }, accessLog: 'json' },
   { id: 'routes', ...http1, maxRatio: {}, growth: { routes: 5000, maxGrowth: 1.1 } },
 ]

@@ -15,6 +15,7 @@ import {
   startHaproxyEdge,
   startMeshdEdge,
   startTraefik,
+  type EdgeProxy,
   type EdgeSetup,
 } from './edge-proxies.ts'
 import type { EdgeRow } from './edge-rows.ts'
@@ -89,10 +90,11 @@ async function startComparisons(
 ): Promise<Comparison[]> {
   const identity = await new TestCluster().member()
   let lastHost = 22
-  const startMeshd = (engine: Engine, routes: number): Promise<ProxyUnderTest> => {
-    const name = routes === fewRoutes ? `meshd ${engine}` : `meshd ${engine} with ${routes} routes`
+  const startMeshd = (engine: Engine, routes: number, own = setup): Promise<ProxyUnderTest> => {
+    const log = own.accessLog ? ` with a ${own.accessLog} log` : ''
+    const name = `meshd ${engine}${routes === fewRoutes ? log : ` with ${routes} routes`}`
     const host = `127.0.57.${++lastHost}`
-    return served(startMeshdEdge(setup, identity, { name, host, engine, routes }))
+    return served(startMeshdEdge(own, identity, { name, host, engine, routes }))
   }
   const others = new Map<'Traefik' | 'HAProxy', ProxyUnderTest>()
   if (peers.includes('traefik')) others.set('Traefik', await served(startTraefik(setup)))
@@ -100,6 +102,7 @@ async function startComparisons(
     others.set('HAProxy', await served(startHaproxyEdge(setup)))
   }
   const comparisons: Comparison[] = []
+  const loggingPeers = new Map<EdgeRow, Promise<ProxyUnderTest>>()
   for (const engine of engines) {
     const meshd = await startMeshd(engine, fewRoutes)
     const haproxy = others.get('HAProxy')
@@ -110,6 +113,20 @@ async function startComparisons(
       if (row.growth !== undefined) {
         const ours = await startMeshd(engine, row.growth.routes)
         add({ row, ours, theirs: meshd, atMost: row.growth.maxGrowth })
+        continue
+      }
+      if (row.accessLog !== undefined) {
+        if (!others.has('Traefik')) continue
+        const logging = { ...setup, accessLog: row.accessLog }
+        const theirs = await loggingPeers.getOrInsertComputed(row, () =>
+          served(startTraefik(logging)),
+        )
+        add({
+          row,
+          ours: await startMeshd(engine, fewRoutes, logging),
+          theirs,
+          atMost: row.maxRatio.Traefik,
+        })
         continue
       }
       for (const [name, theirs] of others)
@@ -125,7 +142,7 @@ async function served(starting: ProxyUnderTest | Promise<ProxyUnderTest>): Promi
   return proxy
 }
 
-type RowSample = EdgeSample & { readonly row: EdgeRow; readonly proxy: ProxyUnderTest }
+type RowSample = EdgeSample & { readonly row: EdgeRow; readonly proxy: EdgeProxy }
 
 /** The samples of a run. */
 class EdgeSamples {
@@ -158,7 +175,10 @@ class EdgeSamples {
   failures(): Result[] {
     return [...Map.groupBy(this.#samples, ({ proxy }) => proxy.name)].map(([name, samples]) => ({
       name: `failed by ${name}`,
-      value: samples.reduce((sum, { failed }) => sum + failed, 0),
+      value: samples.reduce(
+        (sum, { failed }) => sum + failed,
+        samples[0]?.proxy.lostLines?.() ?? 0,
+      ),
       unit: 'requests',
       ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
     }))

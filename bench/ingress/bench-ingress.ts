@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { silentLog } from '#mesh/base/log.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { EdgeCredentials } from '#model/edge/credentials.ts'
+import { AccessLogFile, accessLogPath } from '#node/ingress-control/access-log-file.ts'
 import { IngressLink } from '#node/ingress-control/ingress-link.ts'
 import { spawnIngress, type IngressSettings } from '#node/ingress-control/ingress-process.ts'
 import { chooseIngressUser } from '#node/ingress-control/ingress-user.ts'
@@ -19,6 +20,8 @@ export const dataPathPort = 4789
 /** An ingress process that the benchmark controls in place of a daemon. */
 export interface BenchIngress {
   readonly pid: number
+  /** This process writes it, as a daemon does. */
+  readonly accessLog: AccessLogFile
   setEdgeCredentials(credentials: EdgeCredentials): void
   /** Resolves when all workers have applied the table. */
   applyRoutes(table: RouteTable): Promise<void>
@@ -57,7 +60,11 @@ export async function startIngress(
   })
   sandbox.onCleanup(() => ingress.kill())
   ingress.serve()
-  const link = await connectTo(dataDir)
+  const accessLog = new AccessLogFile(accessLogPath(dataDir, {}), {
+    clock: systemClock,
+    log: silentLog,
+  })
+  const link = await connectTo(dataDir, accessLog)
   sandbox.onCleanup(() => link.close())
   let awaited = { version: 0, resolve: (): void => {}, reject: (_error: Error): void => {} }
   link.setHandler({
@@ -69,6 +76,7 @@ export async function startIngress(
   link.send({ kind: 'identity', identity })
   return {
     pid: link.pid,
+    accessLog,
     setEdgeCredentials: (credentials) =>
       link.sendEdgeCredentials({ kind: 'edge-credentials', version: 1, credentials }),
     applyRoutes: (table) =>
@@ -79,13 +87,16 @@ export async function startIngress(
   }
 }
 
-async function connectTo(dataDir: string): Promise<IngressLink> {
+async function connectTo(dataDir: string, accessLog: AccessLogFile): Promise<IngressLink> {
   const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
   let link: IngressLink | null = null
   await waitFor(
     'the ingress accepts the control connection',
     async () => {
-      link = await IngressLink.connect(options)
+      link = await IngressLink.connect({
+        ...options,
+        writeAccess: (batch) => accessLog.write(batch),
+      })
       return link !== null
     },
     20_000,

@@ -34,6 +34,7 @@ import { createBindProbe } from './listener/bind-probe.ts'
 import { ControlServer } from './process/control-server.ts'
 import { IngressMain } from './process/ingress-main.ts'
 import { InheritedSockets } from './process/inherited-sockets.ts'
+import { LineQueue } from './process/line-queue.ts'
 import type { IngressWorkerOptions } from './process/worker-message.ts'
 import { WorkerThreads } from './process/worker-threads.ts'
 import { NetDatagrams } from './datagram/net-datagrams.ts'
@@ -101,6 +102,9 @@ const dns = new DnsServer({
   random: systemRandom,
   log: rootLog.child('dns'),
 })
+const accessFile = new LineQueue(systemClock, (batch) =>
+  control.send({ kind: 'access-text', ...batch }),
+)
 let hasReportedLoaded = false
 
 const loop = new NodeLoop(systemClock)
@@ -132,10 +136,14 @@ const ingress = new IngressMain(
     log,
     takeLogLines: () => unsentLog.take(),
     accessLog: (lines) => accessLog.write(lines),
+    accessFile,
     pid: process.pid,
     spawn: (events) => threads.spawn(events),
     onLoaded: reportLoaded,
-    onFinished: () => void accessLog.flush(systemClock).then(() => process.exit(0)),
+    onFinished: () =>
+      void Promise.all([accessLog.flush(systemClock), accessFile.drain()]).then(() =>
+        process.exit(0),
+      ),
   },
 )
 const control: ControlServer = new ControlServer(log, {

@@ -28,7 +28,7 @@ import { networkDeltaSchema, networkTableSchema, validItems } from './network-ta
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 7
+export const controlRevision = 8
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -38,6 +38,23 @@ export const maxIngressMessageBytes = 16 * 1024 * 1024
 
 /** How long open connections may drain when the ingress shuts down, unless a task allows longer. */
 export const defaultShutdownTimeoutMs = 10_000
+
+/** Whole lines for the edge's access log file. */
+export interface AccessText {
+  readonly text: string
+  /** How many lines were dropped since the previous text, because a queue was full. */
+  readonly dropped: number
+}
+
+/** The most characters of an `AccessText`. */
+export const maxAccessTextLength = 1024 * 1024
+
+/** Counts the lines of an `AccessText`. */
+export function countLines(text: string): number {
+  let lines = 0
+  for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) lines += 1
+  return lines
+}
 
 /** A DNS query for a server in the network namespace of the process `pid`. */
 export interface ResolverQuery {
@@ -71,6 +88,8 @@ export type ToIngress =
   | { readonly kind: 'address-added' }
   /** The response to a `resolver-query` in Base64, or null if there is none. */
   | { readonly kind: 'resolver-response'; readonly id: number; readonly response: string | null }
+  /** The daemon has dealt with the last `access-text`, so the ingress may send the next. */
+  | { readonly kind: 'access-text-taken' }
   /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
   | { readonly kind: 'daemon-addresses'; readonly control: HostPort; readonly gossip: HostPort }
   /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
@@ -321,6 +340,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('address-added') }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
+  z.object({ kind: z.literal('access-text-taken') }),
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
   z.object({
     kind: z.literal('detour-request'),
@@ -390,6 +410,12 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     kind: z.literal('resolver-query'),
     id: count,
     query: z.object({ pid: z.int(), host: reportedText, message: z.string().max(90_000) }),
+  }),
+  /** An `AccessText`. One that the daemon has not taken is sent again after the next `hello`. */
+  z.object({
+    kind: z.literal('access-text'),
+    text: z.string().max(maxAccessTextLength),
+    dropped: count,
   }),
   /** The ingress serves everything that it inherited, so its predecessors can retire. */
   z.object({ kind: z.literal('taken-over') }),

@@ -248,6 +248,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/clients/clients.test.ts': 'it needs Ansible and Terraform, and takes minutes',
   'test/long/dashboard/browser.test.ts': 'it measures CPU time',
   'test/long/doctor/hosts.test.ts': 'it waits for the doctor for several minutes',
+  'test/long/edge/bans.test.ts': 'it downloads fail2ban and CrowdSec',
   'test/long/edge/edge-nodes.test.ts': 'it needs a cluster of its own',
   'test/long/traffic/canary.test.ts': 'it needs a cluster of its own',
   'test/long/traffic/scaling.test.ts': 'it needs a cluster of its own',

@@ -156,6 +156,7 @@ export async function buildTarball(
   writeShared(join(root, 'share'), version)
   copyDocuments(root)
   writeTreeFile(join(root, 'share/config.yaml'), template('config.yaml'))
+  writeTreeFile(join(root, 'share/logrotate.d/meshd'), template('logrotate'))
   for (const [name, path] of Object.entries(firewallProfiles)) {
     writeTreeFile(join(root, 'share', path.replace(/^etc|^usr\/lib/, '')), template(name))
   }
@@ -196,6 +197,7 @@ export async function buildDeb(
   }
   write('lib/systemd/system/meshd.service', template('meshd.service'))
   write('etc/meshd/config.yaml', template('config.yaml'))
+  write('etc/logrotate.d/meshd', template('logrotate'))
   for (const [name, path] of Object.entries(firewallProfiles)) write(path, template(name))
   const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)
   const depends = [
@@ -215,7 +217,7 @@ Architecture: ${architecture}
 Maintainer: The meshd authors <meshd@localhost>
 Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}
 Depends: ${depends.join(', ')}
-Recommends: docker-ce | docker.io | moby-engine, rsync, restic, rclone
+Recommends: docker-ce | docker.io | moby-engine, rsync, restic, rclone, logrotate
 Suggests: bash-completion, openssh-client
 Section: admin
 Priority: optional
@@ -225,7 +227,10 @@ Description: container orchestrator for Docker Swarm users
  with meshctl or with the docker CLI.
 `,
   )
-  write('DEBIAN/conffiles', `/etc/meshd/config.yaml\n/${firewallProfiles['ufw-profile']}\n`)
+  write(
+    'DEBIAN/conffiles',
+    `/etc/meshd/config.yaml\n/etc/logrotate.d/meshd\n/${firewallProfiles['ufw-profile']}\n`,
+  )
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
     write(`DEBIAN/${name}`, expand(name))
   // A copy has the mode of its source, which depends on the umask of the checkout.

@@ -141,6 +141,9 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     .array(z.object({ name: z.enum(processNames), replaced: z.array(text).max(16).nullable() }))
     .max(32)
     .exactOptional(),
+  accessLog: z
+    .object({ path: text, isFailing: z.boolean(), lostLines: z.int(), reason: error })
+    .exactOptional(),
   mtu: z
     .object({
       lossyPaths: z

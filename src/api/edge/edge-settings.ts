@@ -1,7 +1,9 @@
 // Handlers for `/mesh/edge`.
+import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/edge-limits.ts'
 import {
@@ -14,6 +16,7 @@ import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.t
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
@@ -25,7 +28,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { checkDays } from '../server/version-guards.ts'
+import { checkClientAuth, checkDays } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
@@ -60,6 +63,8 @@ const changeSchema = z.strictObject({
     .max(256)
     .exactOptional(),
   AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
+  /** It replaces `AccessLogEvery`, and that replaces it. */
+  AccessLogFormat: z.enum(['common', 'json']).exactOptional(),
   /** Merged into the current limits. The value `default` removes one. */
   Limits: z.record(z.string(), z.string().max(64)).exactOptional(),
   Network: z.string().max(255).exactOptional(),
@@ -101,6 +106,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
+    if (change.Dynamic !== undefined) checkClientAuth(catalog, settings)
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
@@ -113,7 +119,9 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
       (text) =>
         `any node can meet ${text} by what it reports about itself, and then gets the edge's keys; prefer node.labels`,
     )
+  const older = change.AccessLogFormat ? nodesOlderThan(context.localView().catalog, '0.7') : []
   const Warnings = [
+    ...older.map((text) => `node ${text}, and writes no access log file until it is upgraded`),
     ...fileWarnings,
     ...constraintWarnings,
     ...routeWarnings,
@@ -141,7 +149,7 @@ function applyChange(
   catalog: CatalogReader,
 ): EdgeSettings {
   const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
-  const { Acme: currentAcme, ...kept } = current
+  const { Acme: currentAcme, AccessLogFormat, ...kept } = current
   checkDays(catalog, Object.entries(others.Limits ?? {}))
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
@@ -152,6 +160,8 @@ function applyChange(
   for (const entryPoint of added) entryPoints.set(entryPoint.Name, entryPoint)
   return {
     ...kept,
+    ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
+    ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
@@ -177,10 +187,20 @@ function checkDynamicFile(document: JsonObject): readonly string[] {
   if (Buffer.byteLength(JSON.stringify(document)) > maxDynamicFileBytes) {
     throw badRequest(`the file is larger than ${maxDynamicFileBytes / 1024} KB`)
   }
-  const { errors, warnings } = readDynamicFile(document)
-  if (errors.length === 0) return warnings
+  const file = readDynamicFile(document)
+  const errors = [...file.errors]
+  for (const options of file.tlsOptions.values()) {
+    if (hasDamagedCertificate(options.clientAuth?.caPem ?? ''))
+      errors.push(`tls.options.${options.name} has a CA that is no valid certificate`)
+  }
+  if (errors.length === 0) return file.warnings
   throw badRequest('the file was not applied', errors.slice(0, 10).join('; '))
 }
+
+const hasDamagedCertificate = (pem: string): boolean =>
+  (pem.match(/-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?/g) ?? []).some(
+    (block) => orNull(() => new X509Certificate(block)) === null,
+  )
 
 function checkEntryPoints(
   { Enabled, EntryPoints, PingEntryPoint: ping }: EdgeSettings,

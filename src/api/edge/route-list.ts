@@ -173,7 +173,11 @@ function renderRouter(
     Rule: router.rule,
     Priority: router.priority,
     EntryPoints: entryPoints,
-    TLS: router.tls === 'none' && isTlsDefault ? 'default' : router.tls,
+    TLS: linked.needsCertificate
+      ? 'mutual'
+      : router.tls === 'none' && isTlsDefault
+        ? 'default'
+        : router.tls,
     Middlewares: router.middlewares,
     Targets: [...members, ...servers.map(formatServer)],
     Tasks: open.length + servers.length - failing.length,

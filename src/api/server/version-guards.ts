@@ -1,6 +1,8 @@
 // Refuses the features that a node of the previous release would mishandle.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import { clientAuthOptionsOf } from '#model/cluster/edge.ts'
+import { clientAuthSince, nodesOlderThan } from '#model/cluster/node-versions.ts'
+import type { EdgeSettings } from '#model/edge/settings.ts'
 import { sanitizePathLabel } from '#model/edge/ownership.ts'
 import type { LabelValues } from '#model/labels/label-row.ts'
 import { isExtendedPattern } from '#model/labels/schedule-labels.ts'
@@ -119,6 +121,23 @@ export function checkFloatingAddress(catalog: CatalogReader): void {
   if (older === undefined) return
   throw conflict(
     'a floating address needs meshd 0.7 on every node',
+    `node ${older}`,
+    'upgrade that node',
+  )
+}
+
+/**
+ * Refuses client certificates while a node runs 0.6. That version would serve some requests without
+ * one. Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkClientAuth(catalog: CatalogReader, settings: EdgeSettings): void {
+  const [options] = clientAuthOptionsOf(settings)
+  const [older] = options === undefined ? [] : nodesOlderThan(catalog, clientAuthSince)
+  if (older === undefined) return
+  throw conflict(
+    `the clientAuth of tls.options.${options?.name} needs meshd ${clientAuthSince} on every node`,
     `node ${older}`,
     'upgrade that node',
   )

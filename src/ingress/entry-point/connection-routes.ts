@@ -3,6 +3,7 @@ import { RE2JS } from 're2js'
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { EdgeRoutes, Matcher, TcpRoute } from '#model/edge/route-model.ts'
 import { wildcardOf } from '../tls/credential-store.ts'
+import { TlsRequirements } from '../tls/tls-requirements.ts'
 import type { ClientHello } from './client-hello.ts'
 
 /** What a TCP rule can see. Without TLS, the name is empty and there are no protocols. */
@@ -20,6 +21,7 @@ export interface CompiledTcpRoute {
 
 /** The TCP routes of one entry point, and the names for which it has HTTPS routes. */
 export class ConnectionRoutes {
+  readonly requirements: TlsRequirements
   readonly #plain: CompiledTcpRoute[] = []
   readonly #named: CompiledTcpRoute[] = []
   /** TLS routes whose rule is only HostSNI(`*`). */
@@ -28,6 +30,7 @@ export class ConnectionRoutes {
   readonly #httpsNames = new Set<string>()
 
   constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+    this.requirements = new TlsRequirements(edge, entryPoint)
     for (const route of edge?.tcp ?? []) {
       if (route.entryPoints.includes(entryPoint)) this.#listOf(route).push(compileRoute(route))
     }

@@ -199,9 +199,11 @@ export class EntryConnection implements StreamHandler {
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
     if (isChallenge) return this.#refuse(alerts.unrecognizedName)
     if (tcp?.admits(this.clientHost) === false) return this.reset()
-    const acceptor = acceptors.forName(serverName)
+    const { requirements } = this.#routes
+    const requirement = tcp ? requirements.ofRoute(tcp.route) : requirements.ofHost(serverName)
+    const acceptor = acceptors.forName(serverName, requirement)
     if (acceptor === null) this.#refuse(alerts.internalError)
-    else if (tcp === undefined) this.#terminateHttps(acceptor, protocols)
+    else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
     else this.#terminateTcp(acceptor, protocols, tcp)
   }
 
@@ -219,11 +221,16 @@ export class EntryConnection implements StreamHandler {
     })
   }
 
-  #terminateHttps(acceptor: TlsAcceptor, offered: readonly string[]): void {
+  #terminateHttps(acceptor: TlsAcceptor, hello: ClientHello, optionsId: string): void {
+    const { serverName, protocols: offered } = hello
     const protocol = [...httpProtocols, 'http/1.0'].find((each) => offered.includes(each)) ?? null
     // RFC 7301 §3.2. It keeps a client of another protocol from being redirected to HTTP.
     if (protocol === null && offered.length > 0) return this.#refuse(alerts.noProtocol)
-    this.#terminate(acceptor, protocol, (stream) => this.#handler.onHttp(stream, protocol === 'h2'))
+    this.#terminate(acceptor, protocol, (stream) => {
+      const { version, cipher, certificates } = stream.describe()
+      stream.tls = { version, cipher, certificates, serverName, protocols: offered, optionsId }
+      this.#handler.onHttp(stream, protocol === 'h2')
+    })
   }
 
   /** Traefik selects an HTTP protocol here too. Any other is accepted, as the task's is unknown. */
@@ -235,7 +242,7 @@ export class EntryConnection implements StreamHandler {
   #terminate(
     acceptor: TlsAcceptor,
     protocol: string | null,
-    onEstablished: (stream: ClientStream) => void,
+    onEstablished: (stream: DownstreamTlsStream) => void,
   ): void {
     const stream = new DownstreamTlsStream(this.#rewind(), this.#deps.loop, (events) =>
       acceptor.accept(protocol, events),

@@ -38,6 +38,7 @@ export function basicAuth(
     onRequest(request) {
       const credentials = readCredentials(request)
       if (credentials === null) return challenge
+      request.userName = credentials.user
       const user = users.get(credentials.user)
       // An unknown user costs a check too, so that the delay does not reveal which users exist.
       const check = {

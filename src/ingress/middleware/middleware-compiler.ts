@@ -7,6 +7,7 @@ import type {
 } from '#model/edge/middleware.ts'
 import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
 import { basicAuth } from './basic-auth.ts'
+import { passClientCertificate } from './client-certificate.ts'
 import { compress } from './compress.ts'
 import { errorPage } from './error-page.ts'
 import { ForwardAuth } from './forward-auth.ts'
@@ -73,6 +74,8 @@ export class MiddlewareCompiler {
         return compress(config)
       case 'ip-allow-list':
         return ipAllowList(config)
+      case 'client-certificate':
+        return passClientCertificate(config)
       case 'redirect-scheme':
         return redirectScheme(config)
       case 'redirect-regex':

@@ -23,7 +23,7 @@ const maxConnections = 16
  * A daemon that does not read is disconnected. It loses nothing, because newer reports replace
  * older ones.
  */
-const maxQueuedBytes = 4 * 1024 * 1024
+const maxQueuedBytes = 8 * 1024 * 1024
 
 /**
  * The ingress's end of the control socket. It serves one daemon at a time: the last one that sent

@@ -31,6 +31,7 @@ import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
 import { WildcardFallback } from '../listener/wildcard-fallback.ts'
 import type { ControlServer } from './control-server.ts'
 import type { InheritedSockets } from './inherited-sockets.ts'
+import type { LineQueue } from './line-queue.ts'
 import type { RoutesMessage } from './worker-message.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 
@@ -66,6 +67,8 @@ export interface IngressMainDeps extends DriverDeps {
   readonly takeLogLines?: () => readonly string[]
   /** Writes access log lines. It never rejects; lines that cannot be written are dropped. */
   readonly accessLog: (lines: readonly LogFields[]) => Promise<void>
+  /** Holds the lines of the edge's access log file until the daemon has taken them. */
+  readonly accessFile?: LineQueue
   readonly pid: number
   readonly spawn: (events: WorkerEvents) => WorkerHandle
   /** A worker has loaded its code, so `serve` could open ports at once. */
@@ -166,6 +169,7 @@ export class IngressMain {
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onWake: (serviceId) => this.#send({ kind: 'wake', serviceId }),
         onAccess: (batch) => this.#writeAccess(batch),
+        onAccessText: ({ text, dropped }) => deps.accessFile?.add(text, dropped),
         onWarning: (message, fields) => {
           log.warn(fields, message)
           this.#send({ kind: 'warning', message, facts: fields })
@@ -232,6 +236,8 @@ export class IngressMain {
         return this.#updateBinds()
       case 'resolver-response':
         return this.#deps.relay?.receive(message.id, message.response)
+      case 'access-text-taken':
+        return this.#deps.accessFile?.acknowledge()
       case 'daemon-addresses':
         return this.#pool.setDaemonAddresses(message)
       case 'detour-request':
@@ -352,6 +358,7 @@ export class IngressMain {
     this.#sendConflicts(this.#binds.conflicts)
     if (this.#takeover === 'done') this.#send({ kind: 'taken-over' })
     this.#pool.replayPeerStatus()
+    this.#deps.accessFile?.resend()
   }
 
   #sendReady(): void {

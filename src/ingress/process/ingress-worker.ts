@@ -56,6 +56,7 @@ import { RouteIndex } from '../upstream/route-index.ts'
 import { ServerDialer } from '../upstream/server-dialer.ts'
 import { TlsDialer } from '../upstream/tls-dialer.ts'
 import { DrainTracker } from './drain-tracker.ts'
+import { LineQueue } from './line-queue.ts'
 import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
 
 export interface IngressWorkerDeps {
@@ -114,6 +115,7 @@ export class IngressWorker {
   readonly #drains: DrainTracker
   readonly #stalls: StalledDownloads
   readonly #accessLog: AccessLog
+  readonly #accessFile: LineQueue
   readonly #warningThrottle: LogThrottle
   /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
   readonly #gatewayErrorThrottle: LogThrottle
@@ -179,6 +181,7 @@ export class IngressWorker {
     const dialer = this.#createDialer(localDialer)
     this.#dialer = dialer
     this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
+    this.#accessFile = new LineQueue(clock, (batch) => send({ kind: 'access-text', ...batch }))
     this.#http = new HttpConnectionManager({
       loop,
       routes,
@@ -187,6 +190,7 @@ export class IngressWorker {
       random,
       isSilent: (node) => this.#tunnelPool.isSilent(node),
       accessLog: this.#accessLog,
+      writeAccessLine: (line) => this.#accessFile.add(line),
       load: this.load,
       onGatewayError: (error) => this.#warnGatewayError(error),
       buckets: deps.buckets,
@@ -247,6 +251,8 @@ export class IngressWorker {
         return this.#retire()
       case 'access-taken':
         return this.#accessLog.acknowledge()
+      case 'access-text-taken':
+        return this.#accessFile.acknowledge()
       default:
         return unreachable(message)
     }
@@ -621,6 +627,7 @@ export class IngressWorker {
       // A connection counts as ended while the loop may still be sending its last bytes.
       if (this.openConnections > 0 || loop.hasUnsent()) return void (busyAtMs = clock.monotonicMs())
       if (clock.monotonicMs() - busyAtMs < quietMs) return
+      if (!this.#accessFile.isEmpty) return
       this.#cancelFinishPoll()
       this.#accessLog.flush()
       send({ kind: 'finished' })

@@ -20,7 +20,10 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 
 /** A message from the main thread to an `IngressWorker`. */
 export type ToWorker =
-  | Extract<ToIngress, { kind: 'identity' | 'networks' | 'networks-changed' | 'drain' }>
+  | Extract<
+      ToIngress,
+      { kind: 'identity' | 'networks' | 'networks-changed' | 'drain' | 'access-text-taken' }
+    >
   | RoutesMessage
   | EdgeCredentialsMessage
   /** Addresses to start and stop listening on, for published ports and the data path. */
@@ -61,7 +64,7 @@ export type FromWorker =
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | Extract<FromIngress, { kind: 'peer-status' }>
+  | Extract<FromIngress, { kind: 'peer-status' | 'access-text' }>
   | { readonly kind: 'detour'; readonly message: ToBroker }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */

@@ -10,6 +10,7 @@ import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type {
+  AccessText,
   EdgeCredentialsMessage,
   TunnelIdentity,
   WarningFields,
@@ -65,6 +66,8 @@ export interface WorkerPoolEvents {
   onWake(serviceId: string): void
   /** Resolves once the lines are written. Until then the worker buffers further lines. */
   onAccess(batch: AccessBatch): Promise<void>
+  /** Lines for the edge's access log file. */
+  onAccessText?(batch: AccessText): void
   onWarning(message: string, fields: WarningFields): void
   onFinished(): void
 }
@@ -407,6 +410,9 @@ export class WorkerPool {
         return this.#stats.report(worker, message.counts)
       case 'access':
         return void this.#writeAccess(worker, message.batch)
+      case 'access-text':
+        events.onAccessText?.(message)
+        return worker.handle.post({ kind: 'access-text-taken' })
       case 'warning':
         return events.onWarning(message.message, message.fields)
       case 'wake':

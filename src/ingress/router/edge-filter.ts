@@ -54,6 +54,8 @@ const noSteps: readonly MiddlewareStep[] = []
  * It is reused for each request, and allocates only what a middleware does.
  */
 export class EdgeFilter {
+  /** See `EdgeRequest.userName`. It stays until the next request. */
+  userName = ''
   readonly #downstream: DownstreamStream
   readonly #context: FilterContext
   readonly #handler: EdgeFilterHandler
@@ -89,7 +91,13 @@ export class EdgeFilter {
     this.#maxEditedBytes = request.fields.length + maxAddedBytes
     this.#passed = 0
     this.#action = null
+    this.userName = ''
     return route
+  }
+
+  /** The request with its normalised path, until `run`. Null if the path is malformed. */
+  get normalised(): RequestHead | null {
+    return this.#resolved === edgeReplies.malformedPath ? null : this.#request
   }
 
   /** Runs the remaining middlewares. The handler may be called before this returns. */
@@ -100,6 +108,7 @@ export class EdgeFilter {
     if (!(route instanceof CompiledRoute)) return this.#handler.onDirectResponse(route)
     for (; this.#passed < this.#steps.length; this.#passed++) {
       const result = this.#runStep(route, request)
+      this.userName = request.userName
       if (result !== null) {
         return 'status' in result ? this.#handler.onDirectResponse(result) : this.#await(result)
       }

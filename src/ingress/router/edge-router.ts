@@ -19,6 +19,7 @@ import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
 import { HttpCounters } from '../stats/counters.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
+import { ConnectionCheck } from './connection-check.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { PathGuards } from './path-guards.ts'
@@ -162,6 +163,8 @@ export class EdgeRouter {
   #edge: EdgeRoutes | undefined
   /** By the name of the entry point. */
   #indexes = new Map<string, RouteIndexes>()
+  readonly #checks = new Map<string, ConnectionCheck | null>()
+  readonly #createCheck = (name: string) => ConnectionCheck.of(this.#edge, name)
 
   constructor(deps: EdgeRouterDeps, sendToUpstream: UpstreamClient) {
     this.#deps = deps
@@ -174,6 +177,7 @@ export class EdgeRouter {
     if (edge === this.#edge) return
     this.#edge = edge
     this.#indexes = new Map()
+    this.#checks.clear()
     const routes = edge?.http ?? []
     for (const [rank, config] of routes.entries()) {
       const route = new CompiledRoute(config, rank, this)
@@ -211,7 +215,11 @@ export class EdgeRouter {
     const routes = request.isTls ? indexes?.tls : indexes?.cleartext
     const port = entryPoint.redirectToHttpsPort
     if (port === undefined || request.isTls || request.isForwardedHttps) {
-      return routes?.find(request, head) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
+      const found =
+        routes?.find(request, head) ?? (isPing(request) ? this.pingReply : edgeReplies.noRoute)
+      if (!request.isTls) return found
+      const check = this.#checks.getOrInsertComputed(entryPoint.name, this.#createCheck)
+      return check?.review(request, found instanceof CompiledRoute ? found.config : null) ?? found
     }
     // A task that orders its own certificate may have none yet with which to answer over HTTPS.
     const challenged = isChallenge ? routes?.find(request, head) : null

@@ -2,7 +2,9 @@ import { constants, X509Certificate, createPrivateKey } from 'node:crypto'
 import { isIP } from 'node:net'
 import { Duplex } from 'node:stream'
 import { connect, createSecureContext, TLSSocket, type SecureContextOptions } from 'node:tls'
+import type { NegotiatedTls } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { ClientAuthOptions } from '#platform/kernel/tls/edge-contexts.ts'
 import {
   edgeTlsPolicy,
   type TlsCodec,
@@ -23,7 +25,14 @@ const policy: SecureContextOptions = {
  * with the first, `node:tls` loses ALPN after a HelloRetryRequest, and it calls the second too early.
  */
 export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
-  createAcceptor: ({ chainPem, keyPem, sessionIdContext, ticketKeys: [ticketKeys] }) => {
+  createAcceptor: ({
+    chainPem,
+    keyPem,
+    sessionIdContext,
+    ticketKeys: [ticketKeys],
+    isTls13Only,
+    clientAuth,
+  }) => {
     // OpenSSL compares the two only if they are of one type.
     if (!new X509Certificate(chainPem).checkPrivateKey(createPrivateKey(keyPem))) {
       throw new Error('the key does not match the certificate')
@@ -34,13 +43,23 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
       key: keyPem,
       sessionIdContext,
       ...(ticketKeys ? { ticketKeys } : { secureOptions: edgeTlsPolicy.options | noTickets }),
+      ...(isTls13Only && { minVersion: 'TLSv1.3' }),
+      // A list, because Node would take an empty text for its public roots.
+      ...(clientAuth && { ca: [clientAuth.caPem], allowPartialTrustChain: true }),
     })
+    const request = clientAuth && { requestCert: true, rejectUnauthorized: clientAuth.isRequired }
     return {
       accept: (protocol, events) =>
-        new NodeTlsCodec(loop, events, 'secure', (transport) => {
-          const alpn = protocol === null ? {} : { ALPNProtocols: alpnListOf(protocol) }
-          return new TLSSocket(transport, { isServer: true, secureContext, ...alpn })
-        }),
+        new NodeTlsCodec(
+          loop,
+          events,
+          'secure',
+          (transport) => {
+            const alpn = protocol === null ? {} : { ALPNProtocols: alpnListOf(protocol) }
+            return new TLSSocket(transport, { isServer: true, secureContext, ...alpn, ...request })
+          },
+          clientAuth,
+        ),
       free: () => {},
     }
   },
@@ -63,6 +82,8 @@ export const nodeTlsProvider = (loop: Loop): TlsProvider => ({
 })
 
 const noTickets = constants.SSL_OP_NO_TICKET
+/** The leaf, and as many further certificates as `TlsSession` returns. */
+const maxChainLength = 17
 
 /** A protocol name is a string of bytes, which Node would encode as UTF-8. */
 const alpnListOf = (protocol: string): Buffer =>
@@ -79,12 +100,14 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
   readonly #socket: TLSSocket
   #events: TlsCodecEvents | null
   #outputWaiters: (() => void)[] = []
+  #certificates: readonly Uint8Array[] = []
 
   constructor(
     loop: Loop,
     events: TlsCodecEvents,
     establishedEvent: 'secure' | 'secureConnect',
     open: (transport: Duplex) => TLSSocket,
+    clientAuth?: ClientAuthOptions,
   ) {
     this.#loop = loop
     this.#events = events
@@ -98,6 +121,7 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
     const socket = open(this.#transport)
     this.#socket = socket
     socket.once(establishedEvent, () => {
+      if (clientAuth !== undefined) this.error ??= this.#checkClient(clientAuth)
       this.isEstablished = true
       this.#report()
     })
@@ -116,6 +140,12 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
 
   get protocol(): string | null {
     return this.#socket.alpnProtocol || null
+  }
+
+  describe(): NegotiatedTls {
+    const version = this.#socket.getProtocol() ?? ''
+    const cipher = this.#socket.getCipher()?.standardName ?? ''
+    return { version, cipher, certificates: this.#certificates }
   }
 
   start(): void {}
@@ -159,6 +189,20 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
   free(): void {
     this.#events = null
     this.#socket.destroy()
+  }
+
+  /** Returns why the client is refused, or null. Node leaves that to a `tls.Server`. */
+  #checkClient({ isRequired, isVerified }: ClientAuthOptions): string | null {
+    const chain: Uint8Array[] = []
+    let next = this.#socket.getPeerX509Certificate()
+    for (; next && chain.length < maxChainLength; next = next.issuerCertificate)
+      chain.push(next.raw)
+    this.#certificates = chain
+    if (chain.length === 0) return isRequired ? 'peer did not return a certificate' : null
+    if (!isVerified) return null
+    const { ssl } = this.#socket as { ssl?: { verifyError?(): Error | null } }
+    if (ssl?.verifyError === undefined) return 'the result of the verification is not available'
+    return ssl.verifyError()?.message ?? null
   }
 
   #fail(error: Error): void {

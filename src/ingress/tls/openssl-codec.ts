@@ -1,4 +1,5 @@
 import { isIP } from 'node:net'
+import type { NegotiatedTls } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import { headroom, slabBytes } from '#platform/kernel/arena.ts'
 import { TlsClientContext, TlsServerContext } from '#platform/kernel/tls/edge-contexts.ts'
@@ -72,6 +73,12 @@ class OpenSslCodec implements TlsCodec, TlsCodecState {
 
   get error(): string | null {
     return this.hasCloseNotify ? null : this.#session.error
+  }
+
+  describe(): NegotiatedTls {
+    const { version, cipher, peerCertificates } = this.#session
+    // Each is a view of a much larger buffer, which the connection would keep.
+    return { version, cipher, certificates: peerCertificates.map((der) => Uint8Array.from(der)) }
   }
 
   start(): void {

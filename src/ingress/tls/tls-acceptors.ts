@@ -3,6 +3,7 @@ import QuickLRU from 'quick-lru'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { KeyPairPem } from '#model/edge/credentials.ts'
 import type { CredentialStore } from './credential-store.ts'
+import { noRequirement, type TlsRequirement } from './tls-requirements.ts'
 import type { TlsAcceptor, TlsProvider } from './tls-codec.ts'
 
 export interface TlsAcceptorsDeps {
@@ -35,18 +36,18 @@ export class TlsAcceptors {
   }
 
   /** Returns the acceptor for a server name. It must be used at once. Null without credentials. */
-  forName(serverName: string): TlsAcceptor | null {
+  forName(serverName: string, requirement = noRequirement): TlsAcceptor | null {
     const { credentials } = this.#deps
     const match = credentials.certificateFor(serverName)
-    const acceptor = match && this.#cached(match.name, match.pair)
+    const acceptor = match && this.#cached(match.name, match.pair, requirement)
     const fallback = credentials.defaultCertificate
-    return acceptor ?? (fallback && this.#cached(defaultName, fallback))
+    return acceptor ?? (fallback && this.#cached(defaultName, fallback, requirement))
   }
 
   /** Returns the acceptor for a pending TLS-ALPN-01 challenge. It must be used at once. */
   forChallenge(serverName: string): TlsAcceptor | null {
     const pair = this.#deps.credentials.alpnChallengeFor(serverName)
-    return pair === undefined ? null : this.#cached(`challenge ${serverName}`, pair)
+    return pair === undefined ? null : this.#cached(`challenge ${serverName}`, pair, noRequirement)
   }
 
   /** Frees all contexts, and with them the private keys. Open connections continue. */
@@ -55,24 +56,37 @@ export class TlsAcceptors {
     this.#cache.clear()
   }
 
-  #cached(name: string, pair: KeyPairPem): TlsAcceptor | null {
+  #cached(name: string, pair: KeyPairPem, requirement: TlsRequirement): TlsAcceptor | null {
     const { ticketKeys } = this.#deps.credentials
-    const known = this.#cache.get(name)
+    const key = requirement.id === '' ? name : `${name} ${requirement.id}`
+    const known = this.#cache.get(key)
     if (known?.ticketKeys === ticketKeys && isSamePair(known.pair, pair)) {
       known.pair = pair
       return known.acceptor
     }
     known?.acceptor?.free()
-    const acceptor = this.#create(name, pair, ticketKeys)
-    this.#cache.set(name, { pair, ticketKeys, acceptor })
+    const acceptor = this.#create(name, key, pair, requirement)
+    this.#cache.set(key, { pair, ticketKeys, acceptor })
     return acceptor
   }
 
-  #create(name: string, pair: KeyPairPem, ticketKeys: readonly Buffer[]): TlsAcceptor | null {
+  #create(
+    name: string,
+    key: string,
+    pair: KeyPairPem,
+    requirement: TlsRequirement,
+  ): TlsAcceptor | null {
     // A session is bound to the name and not to the certificate, so that it survives a renewal.
-    const sessionIdContext = hash('sha256', name).slice(0, 32)
+    const sessionIdContext = hash('sha256', key).slice(0, 32)
+    // A resumed session would skip the check of a certificate, and every node of the edge can write tickets.
+    const ticketKeys = requirement.clientAuth ? [] : this.#deps.credentials.ticketKeys
     try {
-      return this.#deps.provider.createAcceptor({ ...pair, sessionIdContext, ticketKeys })
+      return this.#deps.provider.createAcceptor({
+        ...pair,
+        ...requirement,
+        sessionIdContext,
+        ticketKeys,
+      })
     } catch (error) {
       this.#deps.onInvalidCertificate(name, errorMessage(error))
       return null

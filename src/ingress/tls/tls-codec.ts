@@ -1,5 +1,6 @@
 import { constants } from 'node:crypto'
 import { getCACertificates } from 'node:tls'
+import type { NegotiatedTls } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import type { TlsPolicy, TlsServerOptions } from '#platform/kernel/tls/edge-contexts.ts'
 
@@ -24,6 +25,8 @@ export interface TlsCodec {
   readonly backlogBytes: number
   /** The protocol that ALPN selected. */
   readonly protocol: string | null
+  /** Call this on a server's codec, at the end of the handshake. */
+  describe(): NegotiatedTls
   /** Makes a client send its ClientHello. */
   start(): void
   decrypt(slab: Slab, offset: number, length: number): void

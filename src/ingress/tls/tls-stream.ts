@@ -1,4 +1,10 @@
-import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
+import type {
+  ByteStream,
+  ClientStream,
+  ClientTls,
+  NegotiatedTls,
+  StreamHandler,
+} from '#platform/io/byte-stream.ts'
 import type { Address, CloseCause, Loop, Slab } from '#platform/io/loop.ts'
 import { SliceQueue } from '#platform/io/slice-queue.ts'
 import type { TlsCodec, TlsCodecEvents, TlsCodecFactory, TlsCodecState } from './tls-codec.ts'
@@ -57,6 +63,11 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
 
   get alpnProtocol(): string | null {
     return this.#codec.protocol
+  }
+
+  /** Call this on a server, from `onEstablished`. */
+  describe(): NegotiatedTls {
+    return this.#codec.describe()
   }
 
   get isRetiring(): boolean {
@@ -242,6 +253,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
 /** A client's connection on which the edge terminates TLS. */
 export class DownstreamTlsStream extends TlsStream<ClientStream> implements ClientStream {
   readonly scheme = 'https'
+  tls: ClientTls | null = null
 
   get remoteAddress(): Address {
     return this.transport.remoteAddress

@@ -33,7 +33,7 @@ function ofBundle(pem: string | undefined, about: Omit<Expiry, 'notAfterMs'>): E
 }
 
 const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
-  const { transports } = readDynamicFile(Dynamic)
+  const { transports, tlsOptions } = readDynamicFile(Dynamic)
   const remedy = 'add its successor to the dynamic file, and run `meshctl edge apply`'
   return [
     ...ofBundle(Acme?.CaPem, {
@@ -45,6 +45,11 @@ const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
     ...[...transports].flatMap(([subject, { caPem }]) => {
       const what = `the CA of the servers transport ${subject}`
       return ofBundle(caPem, { key: `transport/${subject}`, subject, what, remedy })
+    }),
+    ...[...tlsOptions].flatMap(([subject, { clientAuth }]) => {
+      const what = `the client CA of tls.options.${subject}`
+      const caPem = clientAuth?.isVerified ? clientAuth.caPem : undefined
+      return ofBundle(caPem, { key: `client-ca/${subject}`, subject, what, remedy })
     }),
   ]
 })

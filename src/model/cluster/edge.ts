@@ -5,6 +5,7 @@ import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
 import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
 import { fingerprintOf, sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import type { NamedTlsOptions } from '../edge/route-model.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '../edge/settings.ts'
 import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
@@ -38,6 +39,12 @@ export function edgeSettingsOf(catalog: CatalogReader): EdgeSettings | null {
   const settings = storedEdgeSettings(catalog)
   return settings.Enabled ? settings : null
 }
+
+/** Lists the TLS options of the dynamic file that ask clients for a certificate. */
+export const clientAuthOptionsOf: (settings: EdgeSettings) => readonly NamedTlsOptions[] = memoize(
+  ({ Dynamic = {} }: EdgeSettings) =>
+    [...readDynamicFile(Dynamic).tlsOptions.values()].filter(({ clientAuth }) => clientAuth),
+)
 
 /** Builds the object to store. An enabled edge claims the ports of its entry points. */
 export function edgeObject(settings: EdgeSettings): NewObject {

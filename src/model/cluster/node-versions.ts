@@ -6,6 +6,7 @@ import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
+import { clientAuthOptionsOf, storedEdgeSettings } from './edge.ts'
 
 /** The version of meshd that a node reported last. */
 export const meshVersionOf = ({ Description }: Node): string => Description.MeshVersion ?? 'unknown'
@@ -55,6 +56,22 @@ export function explainMissingDetours(
     : `a worker without open ports needs meshd ${detoursSince} on every node, but ${older}`
 }
 
+/** The first release with client certificates. Delete the checks that use it in 0.9. */
+export const clientAuthSince = '0.7'
+
+/**
+ * Whether a node would serve every site without the client certificates that the `default` TLS options
+ * ask for. Version 0.6 ignores those options, while it closes the routes that name any others.
+ */
+export function ignoresClientAuth(catalog: CatalogReader, nodeId: string): boolean {
+  const node = catalog.get('node', nodeId)
+  return (
+    node !== undefined &&
+    isOlderRelease(meshVersionOf(typedBody('node', node)), clientAuthSince) &&
+    clientAuthOptionsOf(storedEdgeSettings(catalog)).some(({ name }) => name === 'default')
+  )
+}
+
 /** Returns why the version of a joining node does not fit the nodes that are up, or null. */
 export function explainJoinSkew(
   catalog: CatalogReader,
@@ -71,6 +88,12 @@ export function explainJoinSkew(
   const outboundOnly = nodeBodies(catalog).find(({ Mesh }) => Mesh.OutboundOnly)
   if (outboundOnly !== undefined && isOlderRelease(version, detoursSince)) {
     return `the node runs meshd ${version}, which cannot reach the outbound-only node ${outboundOnly.Description.Hostname}; upgrade it first`
+  }
+  if (
+    isOlderRelease(version, clientAuthSince) &&
+    clientAuthOptionsOf(storedEdgeSettings(catalog)).length > 0
+  ) {
+    return `the node runs meshd ${version}, which cannot check the edge's client certificates; upgrade it first`
   }
   const tooOld = role === 'manager' ? explainManagerTooOld(catalog, version) : null
   return tooOld && `${tooOld}; upgrade it, or join it as a worker`

@@ -242,9 +242,22 @@ export interface NodeObservation {
   readonly exposedTokenFile?: string
   /** Absent before 0.7. */
   readonly processes?: readonly ProcessObservation[]
+  /** Absent unless the node writes the edge's access log file. */
+  readonly accessLog?: AccessLogObservation | undefined
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]
+}
+
+/** The state of a node's access log file. */
+export interface AccessLogObservation {
+  readonly path: string
+  /** The last write has failed. */
+  readonly isFailing: boolean
+  /** 0 once no line has been lost for a day. */
+  readonly lostLines: number
+  /** Why the last write has failed, or else why lines were lost. */
+  readonly reason: string | null
 }
 
 /** The result of the request for a node's observation. */

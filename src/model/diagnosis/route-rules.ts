@@ -1,6 +1,6 @@
 import type { DoctorCheck } from './check.ts'
-import type { Examination, RouteExamination } from './observations.ts'
-import { countOf, listOf, namesOf, type Finding } from './report.ts'
+import { observedNodes, type Examination, type RouteExamination } from './observations.ts'
+import { countOf, listOf, mergeProblems, namesOf, type Finding } from './report.ts'
 
 const maxBrokenRoutes = 10
 
@@ -14,7 +14,7 @@ const finding = (Problem: string, Remedy: string): Finding => ({
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export const routesCheck: DoctorCheck = {
   name: 'routes',
-  findings: checkRoutes,
+  findings: (examination) => [...checkRoutes(examination), ...checkAccessLogs(examination)],
   summary({ routes, hasQuorum, nodes, self }) {
     if (!routes) return { skipped: 'the edge is disabled' }
     const edgeNodes = namesOf(routes.selection?.nodes ?? [])
@@ -61,4 +61,21 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
       : `only ${listOf(names)} can, by ${constraints}`
   const remedy = `${names.length === 0 ? '' : 'bring such a node back, '}give a node the label with \`meshctl node update\`, or run \`meshctl edge enable --constraint\``
   return [{ ...finding(`no running node serves the edge: ${cause}`, remedy), Severity: 'error' }]
+}
+
+function checkAccessLogs(examination: Examination): Finding[] {
+  return mergeProblems(
+    observedNodes(examination).flatMap(({ name, observation: { accessLog } }) => {
+      if (!accessLog?.reason) return []
+      const { path, isFailing, lostLines, reason } = accessLog
+      const state = isFailing ? 'cannot be written' : `has lost ${countOf(lostLines, 'line')}`
+      return {
+        node: name,
+        Severity: 'warning',
+        Problem: `the access log ${path} ${state}: ${reason}`,
+        Remedy:
+          'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks',
+      }
+    }),
+  )
 }

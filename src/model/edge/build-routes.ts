@@ -8,6 +8,7 @@ import type {
   EntryPoint,
   HttpRoute,
   Matcher,
+  NamedTlsOptions,
   PingAction,
   RespondAction,
   TcpRoute,
@@ -31,6 +32,10 @@ export interface LinkedRouter {
     | PingAction
     | { readonly kind: 'none' }
   readonly problems: readonly string[]
+  /** The TLS options that the router names, if they exist. */
+  readonly tlsOptions?: NamedTlsOptions
+  /** Only clients with a certificate reach it. */
+  readonly needsCertificate?: true
   /** An older service declares the same router, and that one is served. */
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
@@ -113,6 +118,7 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
 
 const isSameLink = (left: LinkedRouter, right: LinkedRouter): boolean =>
   left.name === right.name &&
+  left.tlsOptions === right.tlsOptions &&
   destinationOf(left) === destinationOf(right) &&
   upstreamKeyOf(left) === upstreamKeyOf(right) &&
   hasSameItems(left.middlewares, right.middlewares)
@@ -159,6 +165,7 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     action: actionOf(linked),
     ...(router.isUnlogged && { isUnlogged: router.isUnlogged }),
     isTls: true,
+    ...tlsOptionsOf(linked),
     ...(allowsSeparators(linked) && { allowsSeparators: true }),
     ...(linked.service.keepsPath && { keepsPath: true }),
   }
@@ -185,6 +192,9 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
   ]
 }
 
+const tlsOptionsOf = ({ tlsOptions }: LinkedRouter): { tlsOptions?: string } =>
+  tlsOptions === undefined ? {} : { tlsOptions: tlsOptions.name }
+
 const allowsSeparators = ({ service, middlewares }: LinkedRouter): boolean =>
   service.allowsSeparators ||
   middlewares.some(
@@ -210,7 +220,7 @@ function actionOf({ target, middlewares }: LinkedRouter): HttpRoute['action'] {
 function tcpRoute(linked: LinkedRouter, matcher: Matcher): TcpRoute {
   const { router, name, entryPoints, middlewares, target } = linked
   const tls: TcpRoute['tls'] = router.tls === 'redirect' ? 'none' : router.tls
-  const route = { name, entryPoints, matcher, tls }
+  const route = { name, entryPoints, matcher, tls, ...tlsOptionsOf(linked) }
   // No client is in an empty list.
   if (target.kind !== 'forward') return { ...route, allowLists: [[]], upstream: '' }
   const allowLists = middlewares.flatMap((one) =>

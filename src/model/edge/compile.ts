@@ -23,6 +23,7 @@ import {
 } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
 import { resolveTakeovers } from './takeover.ts'
+import { needsCertificate, resolveTlsHosts } from './tls-hosts.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
@@ -83,7 +84,10 @@ export function compileEdge(
     }
   }
   for (const backend of file.backends) upstreams.addFromFile(backend)
-  const sharing = new BackendSharing(declared, (one) => middlewares.isGuarded(...one))
+  const sharing = new BackendSharing(
+    declared,
+    (one) => needsCertificate(one[1], file) || middlewares.isGuarded(...one),
+  )
   const exposures: string[] = []
   for (const [service, backend] of backends) {
     const { isSeparate, isExposing, problem } = sharing.judge(service, backend)
@@ -92,9 +96,15 @@ export function compileEdge(
     if (isExposing && rejection === null) exposures.push(`service ${service.name}: ${problem}`)
   }
   const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
-  const routers = resolveTakeovers(settings, services, linked)
+  const routers = resolveTlsHosts(settings, resolveTakeovers(settings, services, linked))
+  const { routes, certificateNames } = buildRoutes(settings, routers)
   return {
-    ...buildRoutes(settings, routers),
+    routes: {
+      ...routes,
+      ...(file.tlsOptions.size > 0 && { tlsOptions: [...file.tlsOptions.values()] }),
+      ...(settings.AccessLogFormat && { accessLog: settings.AccessLogFormat }),
+    },
+    certificateNames,
     settings,
     upstreams: upstreams.used,
     routers,
@@ -139,6 +149,9 @@ function linkRouter(
 ): LinkedRouter {
   const { entryPoints, problems } = resolveEntryPoints(service, router, settings)
   const steps = middlewares.resolve(service, router)
+  const tlsOptions =
+    router.tlsOptions === undefined ? undefined : file.tlsOptions.get(router.tlsOptions)
+  const isRestricted = needsCertificate(router, file)
   const link = (used: readonly Middleware[], target: LinkedRouter['target']): LinkedRouter => ({
     service,
     router,
@@ -147,10 +160,10 @@ function linkRouter(
     problems,
     middlewares: used,
     target,
+    ...(tlsOptions && { tlsOptions }),
+    ...(isRestricted && { needsCertificate: true }),
   })
-  const mayNeedCertificate =
-    router.tlsOptions !== undefined && !file.tlsOptions.has(router.tlsOptions)
-  const isGuarded = mayNeedCertificate || typeof steps === 'string' || steps.some(isGuard)
+  const isGuarded = isRestricted || typeof steps === 'string' || steps.some(isGuard)
   // A router that restricts access keeps its place, or a lower router would get its requests.
   const fail = (problem: string): LinkedRouter => {
     problems.push(problem)
@@ -162,9 +175,9 @@ function linkRouter(
   }
   if (router.problem !== undefined) return fail(router.problem)
   if (typeof steps === 'string') return fail(steps)
-  if (mayNeedCertificate) {
+  if (router.tlsOptions !== undefined && tlsOptions === undefined) {
     return fail(
-      `the TLS options ${router.tlsOptions} do not exist, or require client certificates, which are not supported`,
+      `the TLS options ${router.tlsOptions} do not exist or are invalid; define them with \`meshctl edge apply\``,
     )
   }
   if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {

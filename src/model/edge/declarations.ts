@@ -2,6 +2,7 @@
 import type { Middleware } from './middleware.ts'
 import type {
   Matcher,
+  NamedTlsOptions,
   ServerHealthCheck,
   StickyCookie,
   UpstreamConnections,
@@ -116,8 +117,8 @@ export interface FileDeclarations {
   readonly backends: readonly BackendDeclaration[]
   readonly middlewares: readonly MiddlewareDeclaration[]
   readonly transports: ReadonlyMap<string, ServersTransport>
-  /** The names of TLS options that ask for no client certificate, and so are safe to ignore. */
-  readonly tlsOptions: ReadonlySet<string>
+  /** By name. Those whose `clientAuth` cannot be built are left out, or for `default` closed. */
+  readonly tlsOptions: ReadonlyMap<string, NamedTlsOptions>
   /** Objects that cannot be built. */
   readonly errors: readonly string[]
   /** Sections and options that have no effect. */

@@ -11,6 +11,7 @@ export type Middleware =
   | CompressMiddleware
   | ErrorPageMiddleware
   | IpAllowListMiddleware
+  | ClientCertificateMiddleware
   | BufferingMiddleware
   | {
       readonly kind: 'redirect-scheme'
@@ -146,6 +147,18 @@ export interface IpAllowListMiddleware {
   readonly ranges: readonly string[]
   readonly rejectStatus: number
   readonly ipStrategy?: IpStrategy
+}
+
+/** Traefik's `passtlsclientcert`: tells the task which certificates the client has presented. */
+export interface ClientCertificateMiddleware {
+  readonly kind: 'client-certificate'
+  /** Sends the certificates themselves. */
+  readonly hasPem: boolean
+  /** The attributes of each name that the summary has, such as `CN`, in their order. */
+  readonly subject: readonly string[]
+  readonly issuer: readonly string[]
+  /** The other parts of the summary, in their order. */
+  readonly details: readonly ('SerialNumber' | 'NB' | 'NA' | 'SAN')[]
 }
 
 /** A token bucket for each source, on each node. */

@@ -9,6 +9,38 @@ export interface EdgeRoutes {
   readonly http: readonly HttpRoute[]
   readonly tcp: readonly TcpRoute[]
   readonly udp: readonly UdpRoute[]
+  /** Those of the dynamic file. The one named `default` applies to routes that name none. */
+  readonly tlsOptions?: readonly NamedTlsOptions[]
+  /** The format of each node's access log file. Absent: there is none. */
+  readonly accessLog?: AccessLogFormat
+}
+
+/** Traefik's `accessLog.format`. */
+export type AccessLogFormat = 'common' | 'json'
+
+/** What a client's handshake must meet. */
+export interface HandshakeOptions {
+  readonly isTls13Only: boolean
+  /** Absent: the client is not asked for a certificate. */
+  readonly clientAuth?: {
+    /** The handshake fails without a certificate. */
+    readonly isRequired: boolean
+    /** The handshake fails with a certificate that does not chain to one of `caPem`. */
+    readonly isVerified: boolean
+    /** The client gets the names of these CAs. It may be empty. */
+    readonly caPem: string
+  }
+}
+
+/** An entry of Traefik's `tls.options`. */
+export interface NamedTlsOptions extends HandshakeOptions {
+  readonly name: string
+}
+
+/** Options that no client meets. They take the place of those that cannot be built. */
+export const closedHandshake: HandshakeOptions = {
+  isTls13Only: false,
+  clientAuth: { isRequired: true, isVerified: true, caPem: '' },
 }
 
 /** A port that the edge opens on every node. */
@@ -27,6 +59,8 @@ interface RouteBase {
   readonly name: string
   /** Names of `EdgeRoutes.entryPoints`, with aliases resolved. */
   readonly entryPoints: readonly string[]
+  /** The name of one of `EdgeRoutes.tlsOptions`. It applies where the edge terminates TLS. */
+  readonly tlsOptions?: string
 }
 
 /** Routes HTTP requests. */

@@ -42,7 +42,7 @@ export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReac
     shapeOf(matcher),
   )
   const isClosed = target.kind === 'respond' && target.status === 503
-  const isGuarded = isClosed || middlewares.some(isGuard)
+  const isGuarded = isClosed || linked.needsCertificate === true || middlewares.some(isGuard)
   const inputs = inputsOf(linked, settings)
   return {
     linked,

@@ -1,6 +1,7 @@
 // The cluster's edge settings. They are stored and served as JSON, so field names are wire names.
 import type { JsonObject } from '#mesh/base/json.ts'
 import type { AcmeSettings } from './acme-settings.ts'
+import type { AccessLogFormat } from './route-model.ts'
 
 /** What `meshctl edge enable` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
@@ -20,8 +21,10 @@ export interface EdgeSettings {
   readonly InsecureSkipVerify: boolean
   /** Addresses or CIDRs of proxies that may state the client's address. */
   readonly Trust: readonly string[]
-  /** One request in this many is logged. 0 or absent: none. */
+  /** One request in this many goes to the node's log. 0 or absent: none. */
   readonly AccessLogEvery?: number
+  /** Every request goes to the node's access log file in this format. Absent: there is no file. */
+  readonly AccessLogFormat?: AccessLogFormat
   /** The timeouts and size limits that differ from the defaults, such as `body-timeout: 2h`. */
   readonly Limits?: Readonly<Record<string, string>>
   /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */

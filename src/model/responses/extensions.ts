@@ -59,8 +59,11 @@ export interface ApiRouter {
   readonly Rule?: string
   readonly Priority?: number
   readonly EntryPoints?: readonly string[]
-  /** `default`: on `websecure` only. `redirect`: on `websecure`, with a redirect from `web`. */
-  readonly TLS?: RouterDeclaration['tls'] | 'default'
+  /**
+   * `default`: on `websecure` only. `redirect`: on `websecure`, with a redirect from `web`. `mutual`:
+   * its clients need a certificate.
+   */
+  readonly TLS?: RouterDeclaration['tls'] | 'default' | 'mutual'
   readonly Middlewares?: readonly string[]
   /** `SERVICE:PORT`. */
   readonly Targets?: readonly string[]

@@ -89,6 +89,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     programs: await programs,
     load: parts.load?.(),
     ...(parts.processes && { processes: await parts.processes() }),
+    accessLog: parts.ingressProcess()?.accessLog,
     ...(ingress && { ingress }),
     ...(exposedTokenFile && { exposedTokenFile }),
   }

@@ -2,7 +2,9 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
+import { clientAuthSince } from '#model/cluster/node-versions.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
@@ -12,6 +14,7 @@ import {
   controlSocketName,
   fromIngressSchema,
   maxIngressMessageBytes,
+  type AccessText,
   type EdgeCredentialsMessage,
   type FromIngress,
   type ResolverQuery,
@@ -31,10 +34,12 @@ export interface IngressLinkOptions extends DriverDeps {
   readonly hangTimeoutMs?: number
   /** Resolves with the response to a DNS query, or with null. Default: there is none. */
   readonly queryResolver?: (query: ResolverQuery) => Promise<string | null>
+  /** Writes lines of the access log. False leaves them to the next daemon, as does the default. */
+  readonly writeAccess?: (batch: AccessText) => Promise<boolean>
 }
 
 /** The messages that the link does not respond to by itself. */
-export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' }>
+export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' | 'access-text' }>
 
 /** Receives the events of an `IngressLink`. */
 export interface IngressLinkHandler {
@@ -80,6 +85,7 @@ export class IngressLink {
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
   #isKilled = false
+  #isWritingAccess = false
   #busyMs = 0
   #cancelPause = (): void => {}
   #cancelClose = (): void => {}
@@ -179,7 +185,9 @@ export class IngressLink {
 
   /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
   sendRoutes(table: RouteTable): void {
-    this.#pendingTable = table
+    this.#pendingTable = isOlderRelease(this.version, clientAuthSince)
+      ? withoutClientAuth(table)
+      : table
     if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
   }
 
@@ -269,6 +277,7 @@ export class IngressLink {
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
       else if (message.kind === 'resolver-query') void this.#resolve(message.id, message.query)
+      else if (message.kind === 'access-text') void this.#writeAccess(message)
       else if (this.#handler === null) this.#pendingMessages.push(message)
       else this.#handler.onMessage(message)
     }
@@ -290,6 +299,16 @@ export class IngressLink {
     const response = (await this.#options.queryResolver?.(query)) ?? null
     const hasCapacity = this.#socket.writableLength < highWaterBytes
     if (hasCapacity) this.send({ kind: 'resolver-response', id, response })
+  }
+
+  /** The ingress may have one batch in flight, which bounds what waits for the disk. */
+  async #writeAccess(batch: AccessText): Promise<void> {
+    if (this.#isWritingAccess) return
+    this.#isWritingAccess = true
+    if ((await this.#options.writeAccess?.(batch)) !== true) return
+    // An ingress that does not read would otherwise collect replies without end.
+    this.#isWritingAccess = this.#socket.writableLength >= 4 * maxIngressMessageBytes
+    this.send({ kind: 'access-text-taken' })
   }
 
   #fail(reason: string): void {
@@ -326,4 +345,21 @@ function kill(pid: number): void {
   } catch {
     // The process has already exited.
   }
+}
+
+/**
+ * Closes the routes that depend on client certificates. A retired ingress of 0.6 still gets tables for
+ * its open connections, and would serve those routes to any of them. Delete this in 0.9.
+ */
+export function withoutClientAuth(table: RouteTable): RouteTable {
+  if (table.edge === undefined) return table
+  const { http, tlsOptions = [] } = table.edge
+  const restricted = new Set(tlsOptions.flatMap(({ name, clientAuth }) => (clientAuth ? name : [])))
+  const routes = http.map((route) =>
+    (route.isTls && restricted.has(route.tlsOptions ?? 'default')) ||
+    route.middlewares.some(({ kind }) => kind === 'client-certificate')
+      ? { ...route, middlewares: [], action: { kind: 'respond', status: 503 } as const }
+      : route,
+  )
+  return { ...table, edge: { ...table.edge, http: routes } }
 }

@@ -7,6 +7,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import { delegateDataPath } from '#mesh/identity/data-path-certificate.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
 import type { EdgeCredentials } from '#model/edge/credentials.ts'
 import { countLocalContainers, type NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -22,6 +23,7 @@ import {
   type EdgeCredentialsMessage,
   type TunnelIdentity,
 } from '#wire/ingress-message.ts'
+import { AccessLogFile, accessLogPath } from './access-log-file.ts'
 import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
@@ -51,6 +53,8 @@ export interface ActiveIngress {
   /** The daemon is root, and has tried to start it as another user. */
   readonly isMeantConfined: boolean
   readonly confinement: Confinement | null
+  /** Undefined while the edge has no access log file. */
+  readonly accessLog?: AccessLogObservation | undefined
 }
 
 /** `source` identifies the connection to one process. `counts` is null once it has closed. */
@@ -90,6 +94,8 @@ export class IngressSupervisor {
   #credentials: EdgeCredentialsMessage | null = null
   #credentialsApplied = Promise.withResolvers<void>()
   readonly #drains: IngressDrains
+  /** It gets the lines of every ingress process. */
+  readonly #accessLog: AccessLogFile
   readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -114,6 +120,7 @@ export class IngressSupervisor {
   private constructor(options: IngressSupervisorOptions) {
     this.#options = options
     this.#log = options.log
+    this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
     this.#drains = new IngressDrains(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
     this.#standby = new StandbyIngress(options)
@@ -226,7 +233,12 @@ export class IngressSupervisor {
   get active(): ActiveIngress | null {
     if (this.#link === null) return null
     const { pid, confinement } = this.#link
-    return { pid, confinement, isMeantConfined: Boolean(this.#options.user) }
+    return {
+      pid,
+      confinement,
+      isMeantConfined: Boolean(this.#options.user),
+      accessLog: this.#accessLog.observe(),
+    }
   }
 
   /** The pid of the standby, or null if none is ready to take over. */
@@ -269,6 +281,7 @@ export class IngressSupervisor {
       }
     }
     this.#table = table
+    this.#accessLog.setEnabled(table.edge?.accessLog !== undefined)
     for (const link of this.#configuredLinks) link.sendRoutes(table)
   }
 
@@ -361,7 +374,11 @@ export class IngressSupervisor {
     this.#stopFollowingNames?.()
     this.#standby.stop()
     this.#credentialsApplied.resolve()
-    if (options.leaveRunning) this.#predecessors.detach()
+    if (options.leaveRunning) {
+      // A batch that is written but not acknowledged would be written again by the next daemon.
+      await this.#accessLog.close()
+      this.#predecessors.detach()
+    }
     await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
     if (!options.leaveRunning) removeIngressFiles(this.#options.dataDir)
   }
@@ -416,6 +433,7 @@ export class IngressSupervisor {
       ...this.#options,
       version: this.#version,
       queryResolver: (query) => this.#resolvers.query(query),
+      writeAccess: (batch) => this.#accessLog.write(batch),
     }
   }
 

@@ -58,12 +58,34 @@ export type DialFailure =
 /** The URI scheme of HTTP requests on a connection: `https` if the ingress terminates TLS on it. */
 export type Scheme = 'http' | 'https'
 
+/** The result of a TLS handshake. */
+export interface NegotiatedTls {
+  /** Such as `TLSv1.3`. */
+  readonly version: string
+  /** The name of the cipher suite in the IANA registry. */
+  readonly cipher: string
+  /** What the peer has presented, in DER and with the leaf first. */
+  readonly certificates: readonly Uint8Array[]
+}
+
+/** How a client's TLS connection began. It holds for all of its requests. */
+export interface ClientTls extends NegotiatedTls {
+  /** From the ClientHello: in lower case, and empty if the client sent none. */
+  readonly serverName: string
+  /** The ALPN protocols that the client has offered. */
+  readonly protocols: readonly string[]
+  /** Identifies the TLS options that the handshake has met. */
+  readonly optionsId: string
+}
+
 /** A client's connection as the proxy sees it: a plain socket, or a layer such as TLS above one. */
 export interface ClientStream extends ByteStream {
   readonly remoteAddress: Address
   /** The address that the client connected to. The first read may cost a system call. */
   readonly localAddress: Address
   readonly scheme: Scheme
+  /** Set once the edge has completed a handshake on it. */
+  readonly tls?: ClientTls | null
   /** Whether data waits in the kernel for the client to read. It costs a system call. */
   readonly isBacklogged?: boolean
   /** Closes after everything that was sent, and discards further input. No event follows. */

@@ -24,7 +24,10 @@ const enableOptions: readonly Option[] = [
     '--trust <cidr>',
     'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
   ),
-  valueOption('--access-log <share>', 'Log requests: all, a share such as 1/100, or off'),
+  valueOption(
+    '--access-log <mode>',
+    "Log requests to a file in Traefik's format (common, json), to the node's log (all, or a share such as 1/100), or not (off)",
+  ),
   valueOption(
     '--network <name>',
     'Dial tasks from this network if they are on it (none: from any)',

@@ -1,8 +1,15 @@
 // `meshctl edge` and `meshctl route`.
-import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
+import { readFileSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
+import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { edgeLimits } from '#model/labels/edge-limits.ts'
-import { httpEntryPoint, httpsEntryPoint, type EntryPointSettings } from '#model/edge/settings.ts'
+import {
+  httpEntryPoint,
+  httpsEntryPoint,
+  type EdgeSettings,
+  type EntryPointSettings,
+} from '#model/edge/settings.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { acmeChangeOf } from '../flags/acme-flags.ts'
 import { FlagValues } from '../flags/flag-values.ts'
@@ -46,7 +53,7 @@ export async function enableEdge(session: Session, options: object): Promise<voi
     RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
     ...(constraints && { Constraints: constraints.filter((text) => text !== 'none') }),
     ...(trust && { Trust: trust.filter((range) => range !== 'none') }),
-    ...(accessLog !== undefined && { AccessLogEvery: parseShare(accessLog) }),
+    ...(accessLog !== undefined && parseAccessLog(accessLog)),
     ...(await acmeChangeOf(flags)),
   })
   printWarnings(session, result)
@@ -57,6 +64,11 @@ export async function enableEdge(session: Session, options: object): Promise<voi
     ? result.Nodes.join(', ') || 'no node'
     : 'every node'
   session.io.out(`The edge is enabled on ${nodes}: ${ports.join(', ')}\n`)
+  if (accessLog !== undefined && result.Settings.AccessLogFormat !== undefined) {
+    session.io.out(
+      'Each node writes /var/log/meshd/access.log, or without systemd access.log in its data directory.\n',
+    )
+  }
 }
 
 function entryPointsOf(flags: FlagValues): EntryPointSettings[] {
@@ -78,11 +90,13 @@ function parseEntryPoint(value: string): EntryPointSettings {
   return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
 }
 
-function parseShare(value: string): number {
-  if (value === 'off' || value === 'all') return value === 'all' ? 1 : 0
+function parseAccessLog(value: string): Pick<EdgeSettings, 'AccessLogEvery' | 'AccessLogFormat'> {
+  if (value === 'common' || value === 'json') return { AccessLogFormat: value }
+  if (value === 'off' || value === 'all') return { AccessLogEvery: value === 'all' ? 1 : 0 }
   const every = /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-  if (every === undefined) throw invalidValue('--access-log', value, 'use all, 1/100 or off')
-  return Number(every)
+  if (every === undefined)
+    throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or off')
+  return { AccessLogEvery: Number(every) }
 }
 
 export async function disableEdge({ client, io }: Session): Promise<void> {
@@ -96,7 +110,15 @@ export async function inspectEdge(
 ): Promise<void> {
   printObjects(io, [await client.edge({ hasDynamicFile: true })], {
     ...flags,
-    optional: ['Acme', 'Constraints', 'Dynamic', 'Limits', 'Network', 'PingEntryPoint'],
+    optional: [
+      'AccessLogFormat',
+      'Acme',
+      'Constraints',
+      'Dynamic',
+      'Limits',
+      'Network',
+      'PingEntryPoint',
+    ],
   })
 }
 
@@ -120,9 +142,38 @@ async function readDynamicFile({ io }: Session, file: string): Promise<JsonObjec
   }
   if (isJsonObject(document)) {
     // As in a stack file, these sections only hold anchors.
-    return Object.fromEntries(Object.entries(document).filter(([name]) => !name.startsWith('x-')))
+    const sections = Object.entries(document).filter(([name]) => !name.startsWith('x-'))
+    return withCaFiles(Object.fromEntries(sections), dirname(file))
   }
   throw usageError(`${file} is not in Traefik's dynamic file format`, 'begin it with http:')
+}
+
+/** Replaces each file name in the `caFiles` of `tls.options` by that file's certificates. */
+function withCaFiles(object: JsonObject, folder: string, path = ''): JsonObject {
+  const replace = (value: Json | undefined, at: string): Json | undefined => {
+    if (/^\/tls\/options\/[^/]+\/clientauth\/cafiles$/i.test(at))
+      return [value ?? []].flat().map((one: Json) => readCaFile(one, folder))
+    return isJsonObject(value) && /^\/tls(?:\/|$)/i.test(at)
+      ? withCaFiles(value, folder, at)
+      : value
+  }
+  return Object.fromEntries(
+    Object.entries(object).map(([name, value]) => [name, replace(value, `${path}/${name}`)]),
+  )
+}
+
+/** Nothing else of the file is sent, because it may hold the key of the CA too. */
+function readCaFile(entry: Json, folder: string): Json {
+  if (typeof entry !== 'string' || entry.includes('-----BEGIN')) return entry
+  let text: string
+  try {
+    text = readFileSync(resolve(folder, entry), 'latin1')
+  } catch (error) {
+    throw fileError(`cannot read the CA file ${entry}`, error)
+  }
+  const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g)
+  if (blocks !== null) return `${blocks.join('\n')}\n`
+  throw usageError(`the CA file ${entry} holds no certificate`, 'give it in PEM form')
 }
 
 const columns = {

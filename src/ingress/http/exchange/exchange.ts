@@ -33,6 +33,7 @@ import {
   localReplies,
   refusalReplyOf,
   rejectionOf,
+  renderLocalReply,
   resetDetails,
   type DirectResponse,
   type LocalReply,
@@ -155,6 +156,7 @@ export class Exchange
       return this.#routeAtEdge(head, listener.entryPoint)
     this.#edge = null
     this.#record.sample(head, listener.options.accessLogEvery)
+    if (listener.entryPoint !== null) this.#record.capture(head, peer, listener.entryPoint)
     if (refusal === null) this.#forward(head, null)
     else this.#reject(refusal)
   }
@@ -321,6 +323,7 @@ export class Exchange
   onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {
     this.#setRoute(route)
     this.#connector.stickyTask = stickyTask
+    this.#record.recordForward(route.upstream.key)
     this.#forward(request, request)
   }
 
@@ -378,6 +381,7 @@ export class Exchange
     assert(this.#head !== null, 'the connector is closed when the request ends')
     this.#stream = stream
     this.#record.host = this.#requireHost()
+    this.#record.endpoint = this.#connector.endpoint
     this.#record.host.counters.requests += 1
     const authority = this.#connector.endpoint?.server?.authority
     if (authority !== undefined) this.#head.setHost(authority)
@@ -526,7 +530,10 @@ export class Exchange
     if (route === null) this.#record.setRoute(unroutedId, edge.countersOf(unroutedId))
     else this.#record.setRoute(route.config.name, route.counters)
     const every = target?.options.accessLogEvery ?? this.#listener.options.accessLogEvery
-    if (route?.config.isUnlogged !== true) this.#record.sample(head, every)
+    if (route?.config.isUnlogged !== true) {
+      this.#record.sample(head, every)
+      this.#record.capture(this.#edge.normalised ?? head, this.#downstream.peer, entryPoint)
+    }
     this.#edge.run()
   }
 
@@ -657,6 +664,8 @@ export class Exchange
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) return
     this.#record.recordStatus(reply.status)
+    if (this.#record.isCaptured)
+      this.#record.recordLocalBody(renderLocalReply(reply, this.#requestId).body)
     this.#endRecord(true)
     this.#downstream.sendLocalReply(this.#edge?.editDirect(reply) ?? reply, this.#requestId)
   }
@@ -731,6 +740,14 @@ export class Exchange
   #endRecord(isResponseComplete: boolean): void {
     this.permit.release()
     this.#record.end()
+    if (this.#record.isCaptured) {
+      this.#record.writeFileLine({
+        number: this.#forwarding.requestNumber,
+        client: this.#clientAddress,
+        user: this.#edge?.userName ?? '',
+        bytesIn: this.#downstream.requestBody.dataBytes,
+      })
+    }
     if (!this.#record.isLogged) return
     this.#record.log({
       requestId: this.#requestId,

@@ -21,6 +21,8 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
+  /** Takes one line of the edge's access log file, with its line break. Default: it is dropped. */
+  readonly writeAccessLine?: (line: string) => void
   readonly load: NodeLoad
   /** Default: the system's folder for temporary files. */
   readonly spool?: SpoolOptions | undefined

@@ -1,7 +1,16 @@
-import type { FailureKind } from '#wire/ingress-series.ts'
+import type { EntryPoint } from '#model/edge/route-model.ts'
+import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { HttpCounters } from '../../stats/counters.ts'
+import type { DownstreamPeer } from '../message/forwarding.ts'
 import type { RequestHead } from '../message/message.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'
+import {
+  captureRequest,
+  formatLine,
+  type CapturedRequest,
+  type FinishedRequest,
+} from './access-line.ts'
 import type { HttpContext } from './http-context.ts'
 import type { UpstreamHost } from './http-upstream.ts'
 
@@ -18,6 +27,7 @@ type Outcome = Pick<
 export class RequestRecord {
   /** The last host that received the request. */
   host: UpstreamHost | null = null
+  endpoint: Endpoint | null = null
   responseBytes = 0
   readonly #context: HttpContext
   #startedAtMs = 0
@@ -27,6 +37,14 @@ export class RequestRecord {
   #request: Pick<AccessLine, 'method' | 'path'> | null = null
   #routeName: string | null = null
   #routeCounters: HttpCounters | null = null
+  /** Null unless the request goes to the edge's access log file. */
+  #captured: CapturedRequest | null = null
+  /** Null until the request has passed the middlewares. */
+  #upstreamKey: string | null = null
+  #overheadMs = 0
+  #retries = 0
+  /** The size of the body that the proxy has generated. Null if the response is a task's. */
+  #localBytes: number | null = null
 
   constructor(context: HttpContext) {
     this.#context = context
@@ -34,6 +52,10 @@ export class RequestRecord {
 
   get isLogged(): boolean {
     return this.#request !== null
+  }
+
+  get isCaptured(): boolean {
+    return this.#captured !== null
   }
 
   get elapsedMs(): number {
@@ -52,12 +74,60 @@ export class RequestRecord {
     this.#status = 0
     this.#timeToHeadersMs = null
     this.#routeName = null
+    this.endpoint = null
+    this.#captured = null
+    this.#upstreamKey = null
+    this.#retries = 0
+    this.#localBytes = null
   }
 
   /** Selects one request in `every` for the access log. `head` is null if it was invalid. */
   sample(head: RequestHead | null, every: number | null): void {
     if (every === null || this.#context.deps.random.below(every) !== 0) return
     this.#request = describeRequest(head)
+  }
+
+  /** Copies what the edge's access log file needs of a request, if there is such a file. */
+  capture(head: RequestHead, peer: DownstreamPeer, entryPoint: EntryPoint): void {
+    const format = this.#context.deps.routes.table?.edge?.accessLog
+    if (format !== undefined) this.#captured = captureRequest(format, head, peer, entryPoint.name)
+  }
+
+  /** The request has passed the middlewares of its route. */
+  recordForward(upstreamKey: string): void {
+    if (this.#captured === null) return
+    this.#upstreamKey = upstreamKey
+    this.#overheadMs = this.elapsedMs
+  }
+
+  recordLocalBody(body: string): void {
+    this.#localBytes = this.#captured?.method === 'HEAD' ? 0 : body.length
+  }
+
+  /** Writes the line of the access log file, if the request was captured and has none yet. */
+  writeFileLine(known: Pick<FinishedRequest, 'number' | 'client' | 'user' | 'bytesIn'>): void {
+    const request = this.#captured
+    if (request === null) return
+    this.#captured = null
+    const { clock, writeAccessLine } = this.#context.deps
+    const durationMs = this.elapsedMs
+    const line = formatLine(request, {
+      number: known.number,
+      client: known.client,
+      user: known.user,
+      bytesIn: known.bytesIn,
+      startedAtMs: clock.nowMs() - durationMs,
+      durationMs,
+      overheadMs: this.#upstreamKey === null ? durationMs : this.#overheadMs,
+      status: this.#status,
+      bytesOut: this.#localBytes ?? this.responseBytes,
+      retries: this.#retries,
+      route: this.#routeName === unroutedId ? null : this.#routeName,
+      upstreamKey: this.#upstreamKey,
+      scheme: this.#context.deps.routes.upstream(this.#upstreamKey ?? '')?.scheme ?? 'http',
+      endpoint: this.endpoint,
+    })
+    writeAccessLine?.(line)
   }
 
   /** Counts the request against a route of the edge, where it is in flight until `end`. */
@@ -80,6 +150,7 @@ export class RequestRecord {
   }
 
   recordRetry(): void {
+    this.#retries += 1
     if (this.#routeCounters !== null) this.#routeCounters.retries += 1
   }
 

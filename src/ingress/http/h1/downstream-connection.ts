@@ -221,6 +221,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     if (!this.requestBody.isDone || this.isHalfClosed || this.#context.isDraining) {
       this.#isKeepAlive = false
     }
+    if (reply.endsConnection === true) this.#isKeepAlive = false
     const request = { requestId, isHead: this.#isHeadRequest }
     this.#output.sendBytes(encodeLocalReply(reply, request, this.#keepAliveTimeoutMs))
     if (this.#isKeepAlive) {

@@ -69,7 +69,7 @@ export class Http2DownstreamConnection
   ) {
     super(stream, context, limits)
     this.client = stream
-    this.peer = describePeer(stream, trustedProxies)
+    this.peer = describePeer(stream, trustedProxies, true)
     this.listener = listener
     this.expectedPreface = clientPreface
     this.#onClosed = onClosed
@@ -86,7 +86,7 @@ export class Http2DownstreamConnection
   }
 
   restartTimeout(): void {
-    if (this.context.isDraining) this.#announceShutdown()
+    if (this.context.isDraining) this.announceShutdown()
   }
 
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
@@ -119,7 +119,7 @@ export class Http2DownstreamConnection
     this.deadlineMs = Number.POSITIVE_INFINITY
     for (const stream of this.streams.values()) this.wakeAt(stream.checkDeadline(nowMs))
     if (nowMs < this.#stateDeadlineMs) this.wakeAt(this.#stateDeadlineMs)
-    else if (this.#state === 'open' && this.hasPeerSettings) this.#announceShutdown()
+    else if (this.#state === 'open' && this.hasPeerSettings) this.announceShutdown()
     else this.#refuseNewStreams()
   }
 
@@ -254,7 +254,7 @@ export class Http2DownstreamConnection
     this.wakeAt(this.#stateDeadlineMs)
   }
 
-  #announceShutdown(): void {
+  announceShutdown(): void {
     if (this.#state !== 'open') return
     this.writer.goAway(maxInt31, errorCodes.noError)
     this.writer.ping(0, drainPing, 0)

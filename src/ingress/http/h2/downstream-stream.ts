@@ -32,6 +32,8 @@ export interface DownstreamSession extends Http2Session {
   wakeAt(deadlineMs: number): void
   /** Counts a stream that the client has cancelled or made invalid. It may end the connection. */
   countReset(): void
+  /** Makes the client use a new connection for further requests. */
+  announceShutdown(): void
   /** The stream has ended normally, and can carry another request. */
   recycle(stream: Http2DownstreamStream): void
 }
@@ -210,6 +212,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   sendLocalReply(reply: DirectResponse, requestId: string): void {
     if (this.#isMalformed) return this.#abort(errorCodes.protocolError)
+    if (reply.endsConnection === true) this.#server.announceShutdown()
     const bytes = encodeLocalReply(reply, { requestId, isHead: this.#isHeadRequest }, null)
     replyParser.begin(bytes.length, this.#isHeadRequest)
     if (replyParser.parse(bytes, 0, bytes.length) !== 'complete') return this.reset()

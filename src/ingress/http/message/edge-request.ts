@@ -1,4 +1,5 @@
 import { hostname } from 'node:os'
+import type { ClientTls } from '#platform/io/byte-stream.ts'
 import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { Permit } from '../../limits/permit.ts'
 import { ascii, colon, comma, slash, space } from './char-classes.ts'
@@ -61,6 +62,9 @@ export class EdgeRequest implements RequestHead {
   /** The address of the connection's other end, which may be a proxy. */
   peerAddress = ''
   isTls = false
+  tls: ClientTls | null = null
+  /** The name with which the client has tried to log in, for the access log. */
+  userName = ''
   /** That of the client's connection, for subrequests. */
   affinity = new ClientAffinity()
   /** The limit that middlewares have set for the body. */
@@ -228,6 +232,8 @@ export class EdgeRequest implements RequestHead {
     this.maxForwards = head.maxForwards
     this.peerAddress = peer.address
     this.isTls = peer.isTls
+    this.tls = peer.tls
+    this.userName = ''
     this.affinity = peer.affinity
     this.maxBodyBytes = null
     this.buffering = null

@@ -2,7 +2,7 @@
 // Via and X-Request-Id headers, and what it reads from those of earlier proxies.
 import { isIP } from 'node:net'
 import { formatHostPort } from '#mesh/base/host-port.ts'
-import type { ClientStream } from '#platform/io/byte-stream.ts'
+import type { ClientStream, ClientTls } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte } from './char-classes.ts'
 import { ClientAffinity } from './client-affinity.ts'
 import { field } from './known-headers.ts'
@@ -25,6 +25,9 @@ export interface DownstreamPeer {
   readonly forwardedFor: Uint8Array
   readonly scheme: Uint8Array
   readonly isTls: boolean
+  readonly tls: ClientTls | null
+  readonly isHttp2: boolean
+  readonly port: number
   readonly affinity: ClientAffinity
   /** The edge's forwarded fields for the first host that an untrusted peer has asked for. */
   forwardedFields: EncodedFields | null
@@ -49,10 +52,11 @@ const encodedSchemes = { http: ascii('http'), https: ascii('https') }
 
 /** Describes the peer of a new connection. */
 export function describePeer(
-  client: Pick<ClientStream, 'remoteAddress' | 'localAddress' | 'scheme'>,
+  client: Pick<ClientStream, 'remoteAddress' | 'localAddress' | 'scheme' | 'tls'>,
   trustedProxies: TrustedAddresses,
+  isHttp2 = false,
 ): DownstreamPeer {
-  const { host } = client.remoteAddress
+  const { host, port } = client.remoteAddress
   return {
     address: host,
     trustedProxies,
@@ -61,6 +65,9 @@ export function describePeer(
     forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
     scheme: encodedSchemes[client.scheme],
     isTls: client.scheme === 'https',
+    tls: client.tls ?? null,
+    isHttp2,
+    port,
     affinity: new ClientAffinity(),
     forwardedFields: null,
     localAuthority: () => ascii(formatHostPort(client.localAddress)),

@@ -14,6 +14,8 @@ export interface DirectResponse {
   readonly fields?: TextFields
   /** One character for each byte. If absent, the body is a line of text with `reason`. */
   readonly body?: string
+  /** The client must use a new connection for further requests. */
+  readonly endsConnection?: boolean
 }
 
 /** A response of the proxy to a request that has failed. */

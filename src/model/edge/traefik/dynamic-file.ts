@@ -9,6 +9,7 @@ import type {
   ServersTransport,
 } from '../declarations.ts'
 import { qualifyReference } from '../reference.ts'
+import { closedHandshake, type HandshakeOptions, type NamedTlsOptions } from '../route-model.ts'
 import { readFileBackend } from './file-services.ts'
 import { readMiddleware } from './middlewares.ts'
 import { OptionReader, type OptionEntry } from './options.ts'
@@ -25,7 +26,7 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
   const routing: FileRouting = { routers: [], backends: [], errors: [], warnings: [] }
   const middlewares: MiddlewareDeclaration[] = []
   const transports = new Map<string, ServersTransport>()
-  const tlsOptions = new Set<string>()
+  const tlsOptions = new Map<string, NamedTlsOptions>()
   const { errors, warnings } = routing
   for (const [root, sections] of entriesOf(document)) {
     const protocol = root.toLowerCase()
@@ -65,13 +66,13 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
       } else if (kind === 'tls.options') {
         for (const [name, value] of entriesOf(objects)) {
           const options = new OptionReader(`${root}.${section}.${name}`, flatten(value))
-          if (options.has('clientauth')) {
-            const list = name === 'default' ? errors : warnings
-            list.push(`tls.options.${name}: client certificates are not supported`)
-          } else {
-            tlsOptions.add(name)
-            warnings.push(`tls.options.${name} is ignored: the edge offers TLS 1.2 and 1.3`)
-          }
+          const mayRestrict = options.has('clientauth')
+          const read = readTlsOptions(options)
+          const problems = options.finish()
+          errors.push(...problems)
+          warnings.push(...options.warnings)
+          if (problems.length === 0 || !mayRestrict) tlsOptions.set(name, { name, ...read })
+          else if (name === 'default') tlsOptions.set(name, { name, ...closedHandshake })
         }
       } else {
         const hint = protocol === 'tls' ? '; add certificates with `meshctl cert add`' : ''
@@ -184,4 +185,31 @@ function readTransport(options: OptionReader): ServersTransport {
     ...(responseTimeoutMs ? { responseTimeoutMs } : {}),
     ...(Object.keys(connections).length > 0 && { connections }),
   }
+}
+
+const clientAuthTypes = {
+  noclientcert: null,
+  requestclientcert: { isRequired: false, isVerified: false },
+  requireanyclientcert: { isRequired: true, isVerified: false },
+  verifyclientcertifgiven: { isRequired: false, isVerified: true },
+  requireandverifyclientcert: { isRequired: true, isVerified: true },
+}
+
+function readTlsOptions(options: OptionReader): HandshakeOptions {
+  const isTls13Only = options.text('minversion') === 'VersionTLS13'
+  options.skip('preferserverciphersuites')
+  options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'alpnprotocols')
+  options.ignore('snistrict', 'disablesessiontickets')
+  if (!options.section('clientauth')) return { isTls13Only }
+  const path = 'clientauth.cafiles'
+  const files = options.verbatim(path)
+  if (!files.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----'))) {
+    options.reject(path, 'must hold the certificates in PEM form, because nodes lack the files')
+  }
+  if (files.some((pem) => pem.includes('PRIVATE KEY'))) options.reject(path, 'holds a private key')
+  const types = Object.keys(clientAuthTypes) as (keyof typeof clientAuthTypes)[]
+  const absent = files.length > 0 ? 'requireandverifyclientcert' : 'noclientcert'
+  const type = clientAuthTypes[options.choice('clientauth.clientauthtype', ...types) || absent]
+  if (type?.isVerified && files.length === 0) options.reject(path, 'is required to verify clients')
+  return { isTls13Only, ...(type && { clientAuth: { ...type, caPem: files.join('\n') } }) }
 }

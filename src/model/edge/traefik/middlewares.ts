@@ -56,6 +56,7 @@ const httpReaders: Readonly<Record<string, Reader>> = {
   inflightreq: (options, id) => readInFlight(options, id, readSource(options) ?? { kind: 'host' }),
   ipallowlist: readAllowList,
   ipwhitelist: readAllowList,
+  passtlsclientcert: readClientCertificate,
   ratelimit: readRateLimit,
   redirectregex: (options) => [
     { kind: 'redirect-regex', ...readReplacement(options), isPermanent: options.flag('permanent') },
@@ -90,7 +91,7 @@ const tcpReaders: Readonly<Record<string, Reader>> = {
 /** A route works without these, and is no more open. */
 const ignoredKinds = ['circuitbreaker']
 /** These may restrict access or be needed by the tasks, so their routes answer 503. */
-const unsupportedKinds = ['digestauth', 'grpcweb', 'passtlsclientcert', 'plugin']
+const unsupportedKinds = ['digestauth', 'grpcweb', 'plugin']
 
 /**
  * Reads one middleware.
@@ -241,6 +242,42 @@ function readForwardAuth(options: OptionReader): Middleware[] {
       ...(options.flag('preservelocationheader') && { keepsLocation: true }),
       ...(signInUrl !== '' && { signInUrl }),
       ...(maxResponseBytes >= 0 && { maxResponseBytes }),
+    },
+  ]
+}
+
+/** The options of a name in `passtlsclientcert.info`, in the order in which Traefik writes them. */
+const nameAttributes = {
+  domaincomponent: 'DC',
+  country: 'C',
+  province: 'ST',
+  locality: 'L',
+  organization: 'O',
+  organizationalunit: 'OU',
+  serialnumber: 'SN',
+  commonname: 'CN',
+} as const
+const certificateDetails = {
+  serialnumber: 'SerialNumber',
+  notbefore: 'NB',
+  notafter: 'NA',
+  sans: 'SAN',
+} as const
+
+function readClientCertificate(options: OptionReader): Middleware[] {
+  const readFlags = <Part>(path: string, parts: Readonly<Record<string, Part>>): Part[] =>
+    options.section(path)
+      ? Object.entries(parts).flatMap(([name, part]) =>
+          options.flag(`${path}.${name}`) ? [part] : [],
+        )
+      : []
+  return [
+    {
+      kind: 'client-certificate',
+      hasPem: options.flag('pem'),
+      details: readFlags('info', certificateDetails),
+      subject: readFlags('info.subject', nameAttributes),
+      issuer: readFlags('info.issuer', nameAttributes),
     },
   ]
 }

@@ -10,11 +10,14 @@ const SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB = 72
 const SSL_CTRL_SET_GROUPS_LIST = 92
 const SSL_CTRL_SET_MIN_PROTO_VERSION = 123
 const TLS1_2_VERSION = 0x303n
+const TLS1_3_VERSION = 0x304n
 const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 0x2n
 const SSL_MODE_NO_AUTO_CHAIN = 0x8n
 const SSL_MODE_RELEASE_BUFFERS = 0x10n
 const SSL_TLSEXT_ERR_NOACK = 3
 const SSL_VERIFY_PEER = 1
+const SSL_VERIFY_FAIL_IF_NO_PEER_CERT = 2
+const X509_V_FLAG_PARTIAL_CHAIN = 0x8_0000n
 
 /** The algorithms of a context. Lists are in order of preference, separated by colons. */
 export interface TlsPolicy {
@@ -33,6 +36,15 @@ export interface TlsServerOptions {
   readonly sessionIdContext: string
   /** Each has a name, an HMAC key and an AES key of 16 bytes, as in `node:tls`. The first encrypts. */
   readonly ticketKeys: readonly Buffer[]
+  readonly isTls13Only?: boolean
+  readonly clientAuth?: ClientAuthOptions
+}
+
+/** How a server asks for certificates. As in Go, each of `caPem` is a trust anchor, also an intermediate. */
+export interface ClientAuthOptions {
+  readonly isRequired: boolean
+  readonly isVerified: boolean
+  readonly caPem: string
 }
 
 class EdgeContext extends SslContext {
@@ -70,7 +82,23 @@ export class TlsServerContext extends EdgeContext {
     calls.SSL_CTX_set_num_tickets(pointer, 1n)
     calls.SSL_CTX_callback_ctrl(pointer, SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB, callbacks.ticketKey)
     calls.SSL_CTX_set_alpn_select_cb(pointer, callbacks.selectProtocol, 0n)
+    if (options.isTls13Only)
+      calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
+    if (options.clientAuth) this.#requestCertificates(options.clientAuth)
     this.useKeyPair(options.chainPem, options.keyPem)
+  }
+
+  #requestCertificates({ isRequired, isVerified, caPem }: ClientAuthOptions): void {
+    const { calls, pointer } = this
+    const store = calls.SSL_CTX_get_cert_store(pointer)
+    const mode = SSL_VERIFY_PEER | (isRequired ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0)
+    calls.SSL_CTX_set_verify(pointer, mode, 0n)
+    if (!isVerified) calls.SSL_CTX_set_cert_verify_callback(pointer, calls.acceptAnyCertificate, 0n)
+    calls.X509_STORE_set_flags(store, X509_V_FLAG_PARTIAL_CHAIN)
+    forEachCertificate(calls, caPem, (certificate) => {
+      calls.X509_STORE_add_cert(store, certificate)
+      calls.SSL_CTX_add_client_CA(pointer, certificate)
+    })
   }
 
   /** Advances a handshake, in which ALPN selects `protocol`. The client must have offered it. */

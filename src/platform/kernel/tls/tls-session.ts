@@ -140,6 +140,17 @@ export class TlsSession {
     return Buffer.from(this.#calls.view(name[0] ?? 0n, length[0] ?? 0)).toString('latin1')
   }
 
+  /** After the handshake, such as `TLSv1.3`. */
+  get version(): string {
+    return this.#calls.readString(this.#calls.SSL_get_version(this.#ssl()))
+  }
+
+  /** The name of the cipher suite in the IANA registry. Empty before the handshake. */
+  get cipher(): string {
+    const cipher = this.#calls.SSL_get_current_cipher(this.#ssl())
+    return cipher === 0n ? '' : this.#calls.readString(this.#calls.SSL_CIPHER_standard_name(cipher))
+  }
+
   /** The peer's certificates in DER, leaf first. They are not verified. */
   get peerCertificates(): readonly Uint8Array[] {
     const session = this.#ssl()

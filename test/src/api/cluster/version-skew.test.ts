@@ -4,6 +4,7 @@ import { isTooFarApart } from '#mesh/base/version-skew.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { explainJoinSkew } from '#model/cluster/node-versions.ts'
+import { reduceEdge } from '#model/cluster/projection.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 
 /** Sets the versions of n1 to n3, and makes n3 a worker. */
@@ -172,4 +173,28 @@ test('unsanitised paths are refused while any node runs 0.6', async () => {
   assert.match((await create()).text, /needs meshd 0.7.*n3 runs 0.6.0/s)
   setVersions(server, '0.7.0', '0.7.0', '0.7.0')
   assert.equal((await create()).status, 201)
+})
+
+test('no node of 0.6 serves an edge that asks for client certificates', async () => {
+  await using server = await startApi()
+  const clientAuth = { clientAuthType: 'RequireAnyClientCert' }
+  const change = { Enabled: true, Dynamic: { tls: { options: { default: { clientAuth } } } } }
+  const isEnabledOnWorker = (): boolean => {
+    const { catalog } = server.mesh.view()
+    const viewer = { catalog, worker: server.mesh.nodeIds[2] ?? assert.fail(), isGranted: false }
+    return typedBody('edge', reduceEdge(catalog.get('edge', 'default') ?? assert.fail(), viewer))
+      .Enabled
+  }
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  assert.match(
+    (await server.call('POST', '/mesh/edge', change)).text,
+    /needs meshd 0.7.*n3 runs 0.6.0/s,
+  )
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.equal((await server.call('POST', '/mesh/edge', change)).status, 200)
+  assert.equal(isEnabledOnWorker(), true)
+  const refusal = explainJoinSkew(server.mesh.view().catalog, 'worker', { MeshVersion: '0.6.0' })
+  assert.match(refusal ?? '', /cannot check the edge's client certificates/)
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  assert.equal(isEnabledOnWorker(), false)
 })

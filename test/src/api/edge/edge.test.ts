@@ -1,7 +1,11 @@
 // `meshctl edge`, `route ls` and `--route` against the API of a fake cluster.
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { expiriesOf } from '#manager/notify/expiries.ts'
 import { examineRoutes } from '#api/edge/route-list.ts'
 import { compileServices, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { reduceService } from '#model/cluster/projection.ts'
@@ -9,6 +13,7 @@ import { serviceView } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
+import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
 
 const run = (api: ApiServer, line: string, input = ''): Promise<MeshctlResult> =>
@@ -295,4 +300,35 @@ test('edge apply resolves merge keys, and drops the sections that hold anchors',
   await succeeded(run(api, 'edge apply -', file))
   const { Dynamic } = storedEdgeSettings(api.mesh.view().catalog)
   assert.deepEqual(Dynamic, { http: { middlewares: { again: { retry: { attempts: 2 } } } } })
+})
+
+test('edge apply reads the certificates of caFiles, and no key beside them', async () => {
+  await using api = await startApi()
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'edge-apply-'))
+  const { chainPem, keyPem } = testCertificate('Office', 'ca.test')
+  const path = join(folder.path, 'dynamic.yml')
+  writeFileSync(path, 'tls: { options: { mtls: { clientAuth: { caFiles: [ca.pem] } } } }')
+  await succeeded(run(api, 'edge enable'))
+  assert.match((await run(api, `edge apply ${path}`)).err, /cannot read the CA file ca.pem/)
+  writeFileSync(join(folder.path, 'ca.pem'), chainPem.replace(/\n.{8}/, '\n'))
+  assert.match((await run(api, `edge apply ${path}`)).err, /has a CA that is no valid certificate/)
+  writeFileSync(join(folder.path, 'ca.pem'), keyPem + chainPem)
+  await succeeded(run(api, `edge apply ${path}`))
+  assert.doesNotMatch(JSON.stringify(storedEdgeSettings(api.mesh.view().catalog)), /PRIVATE/)
+  await create(api, 'web', { 'r.web.rule': 'Host(`a.test`)', 'r.web.tls.options': 'mtls@file' })
+  assert.match((await run(api, 'route ls')).out, / mutual .* active/)
+  assert.partialDeepStrictEqual(expiriesOf(api.mesh.view().catalog), [{ key: 'client-ca/mtls' }])
+})
+
+test("the access log goes either to its file or to the node's log", async () => {
+  await using api = await startApi()
+  const after = async (flags: string): Promise<unknown[]> => {
+    await succeeded(run(api, `edge enable ${flags}`))
+    const { AccessLogEvery, AccessLogFormat } = storedEdgeSettings(api.mesh.view().catalog)
+    return [AccessLogEvery, AccessLogFormat]
+  }
+  assert.deepEqual(await after('--access-log 1/5'), [5, undefined])
+  assert.deepEqual(await after('--access-log json'), [0, 'json'])
+  assert.deepEqual(await after('--tls-default'), [0, 'json'])
+  assert.deepEqual(await after('--access-log off'), [0, undefined])
 })

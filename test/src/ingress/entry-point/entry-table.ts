@@ -1,12 +1,12 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { HttpRoute, TcpRoute, UdpRoute } from '#model/edge/route-model.ts'
+import type { EdgeRoutes, HttpRoute, TcpRoute, UdpRoute } from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { Peer, RouteTable } from '#wire/tables/route-table.ts'
 import { buildEdgeTable, httpRoute, type UpstreamSpec } from '../router/edge-table.ts'
 import { endpointOf } from '../test-routes.ts'
 
 /** The parts of a table with one entry point that a test sets. */
-export interface EntryTableSpec {
+export interface EntryTableSpec extends Pick<EdgeRoutes, 'tlsOptions' | 'accessLog'> {
   readonly port: number
   readonly http?: readonly HttpRoute[]
   readonly tcp?: readonly TcpRoute[]

@@ -25,7 +25,7 @@ let lastVersion = 0
 
 /** Builds the route table of a node that serves only the edge. */
 export function buildEdgeTable(self: NodeId, spec: EdgeTableSpec): RouteTable {
-  const { entryPoints, http = [], tcp = [], udp = [], upstreams = {} } = spec
+  const { entryPoints, http = [], tcp = [], udp = [], upstreams = {}, tlsOptions, accessLog } = spec
   const options = { ...defaultIngressOptions, protocol: 'http' } as const
   const tasks = Object.values(upstreams).flatMap((upstream) => Object.entries(upstream.tasks))
   lastVersion += 1
@@ -44,7 +44,14 @@ export function buildEdgeTable(self: NodeId, spec: EdgeTableSpec): RouteTable {
     peers: [],
     ...(spec.isDraining && { isDraining: true }),
     localTasks: tasks.map(([task, address]) => taskAt(task, address)),
-    edge: { entryPoints, http, tcp, udp },
+    edge: {
+      entryPoints,
+      http,
+      tcp,
+      udp,
+      ...(tlsOptions && { tlsOptions }),
+      ...(accessLog && { accessLog }),
+    },
     edgeUpstreams: Object.entries(upstreams).map(([key, { tasks: addresses, ...upstream }]) => ({
       key,
       protocol: 'tcp',

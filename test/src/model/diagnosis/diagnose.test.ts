@@ -447,6 +447,14 @@ for (const [name, [faults, ...expected]] of Object.entries(cases)) {
   })
 }
 
+test('reports an access log that loses lines', () => {
+  const accessLog = { path: '/a.log', isFailing: false, lostLines: 3, reason: 'EIO' }
+  assert.match(
+    findingsOf({ observations: { n2: { accessLog } } }).join(),
+    /\/a.log has lost 3 lines: EIO/,
+  )
+})
+
 test('reports broken routes, failing servers and the route labels of containers', () => {
   const routes = {
     count: 2,

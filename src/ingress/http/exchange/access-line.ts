@@ -1,0 +1,204 @@
+// The lines of the edge's access log file, in the `common` and `json` formats of Traefik 3. The rules
+// of fail2ban and CrowdSec read them, so no byte of a client may end a field or a line.
+import { X509Certificate } from 'node:crypto'
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import type { AccessLogFormat } from '#model/edge/route-model.ts'
+import type { ClientTls } from '#platform/io/byte-stream.ts'
+import type { Endpoint } from '#wire/tables/route-table.ts'
+import { ascii } from '../message/char-classes.ts'
+import type { DownstreamPeer } from '../message/forwarding.ts'
+import type { HeaderFields, RequestHead } from '../message/message.ts'
+
+/** What is copied from a request's head. Its texts have one character for each byte. */
+export interface CapturedRequest {
+  readonly format: AccessLogFormat
+  readonly peer: DownstreamPeer
+  readonly entryPoint: string
+  readonly method: string
+  readonly target: string
+  readonly protocol: string
+  readonly authority: string
+  readonly referer: string
+  readonly userAgent: string
+}
+
+/** What is known when a request has ended. */
+export interface FinishedRequest {
+  /** Counted by each worker thread. */
+  readonly number: number
+  /** The peer's address, or the one that a trusted proxy has stated. */
+  readonly client: string
+  readonly user: string
+  readonly startedAtMs: number
+  readonly durationMs: number
+  /** The part of the duration before the request was forwarded. */
+  readonly overheadMs: number
+  /** 0 if the client has left before the response. */
+  readonly status: number
+  readonly bytesIn: number
+  readonly bytesOut: number
+  readonly retries: number
+  readonly route: string | null
+  readonly upstreamKey: string | null
+  readonly scheme: string
+  /** The last task or server that has received the request. */
+  readonly endpoint: Endpoint | null
+}
+
+/** Longer texts are cut. */
+const maxBytes = { method: 32, target: 4096, field: 512, user: 128 }
+/** The status that Traefik and nginx log for a client that has left. */
+const clientClosedRequest = 499
+const refererName = ascii('referer')
+const userAgentName = ascii('user-agent')
+
+/** Copies the parts of a head that a line has. */
+export function captureRequest(
+  format: AccessLogFormat,
+  head: RequestHead,
+  peer: DownstreamPeer,
+  entryPoint: string,
+): CapturedRequest {
+  const { fields } = head
+  const { buffer, byteOffset, length } = fields.bytes
+  const bytes = Buffer.from(buffer, byteOffset, length)
+  const text = (from: number, to: number, max: number): string =>
+    bytes.toString('latin1', from, Math.min(to, from + max))
+  const valueOf = (name: Uint8Array): string => {
+    const index = indexOfField(fields, name)
+    return index < 0 ? '' : text(fields.valueFrom(index), fields.valueTo(index), maxBytes.field)
+  }
+  return {
+    format,
+    peer,
+    entryPoint,
+    method: text(head.methodFrom, head.methodTo, maxBytes.method),
+    target: text(head.targetFrom, head.targetTo, maxBytes.target),
+    protocol: peer.isHttp2 ? 'HTTP/2.0' : `HTTP/1.${head.minorVersion}`,
+    authority: format === 'json' ? text(head.hostFrom, head.hostTo, maxBytes.field) : '',
+    referer: valueOf(refererName),
+    userAgent: valueOf(userAgentName),
+  }
+}
+
+function indexOfField(fields: HeaderFields, name: Uint8Array): number {
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) return index
+  }
+  return -1
+}
+
+/** Returns the line of a request, with its line break. */
+export const formatLine = (request: CapturedRequest, end: FinishedRequest): string =>
+  request.format === 'json' ? formatJson(request, end) : formatCommon(request, end)
+
+function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
+  const { method, target, protocol, referer, userAgent } = request
+  const user = end.user === '' ? '-' : escapeUser(end.user)
+  const server = end.endpoint === null ? '-' : `${end.scheme}://${addressOf(end.endpoint)}`
+  const router = end.route === null ? '-' : traefikName(end.route)
+  return (
+    `${end.client} - ${user} [${commonTime(end.startedAtMs)}] "${method} ${escapeBytes(target)} ${protocol}" ` +
+    `${end.status || clientClosedRequest} ${end.bytesOut} "${escapeBytes(referer)}" "${escapeBytes(userAgent)}" ` +
+    `${end.number} "${router}" "${server}" ${Math.floor(end.durationMs)}ms\n`
+  )
+}
+
+/** The keys are in Traefik's order, which is that of their bytes. `JSON.stringify` omits an undefined one. */
+function formatJson(request: CapturedRequest, end: FinishedRequest): string {
+  const { peer, authority } = request
+  const { endpoint, upstreamKey } = end
+  const [, host = authority, port = '-'] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(authority) ?? []
+  const status = end.status || clientClosedRequest
+  const duration = Math.round(end.durationMs * 1e6)
+  const overhead = Math.round(end.overheadMs * 1e6)
+  const startedAt = new Date(end.startedAtMs).toISOString()
+  const address = endpoint === null ? undefined : addressOf(endpoint)
+  const line = JSON.stringify({
+    ClientAddr: formatHostPort({ host: peer.address, port: peer.port }),
+    ClientHost: end.client,
+    ClientPort: String(peer.port),
+    ClientUsername: end.user.slice(0, maxBytes.user) || '-',
+    DownstreamContentSize: end.bytesOut,
+    DownstreamStatus: status,
+    Duration: duration,
+    OriginContentSize: endpoint === null ? 0 : end.bytesOut,
+    OriginDuration: duration - overhead,
+    OriginStatus: upstreamKey === null ? 0 : status,
+    Overhead: overhead,
+    RequestAddr: authority,
+    RequestContentSize: end.bytesIn,
+    RequestCount: end.number,
+    RequestHost: host,
+    RequestMethod: request.method,
+    RequestPath: decodeUtf8(request.target),
+    RequestPort: port,
+    RequestProtocol: request.protocol,
+    RequestScheme: peer.isTls ? 'https' : 'http',
+    RetryAttempts: end.retries,
+    RouterName: end.route === null ? undefined : traefikName(end.route),
+    ServiceAddr: address,
+    ServiceName: upstreamKey === null ? undefined : traefikName(upstreamKey.replace('http/', '')),
+    ServiceURL: address && `${end.scheme}://${address}`,
+    StartLocal: startedAt,
+    StartUTC: startedAt,
+    TLSCipher: peer.tls?.cipher,
+    TLSClientSubject:
+      peer.tls?.certificates[0] && subjects.getOrInsertComputed(peer.tls, subjectOf),
+    TLSVersion: peer.tls?.version.replace('TLSv', ''),
+    entryPointName: request.entryPoint,
+    level: 'info',
+    msg: '',
+    request_Referer: decodeUtf8(request.referer) || undefined,
+    'request_User-Agent': decodeUtf8(request.userAgent) || undefined,
+    time: `${new Date(end.startedAtMs + end.durationMs).toISOString().slice(0, 19)}Z`,
+  })
+  return `${line}\n`
+}
+
+const hexOf = (char: string): string =>
+  char.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')
+
+/** Escapes as nginx does. An empty text becomes `-`. */
+const escapeBytes = (text: string): string =>
+  text.replaceAll(/[^ !#-[\]-~]/g, (char) => `\\x${hexOf(char)}`) || '-'
+
+/** The name is not in quotes, so it must not hold a space either. */
+const escapeUser = (user: string): string =>
+  Buffer.from(user)
+    .toString('latin1', 0, maxBytes.user)
+    .replaceAll(/[^\w.@+-]/g, (char) => `%${hexOf(char)}`)
+
+const decodeUtf8 = (text: string): string =>
+  /[\u0080-\u00ff]/.test(text) ? Buffer.from(text, 'latin1').toString() : text
+
+/** Returns `NAME@PROVIDER`, with only the characters that CrowdSec's parser takes. */
+function traefikName(name: string): string {
+  const provider = /@(file|mesh)(?=@|$)/.exec(name)?.[1] ?? 'swarm'
+  return `${name.replace(`@${provider}`, '').replaceAll(/[^\w.-]/g, '-')}@${provider}`
+}
+
+/** Only its own node knows the address of a task, so the task's id stands for it. */
+const addressOf = ({ task, server, targetPort }: Endpoint): string =>
+  formatHostPort({ host: server?.host.replaceAll('_', '-') ?? task, port: targetPort })
+
+let lastTime = { second: Number.NaN, text: '' }
+
+/** Returns a time such as `29/Dec/2026:10:50:23 +0000`. */
+function commonTime(atMs: number): string {
+  const second = Math.floor(atMs / 1000)
+  if (second !== lastTime.second) {
+    const [, day, month, year, time] = new Date(atMs).toUTCString().split(' ')
+    lastTime = { second, text: `${day}/${month}/${year}:${time} +0000` }
+  }
+  return lastTime.text
+}
+
+const subjects = new WeakMap<ClientTls, string>()
+
+/** RFC 4514, which has the attributes in reverse order. */
+function subjectOf({ certificates: [leaf] }: ClientTls): string {
+  const subject = leaf && orNull(() => new X509Certificate(leaf).subject)
+  return (subject ?? '').split('\n').toReversed().join(',').slice(0, maxBytes.field)
+}

@@ -1,0 +1,85 @@
+import { X509Certificate } from 'node:crypto'
+import { canonicalIp } from '#mesh/base/ip-address.ts'
+import type { ClientCertificateMiddleware } from '#model/edge/middleware.ts'
+import type { ClientTls } from '#platform/io/byte-stream.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { FieldName } from '../http/message/editable-fields.ts'
+import type { MiddlewareStep } from './middleware-step.ts'
+
+const pemName = new FieldName('X-Forwarded-Tls-Client-Cert')
+const infoName = new FieldName('X-Forwarded-Tls-Client-Cert-Info')
+
+/**
+ * Traefik's `passtlsclientcert`. Without a certificate it changes nothing: the fields of an untrusted
+ * client have already been removed, and those of a trusted proxy stay.
+ */
+export function passClientCertificate(config: ClientCertificateMiddleware): MiddlewareStep {
+  const hasInfo = config.subject.length + config.issuer.length + config.details.length > 0
+  const encode = ({ certificates }: ClientTls): (readonly [FieldName, Uint8Array])[] => {
+    const fields: [FieldName, Uint8Array][] = []
+    const join = (format: (der: Uint8Array) => string): string => certificates.map(format).join(',')
+    if (config.hasPem)
+      fields.push([pemName, ascii(join((der) => Buffer.from(der).toString('base64')))])
+    if (hasInfo) fields.push([infoName, ascii(escapeQuery(join((der) => summarize(der, config))))])
+    return fields
+  }
+  const byConnection = new WeakMap<ClientTls, ReturnType<typeof encode>>()
+  return {
+    onRequest({ tls, fields }) {
+      if (tls === null || tls.certificates.length === 0) return null
+      for (const [name, value] of byConnection.getOrInsertComputed(tls, encode))
+        fields.set(name, value)
+      return null
+    },
+  }
+}
+
+/** Go's `url.QueryEscape`. */
+const escapeQuery = (text: string): string =>
+  encodeURIComponent(text.toWellFormed())
+    .replaceAll(/[!'()*]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)
+    .replaceAll('%20', '+')
+
+function summarize(der: Uint8Array, config: ClientCertificateMiddleware): string {
+  const certificate = new X509Certificate(der)
+  const { subject, issuer } = certificate.toLegacyObject()
+  const { serialNumber, validFromDate, validToDate, subjectAltName = '' } = certificate
+  const details = {
+    SerialNumber: serialNumber.replace(/[\dA-F]+/i, (digits) => String(BigInt(`0x${digits}`))),
+    NB: String(validFromDate.getTime() / 1000),
+    NA: String(validToDate.getTime() / 1000),
+    SAN: alternativeNamesOf(subjectAltName).join(','),
+  }
+  return [
+    ['Subject', formatName(subject, config.subject)],
+    ['Issuer', formatName(issuer, config.issuer)],
+    ...config.details.map((name) => [name, details[name]]),
+  ]
+    .flatMap(([name, value]) => (value ? `${name}="${value}"` : []))
+    .join(';')
+}
+
+/** Go keeps only the last common name and the last serial number of a name. */
+function formatName(name: object | undefined, attributes: readonly string[]): string {
+  const values = (name ?? {}) as Readonly<Record<string, string | string[] | undefined>>
+  return attributes
+    .flatMap((attribute) => {
+      const all = [values[attribute === 'SN' ? 'serialNumber' : attribute] ?? []].flat()
+      const kept = attribute === 'CN' || attribute === 'SN' ? all.slice(-1) : all
+      return kept.flatMap((value) => (value === '' ? [] : `${attribute}=${value}`))
+    })
+    .join(',')
+}
+
+/** Node writes a value as a JSON string if it has a comma or a quote. */
+const alternativeName = /(?:^|, )([^:,]+):("(?:[^"\\]|\\.)*"|[^,]*)/g
+
+function alternativeNamesOf(text: string): string[] {
+  const byKind = Map.groupBy(text.matchAll(alternativeName), ([, kind]) => kind)
+  return ['DNS', 'email', 'IP Address', 'URI'].flatMap((kind) =>
+    (byKind.get(kind) ?? []).map(([, , value = '']) => {
+      if (kind === 'IP Address') return canonicalIp(value.toLowerCase()) ?? value
+      return value.startsWith('"') ? (JSON.parse(value) as string) : value
+    }),
+  )
+}

@@ -1,0 +1,132 @@
+import { constants, open, realpath, rename, statfs } from 'node:fs/promises'
+import { join } from 'node:path'
+import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { LogThrottle } from '#mesh/base/rate-limit.ts'
+import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
+import { countLines, type AccessText } from '#wire/ingress-message.ts'
+
+/** The bounds of an `AccessLogFile`. */
+export interface AccessLogLimits {
+  /** A file of this size is renamed to `NAME.full`, which replaces the earlier one. */
+  readonly maxBytes: number
+  /** Nothing is written while the disk has less free space than both of these. */
+  readonly minFreeBytes: number
+  readonly minFreeShare: number
+}
+
+/** The disk may be that of the Raft log, so the file stops growing where a disk counts as critical. */
+const defaultLimits: AccessLogLimits = {
+  maxBytes: 1024 ** 3,
+  minFreeBytes: 2 * 1024 ** 3,
+  minFreeShare: 0.05,
+}
+/** How long `observe` reports lines that were lost. */
+const lossMemoryMs = 24 * 3600_000
+const closeTimeoutMs = 2000
+/** Without `O_NONBLOCK`, a named pipe in the place of the file would hold a thread of the daemon. */
+const appendFlags =
+  constants.O_WRONLY | constants.O_CREAT | constants.O_APPEND | constants.O_NONBLOCK
+
+/** Returns the path of the file: in the `LogsDirectory` of a systemd unit, or else in the data directory. */
+export const accessLogPath = (dataDir: string, env: NodeJS.ProcessEnv): string =>
+  join(env['LOGS_DIRECTORY']?.split(':')[0] || dataDir, 'access.log')
+
+/**
+ * The edge's access log file. The daemon writes it, because a confined ingress can write no file. It is
+ * opened anew for each batch and in append mode, so logrotate may rename or truncate it without a signal.
+ */
+export class AccessLogFile {
+  readonly #path: string
+  readonly #deps: DriverDeps
+  readonly #limits: AccessLogLimits
+  readonly #throttle: LogThrottle
+  #written: Promise<unknown> = Promise.resolve()
+  #isEnabled = false
+  #isClosed = false
+  /** A write has failed halfway, so the file may end within a line. */
+  #isTorn = false
+  #error: string | null = null
+  #loss = { lines: 0, atMs: 0, reason: '' }
+
+  constructor(path: string, deps: DriverDeps, limits = defaultLimits) {
+    this.#path = path
+    this.#deps = deps
+    this.#limits = limits
+    this.#throttle = new LogThrottle(deps.clock)
+  }
+
+  /** Creates the file before the first request, because fail2ban does not start without it. */
+  setEnabled(isEnabled: boolean): void {
+    if (isEnabled && !this.#isEnabled) void this.write({ text: '', dropped: 0 })
+    this.#isEnabled = isEnabled
+  }
+
+  /** Resolves with true once the lines are written or counted as lost, and with false after `close`. */
+  async write({ text, dropped }: AccessText): Promise<boolean> {
+    if (this.#isClosed) return false
+    if (dropped > 0)
+      this.#recordLoss(dropped, 'the disk was too slow, or the daemon was not running')
+    this.#written = this.#written.then(async () => {
+      this.#error = await this.#append(text).then(() => null, errorMessage)
+      if (this.#error !== null) this.#recordLoss(countLines(text), this.#error)
+    })
+    await this.#written
+    return true
+  }
+
+  /** Takes no further lines. Resolves after the promises of earlier `write` calls, or after a timeout. */
+  async close(): Promise<void> {
+    const { clock } = this.#deps
+    this.#isClosed = true
+    if (!this.#isEnabled) return
+    await withTimeout(clock, closeTimeoutMs, this.#written, () => {})
+    await sleep(clock, 0)
+  }
+
+  /** Undefined while the edge has no such file. */
+  observe(): AccessLogObservation | undefined {
+    if (!this.#isEnabled) return undefined
+    const lostLines = this.#recentlyLost
+    const reason = this.#error ?? (lostLines > 0 ? this.#loss.reason : null)
+    return { path: this.#path, isFailing: this.#error !== null, lostLines, reason }
+  }
+
+  get #recentlyLost(): number {
+    return this.#deps.clock.monotonicMs() - this.#loss.atMs < lossMemoryMs ? this.#loss.lines : 0
+  }
+
+  async #append(text: string, mayRename = true): Promise<void> {
+    await using file = await open(this.#path, appendFlags, 0o640)
+    const [stats, disk] = await Promise.all([file.stat(), statfs(this.#path)])
+    const { maxBytes, minFreeBytes, minFreeShare } = this.#limits
+    if (stats.size >= maxBytes && mayRename) {
+      const path = await realpath(this.#path)
+      await rename(path, `${path}.full`)
+      const fields = { path, tip: 'let logrotate rotate it, or do so more often' }
+      this.#deps.log.warn(
+        fields,
+        'the access log is full; it replaces the earlier file with the suffix .full',
+      )
+      return await this.#append(text, false)
+    }
+    if (disk.bavail * disk.bsize < minFreeBytes && disk.bavail < disk.blocks * minFreeShare)
+      throw new Error('its disk is nearly full')
+    const start = this.#isTorn && stats.size > 0 ? '\n' : ''
+    this.#isTorn = true
+    await file.writeFile(start + text)
+    this.#isTorn = false
+  }
+
+  #recordLoss(lines: number, reason: string): void {
+    const { clock, log } = this.#deps
+    this.#loss = {
+      lines: Math.min(this.#recentlyLost + lines, Number.MAX_SAFE_INTEGER),
+      atMs: clock.monotonicMs(),
+      reason,
+    }
+    if (!this.#throttle.shouldLog(reason)) return
+    log.warn({ path: this.#path, lines, reason }, 'lines of the access log are lost')
+  }
+}

@@ -1,0 +1,294 @@
+// Debian's logrotate, fail2ban and CrowdSec on the access log of a real daemon with a confined ingress.
+// Their settings are those of docs/access-log.md, and their rules for Traefik are unchanged.
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
+import { after, before, test, type TestContext } from 'node:test'
+import { DaemonCluster, runProgram, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
+import { ok, outputOf } from '#test/support/meshctl.ts'
+import { inRunnerNetwork, Lan } from '#test/support/namespaces.ts'
+import { htpasswd } from '#test/src/model/edge/label-cases.ts'
+
+const checkout = join(import.meta.dirname, '../../..')
+const run = (...command: string[]): Promise<string> =>
+  outputOf(runProgram('env', command, { timeoutMs: 300_000 }), command.join(' '))
+const debian = (
+  await run(...inRunnerNetwork(join(checkout, 'test/support/docker/unpack-ban-programs.sh')))
+).trim()
+
+/** CrowdSec never bans a private address. */
+const [edge, visitor, ...attackers] = ['1', '2', '11', '12', '13'].map(
+  (last) => `203.0.113.${last}`,
+) as [string, string, string, string, string]
+const lan = new Lan('bans', [[edge], [visitor, ...attackers]])
+const [onEdge = [], onClients = []] = lan.hosts.map(({ prefix }) => prefix)
+const cluster = new DaemonCluster()
+const logPath = join(cluster.dir, 'logs/access.log')
+let node: Daemon
+
+function write(path: string, text: string): string {
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, text.replaceAll('/var/log/meshd/access.log', logPath))
+  return path
+}
+
+/** Returns the code block of the documentation that begins with a comment with this path. */
+function documented(path: string): string {
+  const page = readFileSync(join(checkout, 'docs/access-log.md'), 'utf8')
+  return page.split(`# ${path}\n`)[1]?.split('```')[0] ?? assert.fail(path)
+}
+
+/** Returns the status of each request. It is 000 without a response. */
+async function curl(source: string, url: string, ...flags: string[]): Promise<string[]> {
+  const { stdout } = await runProgram('env', [
+    ...onClients,
+    ...['curl', '-sk', '--noproxy', '*', '--interface', source, '--connect-to', `::${edge}:`],
+    ...['--max-time', '3', '-o', '/dev/null', '-w', '%{http_code} ', ...flags, url],
+  ])
+  return stdout.trim().split(' ')
+}
+
+const untilServed = (): Promise<void> =>
+  eventually(
+    async () => assert.deepEqual(await curl(visitor, 'https://web.test/'), ['200']),
+    60_000,
+    200,
+  )
+
+function start(t: TestContext, ...command: string[]): { output: string } {
+  const child = spawn('env', command, { stdio: ['ignore', 'pipe', 'pipe'] })
+  const seen = { output: '' }
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', (data) => (seen.output += String(data)))
+  const exited = once(child, 'exit')
+  t.after(async () => {
+    child.kill()
+    await exited
+  })
+  return seen
+}
+
+const shows = (program: { output: string }, pattern: RegExp): Promise<void> =>
+  eventually(() => assert.match(program.output, pattern), 60_000)
+
+/** Lets `attack` get a client banned. Its new connections then fail, and so does one that was open before. */
+async function assertBan(
+  t: TestContext,
+  attacker: string,
+  attack: () => Promise<unknown>,
+): Promise<void> {
+  const script = `
+    const socket = net.connect({ host: '${edge}', port: 80, localAddress: '${attacker}' })
+    const send = () => socket.write('GET /ping HTTP/1.1\\r\\nHost: a\\r\\n\\r\\n')
+    const timer = setTimeout(() => console.log('stopped'), 4000)
+    socket.on('data', () => (console.log('served'), timer.refresh(), setTimeout(send, 200)))
+    socket.on('error', () => console.log('stopped'))
+    send()`
+  const open = start(t, ...onClients, process.execPath, '-e', script)
+  await shows(open, /served/)
+  await attack()
+  await eventually(
+    async () => assert.deepEqual(await curl(attacker, 'https://web.test/'), ['000']),
+    60_000,
+  )
+  assert.deepEqual(await curl(attacker, 'http://web.test/'), ['000'])
+  await shows(open, /stopped\n$/)
+  assert.deepEqual(await curl(visitor, 'https://web.test/'), ['200'])
+}
+
+function rotate(mode: 'create' | 'copytruncate'): Promise<string> {
+  const packaged = readFileSync(join(checkout, 'tools/packaging/files/logrotate'), 'utf8')
+  const settings = write(
+    join(cluster.dir, 'logrotate.conf'),
+    packaged.replace('\tcreate\n', `\t${mode}\n`),
+  )
+  const libraries = globSync(join(debian, 'usr/lib/*-linux-gnu')).join(':')
+  const flags = ['--force', '--state', join(cluster.dir, 'logrotate.state'), settings]
+  return run(`LD_LIBRARY_PATH=${libraries}`, join(debian, 'usr/sbin/logrotate'), ...flags)
+}
+
+before(async () => {
+  mkdirSync(dirname(logPath), { mode: 0o750 })
+  const prefix = [...onEdge, 'env', `LOGS_DIRECTORY=${dirname(logPath)}`]
+  node = await cluster.startNode('manager', {
+    address: edge,
+    prefix,
+    flags: ['--ingress-user', '65534'],
+  })
+  await ok(node, 'edge', 'enable', '--access-log', 'common')
+  await waitFor('the file exists before the first request', () => existsSync(logPath))
+  const labels = [
+    'enable=true',
+    'http.routers.login.rule=Host(`login.test`)',
+    'http.routers.login.tls=true',
+    'http.routers.login.middlewares=login',
+    `http.middlewares.login.basicauth.users=${htpasswd}`,
+    'http.services.web.loadbalancer.server.port=80',
+  ].flatMap((label) => ['--label', `traefik.${label}`])
+  await ok(
+    node,
+    'service',
+    'create',
+    '--name',
+    'shop_web',
+    '--route',
+    'web.test:80',
+    ...labels,
+    'meshd/whoami',
+  )
+  await untilServed()
+})
+
+after(async () => {
+  await cluster[Symbol.asyncDispose]()
+  lan[Symbol.dispose]()
+})
+
+const countIn = (path: string, name: string): number =>
+  readFileSync(path, 'latin1')
+    .split('\n')
+    .filter((line) => line.startsWith(`${visitor} - - [`) && line.includes(`/${name}-`)).length
+// No task takes part, because those of the `process` runtime end with their daemon.
+const send = async (name: string): Promise<void> =>
+  assert.deepEqual(
+    new Set(await curl(visitor, `https://none.test/${name}-[1-200]`)),
+    new Set(['404']),
+  )
+
+test('every request has one line, across both kinds of rotation and a restart of the daemon', async () => {
+  await waitFor('logrotate has something to rotate', () => readFileSync(logPath).length > 0)
+  await Promise.all([send('renamed'), rotate('create')])
+  await eventually(() =>
+    assert.equal(countIn(logPath, 'renamed') + countIn(`${logPath}.1`, 'renamed'), 200),
+  )
+  await rotate('copytruncate')
+  await send('truncated')
+  await eventually(() => assert.equal(countIn(logPath, 'truncated'), 200))
+  process.kill(node.pid, 'SIGUSR2')
+  await Promise.all([send('restarting'), node.exited()])
+  await send('absent')
+  node.start()
+  await waitUntilUp(node)
+  await eventually(() => assert.equal(countIn(logPath, 'absent'), 200))
+  assert.equal(countIn(logPath, 'restarting'), 200)
+  await untilServed()
+})
+
+test('requests pass while the file cannot be written, and doctor says so', async () => {
+  await run('mkfifo', `${logPath}.pipe`)
+  renameSync(`${logPath}.pipe`, logPath)
+  try {
+    assert.deepEqual(await curl(visitor, 'https://web.test/'), ['200'])
+    const report = async (): Promise<string> => (await node.meshctl('doctor')).stdout
+    await eventually(
+      async () => assert.match(await report(), /access log .* cannot\s+be\s+written/s),
+      60_000,
+    )
+  } finally {
+    rmSync(logPath)
+  }
+  await curl(visitor, 'https://web.test/')
+  await waitFor('the file is written again', () => existsSync(logPath))
+})
+
+test('fail2ban bans a client that guesses passwords, also after a rotation', async (t) => {
+  const etc = join(cluster.dir, 'fail2ban')
+  cpSync(join(debian, 'etc/fail2ban'), etc, { recursive: true })
+  // Debian's file only enables the jail for sshd.
+  rmSync(join(etc, 'jail.d/defaults-debian.conf'))
+  write(join(etc, 'jail.d/meshd.conf'), documented('/etc/fail2ban/jail.d/meshd.conf'))
+  write(join(etc, 'fail2ban.local'), '[DEFAULT]\ndbfile = None\nlogtarget = STDOUT\n')
+  const server = start(
+    t,
+    ...[
+      ...onEdge,
+      'env',
+      `PYTHONPATH=${debian}/usr/lib/python3/dist-packages`,
+      'PYTHONUNBUFFERED=1',
+    ],
+    ...['/usr/bin/python3', join(debian, 'usr/bin/fail2ban-server'), '-f', '-c', etc],
+    ...['-s', join(etc, 'socket'), '-p', join(etc, 'pid'), 'start'],
+  )
+  await shows(server, /Jail 'traefik-auth' started/)
+  await rotate('create')
+  // A browser's first request has no password, and is no failed login.
+  assert.deepEqual(new Set(await curl(visitor, 'https://login.test/[1-10]')), new Set(['401']))
+  await assertBan(t, attackers[0], () =>
+    curl(attackers[0], 'https://login.test/[1-5]', '-u', 'user:wrong'),
+  )
+})
+
+test('CrowdSec bans a scanner from either format', async (t) => {
+  const home = join(cluster.dir, 'crowdsec')
+  const relocate = (text: string): string =>
+    text
+      .replaceAll(/\/(?:etc|var\/lib)\/crowdsec/g, (path) => home + path)
+      .replace('log_media: file', 'log_media: stdout')
+      .replace('log_mode: file', 'log_mode: stdout')
+      .replace('daemonize: true', 'daemonize: false')
+  const etc = join(home, 'etc/crowdsec')
+  cpSync(join(debian, 'etc/crowdsec'), etc, { recursive: true })
+  for (const name of ['hub', 'data'])
+    cpSync(join(debian, 'usr/share/crowdsec', name), join(home, 'var/lib/crowdsec', name), {
+      recursive: true,
+    })
+  const config = join(etc, 'config.yaml')
+  write(config, relocate(readFileSync(config, 'utf8')))
+  // With empty credentials, it does not contact its maker's service.
+  for (const name of ['online_api_credentials.yaml', 'local_api_credentials.yaml', 'acquis.yaml'])
+    write(join(etc, name), '')
+  write(join(etc, 'acquis.d/meshd.yaml'), documented('/etc/crowdsec/acquis.d/meshd.yaml'))
+  const cscli = (...args: string[]) =>
+    run(...onEdge, join(debian, 'usr/bin/cscli'), '-c', config, ...args)
+  await cscli('machines', 'add', 'test', '--password', 'test')
+  await cscli('bouncers', 'add', 'firewall', '--key', 'test')
+  // The package links all of these but the last when it is installed. `cscli` would need the internet.
+  const hub = join(home, 'var/lib/crowdsec/hub')
+  const items = [
+    'parsers/s00-raw/crowdsecurity/syslog-logs.yaml',
+    'parsers/s02-enrich/crowdsecurity/{dateparse-enrich,http-logs,whitelists}.yaml',
+    'scenarios/crowdsecurity/http-{bad-user-agent,crawl-non_statics,generic-bf,probing}.yaml',
+    'parsers/s01-parse/crowdsecurity/traefik-logs.yaml',
+  ]
+  for (const item of globSync(items, { cwd: hub })) {
+    const link = join(etc, item.replace('crowdsecurity/', ''))
+    mkdirSync(dirname(link), { recursive: true })
+    symlinkSync(join(hub, item), link)
+  }
+  const server = start(t, ...onEdge, join(debian, 'usr/bin/crowdsec'), '-c', config)
+  await shows(server, /Starting processing data/)
+  const settings = join(etc, 'bouncers/crowdsec-firewall-bouncer.yaml')
+  write(
+    settings,
+    relocate(readFileSync(settings, 'utf8'))
+      .replace('10s', '1s')
+      .replace('${BACKEND}', 'nftables')
+      .replace('${API_KEY}', 'test'),
+  )
+  await shows(
+    start(t, ...onEdge, join(debian, 'usr/bin/crowdsec-firewall-bouncer'), '-c', settings),
+    /Processing new and deleted decisions/,
+  )
+  await assertBan(t, attackers[1], () =>
+    curl(attackers[1], 'https://web.test/[1-5]', '-A', 'Nikto'),
+  )
+  await ok(node, 'edge', 'enable', '--access-log', 'json')
+  await eventually(async () => {
+    await curl(visitor, 'https://web.test/')
+    assert.match(readFileSync(logPath, 'utf8'), /^\{"ClientAddr"/m)
+  })
+  await assertBan(t, attackers[2], () => curl(attackers[2], 'https://unknown.test/probe-[1-30]'))
+})
