@@ -36,6 +36,7 @@ export class ConnectionOptions {
     this.hasUpgrade = false
     this.hasInvalidElement = false
     clearList(this.#listedNames)
+    if (!head.has(field.connection)) return true
     for (let index = 0; index < head.fieldCount; index++) {
       if (head.code(index) === field.connection && !this.#readField(head, index)) return false
     }
@@ -44,6 +45,7 @@ export class ConnectionOptions {
 
   /** Whether `Connection` lists the field at `index`, which must then not be forwarded. */
   listsField(head: HeadParser, index: number): boolean {
+    if (this.#listedNames.length === 0) return false
     const from = head.nameFrom(index)
     const length = head.nameTo(index) - from
     for (let at = 0; at < this.#listedNames.length; at += 2) {

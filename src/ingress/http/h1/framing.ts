@@ -21,6 +21,7 @@ const maxLengthDigits = 15
  * @param minorVersion - The x of HTTP/1.x.
  */
 export function parseFraming(head: HeadParser, minorVersion: number): DeclaredFraming {
+  if (!head.has(field.contentLength) && !head.has(field.transferEncoding)) return 'undeclared'
   let lengthAt = -1
   let codingAt = -1
   for (let index = 0; index < head.fieldCount; index++) {

@@ -60,6 +60,8 @@ export class HeadParser implements HeaderFields {
   #isInFields = false
   /** The value of `fieldCount` when a field was last skipped, or -1. */
   #skippedAt = -1
+  /** A bit for each code that a field has. */
+  #codeBits = 0
 
   constructor(strictness: Strictness = 'strict') {
     this.#isTolerant = strictness === 'tolerant'
@@ -78,6 +80,7 @@ export class HeadParser implements HeaderFields {
     this.length = 0
     this.hasRepairedFraming = false
     this.#skippedAt = -1
+    this.#codeBits = 0
   }
 
   /** Starts a trailer section, which has no start line. */
@@ -107,6 +110,11 @@ export class HeadParser implements HeaderFields {
       if (progress === 'complete') this.length = this.#scanned
       if (progress !== 'incomplete') return progress
     }
+  }
+
+  /** False if no field has this code. It saves a pass over the fields of most heads. */
+  has(code: number): boolean {
+    return (this.#codeBits & (1 << code)) !== 0
   }
 
   code(index: number): number {
@@ -161,14 +169,15 @@ export class HeadParser implements HeaderFields {
   #parseFieldLine(from: number, to: number): HeadProgress {
     const { bytes, base } = this
     const nameTo = skipWhile(isTokenByte, bytes, base + from, base + to)
-    if (nameTo > base + from && bytes[nameTo] === colon)
-      return this.#addField(from, nameTo, nameTo, to)
-    return this.#isTolerant ? this.#repairFieldLine(from, nameTo, to) : 'invalid'
-  }
-
-  /** `from` and `to` are relative to `base`, and `nameTo` and `colonAt` are not. */
-  #addField(from: number, nameTo: number, colonAt: number, to: number): HeadProgress {
-    const { bytes, base } = this
+    let colonAt = nameTo
+    if (nameTo === base + from || bytes[nameTo] !== colon) {
+      if (!this.#isTolerant) return 'invalid'
+      this.isCanonical = false
+      if (nameTo === base + from) return isBlank(bytes[nameTo]) ? this.#unfold(from, to) : 'invalid'
+      while (isBlank(bytes[colonAt])) colonAt++
+      if (bytes[colonAt] !== colon) return this.#skipField(colonAt)
+      this.#noteRepair(fieldCode(bytes, base + from, nameTo))
+    }
     if (this.fieldCount >= usualMaxFields && !this.#reserveField()) return 'too-large'
     let valueFrom = colonAt + 1
     let valueTo = base + to
@@ -177,7 +186,9 @@ export class HeadParser implements HeaderFields {
     this.isCanonical &&=
       valueFrom === nameTo + 2 && bytes[nameTo + 1] === space && valueTo === base + to
     const index = this.fieldCount++
-    this.#codes[index] = fieldCode(bytes, base + from, nameTo)
+    const code = fieldCode(bytes, base + from, nameTo)
+    this.#codes[index] = code
+    if (code < 32) this.#codeBits |= 1 << code
     const at = index * offsetsPerField
     this.#offsets[at] = from
     this.#offsets[at + 1] = nameTo - base
@@ -186,17 +197,10 @@ export class HeadParser implements HeaderFields {
     return 'incomplete'
   }
 
-  #repairFieldLine(from: number, nameTo: number, to: number): HeadProgress {
-    const { bytes, base } = this
-    this.isCanonical = false
-    if (nameTo === base + from) return isBlank(bytes[nameTo]) ? this.#unfold(from, to) : 'invalid'
-    let at = nameTo
-    while (isBlank(bytes[at])) at++
-    if (bytes[at] === colon) {
-      const progress = this.#addField(from, nameTo, at, to)
-      this.#noteRepair(this.fieldCount - 1)
-      return progress
-    }
+  /** Skips a field whose name has a space. `from` is a position within that name. */
+  #skipField(from: number): HeadProgress {
+    const { bytes } = this
+    let at = from
     while (bytes[at] === space || isTokenByte[bytes[at] ?? 0] === 1) at++
     this.#skippedAt = this.fieldCount
     return bytes[at] === colon ? 'incomplete' : 'invalid'
@@ -216,12 +220,11 @@ export class HeadParser implements HeaderFields {
     if (to > from && end > this.valueFrom(index)) bytes[end++] = space
     bytes.copyWithin(end, from, to)
     this.#offsets[index * offsetsPerField + 3] = end + to - from - base
-    this.#noteRepair(index)
+    this.#noteRepair(this.code(index))
     return 'incomplete'
   }
 
-  #noteRepair(index: number): void {
-    const code = this.code(index)
+  #noteRepair(code: number): void {
     this.hasRepairedFraming ||= code === field.contentLength || code === field.transferEncoding
   }
 

@@ -211,7 +211,9 @@ export class RequestParser implements RequestHead {
     this.expectsContinue = false
     this.acceptsTrailers = false
     this.maxForwards = null
-    for (let index = 0; index < fields.fieldCount; index++) {
+    const hasOptions =
+      fields.has(field.expect) || fields.has(field.te) || fields.has(field.maxForwards)
+    for (let index = 0; hasOptions && index < fields.fieldCount; index++) {
       const errorStatus = this.#readOption(index)
       if (errorStatus !== 0) return errorStatus
     }

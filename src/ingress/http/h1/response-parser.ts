@@ -122,7 +122,8 @@ export class ResponseParser implements ResponseHead {
 
   #readOptions(): void {
     this.keepAliveSeconds = null
-    for (let index = 0; index < this.fields.fieldCount; index++) {
+    const hasKeepAlive = this.fields.has(field.keepAlive)
+    for (let index = 0; hasKeepAlive && index < this.fields.fieldCount; index++) {
       if (this.fields.code(index) === field.keepAlive) this.#readKeepAlive(index)
     }
     this.upgrade = this.status === 101 && this.connection.hasUpgrade ? readUpgrade(this.fields) : ''

@@ -28,6 +28,7 @@ const noCookies: readonly string[] = []
 const getMethod = ascii('GET')
 /** Some servers answer 411 to these without a length, so an empty body is declared. */
 const methodsWithBody = ['post', 'put', 'patch'].map(ascii)
+const capitalP = 0x50
 const queryDelimiter = 0x3f
 const asterisk = 0x2a
 const closeBracket = 0x5d
@@ -215,6 +216,7 @@ export class EdgeRequest implements RequestHead {
   }
 
   get #expectsBody(): boolean {
+    if (this.fields.bytes[this.methodFrom] !== capitalP) return false
     for (const method of methodsWithBody) {
       if (this.fields.equalsIgnoreCase(this.methodFrom, this.methodTo, method)) return true
     }
