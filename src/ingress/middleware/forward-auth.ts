@@ -84,7 +84,9 @@ export class ForwardAuth implements MiddlewareStep {
     const { status, body } = response
     const fields = response.fields.filter(([name]) => !new FieldName(name).isReserved)
     if (status < 200 || status > 599) throw new Error(`forwardauth got the status ${status}`)
-    const { maxResponseBytes = Infinity, signInUrl } = this.#config
+    const { maxResponseBytes = Infinity, signInUrl, userHeader } = this.#config
+    const user = fields.find(([name]) => name.toLowerCase() === userHeader?.toLowerCase())?.[1]
+    if (user) request.userName = Buffer.from(user, 'latin1').toString()
     if (body.length > maxResponseBytes) return responseTooLarge
     if (status === 401 && signInUrl !== undefined)
       return { status: 302, reason: 'see the Location header', fields: [['Location', signInUrl]] }

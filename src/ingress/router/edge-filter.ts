@@ -218,6 +218,7 @@ export class EdgeFilter {
     const resume = (result: DirectResponse | null): void => {
       if (this.#pending !== pending) return
       this.#pending = null
+      this.userName = this.#request?.userName ?? ''
       if (result !== null) return this.#handler.onDirectResponse(result)
       this.#passed += 1
       this.run()

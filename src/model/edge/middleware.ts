@@ -111,6 +111,8 @@ export interface ForwardAuthMiddleware {
   readonly dropsForwardHeaders?: true
   /** A relative `Location` stays as it is, and is not resolved against `url`. */
   readonly keepsLocation?: true
+  /** The field of the answer that names the user, for the access log. */
+  readonly userHeader?: string
   /** A 401 becomes a redirect to it. */
   readonly signInUrl?: string
   /** An answer with a larger body is a refusal. */

@@ -219,7 +219,8 @@ function readForwardAuth(options: OptionReader): Middleware[] {
   for (const path of ['forwardbody', 'preserverequestmethod']) {
     if (options.flag(path)) options.reject(path, 'is not supported')
   }
-  options.skip('maxbodysize', 'headerfield', 'tls.caoptional')
+  options.skip('maxbodysize', 'tls.caoptional')
+  const userHeader = options.token('headerfield')
   const signInUrl = options.text('authsigninurl')
   if (/[^!-~]/.test(signInUrl)) options.reject('authsigninurl', 'must be an escaped URL')
   const maxResponseBytes = options.integer('maxresponsebodysize', -Number.MAX_SAFE_INTEGER) ?? -1
@@ -240,6 +241,7 @@ function readForwardAuth(options: OptionReader): Middleware[] {
       ...(responseHeaderPattern !== '' && { responseHeaderPattern }),
       responseCookies: options.tokens('addauthcookiestoresponse'),
       ...(options.flag('preservelocationheader') && { keepsLocation: true }),
+      ...(userHeader !== '' && { userHeader }),
       ...(signInUrl !== '' && { signInUrl }),
       ...(maxResponseBytes >= 0 && { maxResponseBytes }),
     },

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LineQueue } from '#ingress/process/line-queue.ts'
+import { readMiddleware } from '#model/edge/traefik/middlewares.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { maxAccessTextLength, type AccessText } from '#wire/ingress-message.ts'
@@ -83,6 +84,22 @@ test("logs a trusted proxy's client, a client that has left, and any route as NA
   socket.resetAndDestroy()
   const [line = ''] = await accessLinesOf(edge, 1)
   assert.match(line, /^2001:db8::1 - - .* HTTP\/1.0" 499 0 .* "-.a.test-x@mesh" "http:\/\/t1:\d+" /)
+})
+
+test('logs the user that the headerField of forwardauth names', async (t) => {
+  const edge = await startEdge(t)
+  const answer = 'HTTP/1.1 403 Forbidden\r\nx-user: ann\r\nContent-Length: 0\r\n\r\n'
+  const auth = await edge.tasks.serve((socket) => socket.once('data', () => socket.end(answer)))
+  const { definition } = readMiddleware('http', 'sso@file', [
+    ['forwardauth.address', `http://${auth}/`],
+    ['forwardauth.headerfield', 'X-User'],
+  ])
+  assert.ok(definition.kind === 'steps')
+  const http = [{ ...hostRoute('a.test', 't1', false), middlewares: definition.steps }]
+  await edge.route({ http, tasks: { t1: auth }, accessLog: 'common' })
+  edge.plain().write('GET / HTTP/1.0\r\nHost: a.test\r\n\r\n')
+  const [line = ''] = await accessLinesOf(edge, 1)
+  assert.match(line, / - ann .*" 403 /)
 })
 
 test('serves requests while no line is taken', async (t) => {
