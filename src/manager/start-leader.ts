@@ -2,7 +2,6 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
-import { recordHolders } from './leader/address-history.ts'
 import { manageTasks, type LeaderDeps } from './leader/leader-loop.ts'
 import { clearOutboundOnlyMarks } from './leader/outbound-only-marks.ts'
 import { manageTraffic, type TrafficLoopDeps } from './leader/traffic-loop.ts'
@@ -33,7 +32,6 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   const tasks = scope.use(manageTasks(named('leader')))
   const traffic = scope.use(manageTraffic(named('traffic')))
   scope.use(clearOutboundOnlyMarks({ ...named('leader'), probeTcp: (at) => probeTcpConnect(at) }))
-  scope.use(recordHolders(named('leader')))
   scope.use(manageCertificates(named('acme')))
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))

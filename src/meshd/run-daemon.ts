@@ -31,6 +31,7 @@ import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import { createUsage } from '#node/usage/create-usage.ts'
+import { recordHolders } from '#manager/leader/address-history.ts'
 import { startLeader } from '#manager/start-leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
@@ -362,6 +363,8 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     logTail: daemon.tail,
   })
   scope.use(shutdown.withDeadline('api', api))
+  // After the API's event log, which would miss a move from the time that this manager was down.
+  scope.use(recordHolders({ ...shared, watchView, log: log.child('leader') }))
   scope.use(finishRestoring({ node, store, clock }))
 
   // Saved last, so that a flag that prevents the start is not inherited by the next one.

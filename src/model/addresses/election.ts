@@ -40,6 +40,9 @@ export const hasAddress = ({ record }: Contender): boolean => (record?.state ?? 
 const hasClaim = ({ record }: Contender): boolean =>
   record?.state === 'holding' || record?.state === 'resuming'
 
+const weaknessOf = ({ liveness, record }: Contender): number =>
+  2 * livenesses.indexOf(liveness) + Number(record?.state === 'resuming')
+
 /** Ranks the nodes for an address. The claim of a node that is excluded does not count. */
 export function elect(view: ClusterView, address: FloatingAddress): Election {
   const rankOf = ({ id }: NodeView): number =>
@@ -50,8 +53,6 @@ export function elect(view: ClusterView, address: FloatingAddress): Election {
     .map(({ node }) => contenderOf(view, address, node))
   const included = nodes.filter(({ exclusion }) => exclusion === null)
   const candidates = included.filter(({ liveness }) => liveness === 'alive')
-  const weaknessOf = ({ liveness, record }: Contender): number =>
-    2 * livenesses.indexOf(liveness) + Number(record?.state === 'resuming')
   const holders = included.filter(hasClaim).sort((a, b) => weaknessOf(a) - weaknessOf(b))
   const moveTarget = candidates.find(({ id }) => id === address.Move?.To)?.id ?? null
   return { nodes, candidates, holders, moveTarget }

@@ -113,6 +113,8 @@ export class AddressKeeper {
     this.#deps = deps
     this.#segment = new SegmentProbe(address, { ...deps, onChange: deps.requestUpdate })
     this.#claim = this.#newClaim('none')
+    // A daemon that was killed in a handover has left its rules.
+    void this.#forward(null)
   }
 
   /** Whether no new connection to the address depends on this node. */
@@ -481,8 +483,6 @@ export class AddressKeeper {
   }
 
   #enter(state: ClaimState, isContested = false): void {
-    // A daemon that was killed in a handover has left its rules.
-    if (this.#claim.state === 'none' && this.#predecessor === null) void this.#forward(null)
     this.#claim = this.#newClaim(state, isContested)
     this.#rival = null
     this.#deps.requestUpdate()

@@ -52,6 +52,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     world.node(number).start(undefined, flags)
     await waitUntilUp(world.node(number))
     await world.waitForCandidates(2)
+    await world.waitForTasks(2)
   }
 
   before(async () => {
@@ -106,7 +107,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
   })
 
   test('a stop of the only manager fails no connection', async () => {
-    await world.waitForCandidates(2)
+    await world.waitForTasks(2)
     const stopped = await world.underLoad(() => world.node(1).stop(), overlapping)
     assert.deepEqual(stopped.errors, [])
     assert.deepEqual(
@@ -117,6 +118,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
   })
 
   test('a restart, and an upgrade that replaces the ingress, move nothing and fail no connection', async () => {
+    await world.moveTo(2)
     const logLength = world.node(1).log().length
     const restarted = await world.underLoad(async () => {
       for (const flags of [[], ['--ingress-engine', 'node']]) {
@@ -126,7 +128,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
       }
     }, overlapping)
     assert.deepEqual(restarted.errors, [])
-    assert.match(world.node(2).log(), /different version or settings; replacing it/)
+    assert.match(world.node(2).log(), /the running ingress .*; replacing it/)
     assert.doesNotMatch(world.node(1).log().slice(logLength), /this node holds the address/)
   })
 
@@ -141,6 +143,7 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     assertGaps(cut, 4000)
     await world.powerOn(1)
     await world.waitForCandidates(2)
+    await world.waitForTasks(2)
     const range = ['--since', sinceSeconds, '--until', '0s', '--filter', 'type=address']
     await eventually(async () => {
       const format = '{{index .Actor.Attributes "holder.new"}}'

@@ -86,6 +86,16 @@ for (const nodes of [2, 4]) {
       assert.deepEqual(ownersOf(world), [next.name])
     })
 
+    test('leaves a node whose kernel refuses the renewal, and the report names the error', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.isPermitted = false
+      assert.equal(await world.run(40_000), 0)
+      assert.deepEqual([world.claims, ownersOf(world)], [[next.name], [next.name]])
+      next.powerOff()
+      await world.run(5000)
+      if (nodes === 2) assert.match(world.reportOf(holder).Reason, /addresses \(EPERM\)/)
+    })
+
     test('is handed over in a drain, and open connections get the drain deadline', async () => {
       const { world, holder, next } = await settled(nodes)
       holder.hasConnections = true

@@ -1,5 +1,6 @@
 // Machines on one simulated Ethernet segment. Membership, the gossip of records, the store, the election
 // and the driver are the real ones. The kernel, the ingress and a client's ARP cache are simulated.
+import { constants } from 'node:os'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { silentLog as log } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -13,6 +14,7 @@ import type { AddressHost } from '#node/addresses/address-host.ts'
 import { FloatingAddresses } from '#node/addresses/floating-addresses.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { leaseMs } from '#platform/kernel/interfaces.ts'
+import { KernelError } from '#platform/kernel/syscalls.ts'
 import type { HostListener } from '#platform/runtime/host-watch.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
@@ -44,6 +46,8 @@ export class SegmentMachine {
   hasIngress = true
   isPlugged = true
   hasConnections = false
+  /** Whether the daemon has CAP_NET_ADMIN. */
+  isPermitted = true
   /** The neighbour that gets the segments of unknown connections. */
   forwardsTo: string | null = null
   #expiresAtMs = 0
@@ -155,6 +159,7 @@ export class SegmentMachine {
         routers: [],
       }),
       lease: () => {
+        if (!this.isPermitted) throw new KernelError('netlink', constants.errno.EPERM)
         if (!this.hasAddress) world.claims.push(this.name)
         this.#expiresAtMs = world.clock.monotonicMs() + leaseMs
       },

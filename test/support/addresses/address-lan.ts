@@ -16,7 +16,7 @@ export const addressesAt = (number: number): [ipv4: string, ipv6: string] => [
 ]
 export const floatingAddresses = addressesAt(50)
 export const clientAddresses = addressesAt(9)
-export const webPort = 8080
+const webPort = 8080
 
 /** The result of a period of load. */
 export interface ClientResult {
@@ -100,6 +100,16 @@ export class AddressLan implements AsyncDisposable {
     return waitFor(`there are ${count} candidates`, async () => {
       const rows = await lines(this.node(1), 'address', 'ls', '--format', '{{.Candidates}}')
       return rows.every((row) => row.split(',').length === count)
+    })
+  }
+
+  /** Waits until the first node reaches `count` tasks. Those of the `process` runtime end with their daemon. */
+  waitForTasks(count: number): Promise<void> {
+    return waitFor(`${count} tasks respond`, async () => {
+      const requests = Array.from({ length: 10 }, () => this.request(this.node(1).address))
+      return (
+        new Set((await Promise.all(requests)).map(({ fields }) => fields['node'])).size === count
+      )
     })
   }
 

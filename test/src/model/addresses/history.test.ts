@@ -43,6 +43,16 @@ const findingsOf = (view: ClusterView): string[] =>
       `${Severity}: ${Problem.replace(`floating address ${Address}`, 'it')}`,
   )
 
+const findings = (...rest: [Parameters<typeof viewOf>[1], Parameters<typeof viewOf>[2]?]) =>
+  findingsOf(viewOf(plain, ...rest)).join()
+
+const withoutDaemon = (cluster: FakeCluster): void => {
+  cluster.setMember('n1', 'dead')
+  cluster.dataPath.set(idOf('n1'), true)
+}
+
+const drain = (cluster: FakeCluster): void => cluster.setAvailability('n1', 'drain')
+
 test("the constraints, or else the edge's, decide the same on a worker as on a manager", () => {
   const Constraints = ['node.labels.edge==true']
   const edge = edgeObject({ ...defaultEdgeSettings, Enabled: true, Constraints })
@@ -60,8 +70,6 @@ test("the constraints, or else the edge's, decide the same on a worker as on a m
 })
 
 test('the doctor reports no holder, lasting rivals, and a holder that does not respond', () => {
-  const findings = (...rest: [Parameters<typeof viewOf>[1], Parameters<typeof viewOf>[2]?]) =>
-    findingsOf(viewOf(plain, ...rest)).join()
   assert.equal(findings({ n1: holding }), '')
   assert.equal(findings({ n1: holding, n2: { ...holding, sinceMs: nowMs - 1000 } }), '')
   assert.match(findings({ n1: holding, n2: holding }), /^error: it is on several machines: n. and/)
@@ -72,10 +80,6 @@ test('the doctor reports no holder, lasting rivals, and a holder that does not r
     findings({ n1: holding, n2: broken, n3: broken }, (it) => it.setMember('n1', 'dead')),
     'error: it has no holder: n1 is down; n2 has no working ingress (also n3)',
   )
-  const withoutDaemon = (cluster: FakeCluster): void => {
-    cluster.setMember('n1', 'dead')
-    cluster.dataPath.set(idOf('n1'), true)
-  }
   assert.match(findings({ n1: holding }, withoutDaemon), /^error: .*meshd does not run on n1/)
 })
 
@@ -83,7 +87,6 @@ test('each change of the holder is recorded once, and all but the first are noti
   const first = recordHolder(viewOf(plain, { n1: holding }), plain, 1000) ?? assert.fail()
   assert.equal(recordHolder(viewOf(first, { n1: holding }), first, 2000), null)
   assert.equal(recordHolder(viewOf(first, { n1: holding, n2: holding }), first, 2000), null)
-  const drain = (cluster: FakeCluster): void => cluster.setAvailability('n1', 'drain')
   const second = recordHolder(viewOf(first, { n2: holding }, drain), first, 3000) ?? assert.fail()
   const titlesAt = (atMs: number, n2: Partial<AddressRecord> = holding) =>
     addressConditions(viewOf(second, { n2 }), atMs).map(({ problem }) =>
