@@ -1,7 +1,6 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Log } from '#mesh/base/log.ts'
-import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { protectedFiles, loadNodeState } from '#mesh/node/node-state.ts'
 import { startMeshNode } from '#mesh/node/start-mesh-node.ts'
@@ -19,7 +18,7 @@ import { checkDataDirVersion } from './config/data-dir-version.ts'
 import { buildRegistration } from './config/registration.ts'
 import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-settings.ts'
 import { systemAddressHost } from '#node/addresses/address-host.ts'
-import { FloatingAddresses } from '#node/addresses/floating-addresses.ts'
+import { FloatingAddresses, maxHandOverMs } from '#node/addresses/floating-addresses.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
@@ -35,6 +34,7 @@ import { recordHolders } from '#manager/leader/address-history.ts'
 import { startLeader } from '#manager/start-leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
+import { warnOnDemotion } from './lifecycle/demotion.ts'
 import { meshPolicyFor } from '#model/cluster/mesh-policy.ts'
 import { LogNames } from '#model/cluster/log-names.ts'
 import { nodeById } from '#model/node.ts'
@@ -75,9 +75,6 @@ const commandStops = {
 
 /** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
-
-/** Longer than a node waits for the successor at a floating address. */
-const handOverMs = 15_000
 
 const overlayStopNotice =
   'stopping the ingress: containers on overlay networks keep running, but without DNS and traffic ' +
@@ -388,7 +385,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   // The other nodes have dropped the records of a removed one, so none would take over from it.
   if (stopRequest.membership === 'removed') floating[Symbol.dispose]()
   else if (!stopRequest.leaveRunning)
-    await shutdown.run('addresses', floating.handOver(), handOverMs)
+    await shutdown.run('addresses', floating.handOver(), maxHandOverMs)
   if (stopRequest.membership !== 'kept') {
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
     await shutdown.run('snapshots', snapshots.clear())
@@ -401,16 +398,4 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())
   return stopRequest.membership
-}
-
-/** A manager may find itself demoted when it returns to a cluster that was recovered without it. */
-function warnOnDemotion(node: MeshNode, name: string, log: Log): void {
-  let { role } = node
-  node.onIdentity((identity) => {
-    if (role === 'manager' && identity.role === 'worker') {
-      const command = `meshctl node promote ${name}`
-      log.warn({}, `this node was demoted to a worker; to undo that, run on a manager: ${command}`)
-    }
-    role = identity.role
-  })
 }

@@ -19,8 +19,8 @@ const spec = { name: 'addresses', kinds: [addressKind], resyncMs: 300_000, minIn
 /** While this node leads, it writes each new holder of a floating address to the catalog, and ends moves. */
 export function recordHolders(deps: AddressHistoryDeps): Disposable {
   const { node, view, clock } = deps
+  const stored = () => view().catalog.list(addressKind)
   return whileLeader(spec, deps, ({ controller, scope }) => {
-    const stored = () => view().catalog.list(addressKind)
     let cancelExpiry: (() => void) | undefined
     scope.defer(() => cancelExpiry?.())
     scope.defer(deps.watchView(() => void (stored().length > 0 && controller.run())))

@@ -25,6 +25,8 @@ type FollowedIngress = Pick<
   'isWorking' | 'onWorkingChange' | 'notifyAddressAdded'
 >
 
+/** Longer than a node waits for its successor. */
+export const maxHandOverMs = 15_000
 const coalesceMs = 20
 /** The least time between two readings of the host. Each container changes its links. */
 const hostPeriodMs = 500
