@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ip } from '../support/addresses/address-lan.ts'
-import { runProgram } from '../support/daemon.ts'
-import { Lan, namespacesUnavailable } from '../support/namespaces.ts'
+import { ip } from '#test/support/addresses/address-lan.ts'
+import { runProgram } from '#test/support/daemon.ts'
+import { Lan, namespacesUnavailable } from '#test/support/namespaces.ts'
 
-const moduleUrl = (path: string): string => new URL(`../../src/${path}`, import.meta.url).href
+const moduleUrl = (path: string): string => new URL(`../../../src/${path}`, import.meta.url).href
 
 const program = `
 import { networkInterfaces } from 'node:os'
