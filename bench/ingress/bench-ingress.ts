@@ -95,7 +95,7 @@ async function connectTo(dataDir: string, accessLog: AccessLogFile): Promise<Ing
     async () => {
       link = await IngressLink.connect({
         ...options,
-        writeAccess: (batch) => accessLog.write(batch),
+        writeAccess: (lines, dropped) => accessLog.write(lines, dropped),
       })
       return link !== null
     },

@@ -102,8 +102,8 @@ const dns = new DnsServer({
   random: systemRandom,
   log: rootLog.child('dns'),
 })
-const accessFile = new LineQueue(systemClock, (batch) =>
-  control.send({ kind: 'access-text', ...batch }),
+const accessFile = new LineQueue(systemClock, ({ text, dropped }) =>
+  control.send({ kind: 'access-text', encoded: Buffer.from(text).toString('base64'), dropped }),
 )
 let hasReportedLoaded = false
 

@@ -50,7 +50,7 @@ export interface AccessText {
 export const maxAccessTextLength = 1024 * 1024
 
 /** Counts the lines of an `AccessText`. */
-export function countLines(text: string): number {
+export function countLines(text: { indexOf(part: string, from?: number): number }): number {
   let lines = 0
   for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) lines += 1
   return lines
@@ -414,7 +414,8 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
   /** An `AccessText`. One that the daemon has not taken is sent again after the next `hello`. */
   z.object({
     kind: z.literal('access-text'),
-    text: z.string().max(maxAccessTextLength),
+    /** In UTF-8 and Base64, because escaping the quotes of the lines costs more. */
+    encoded: z.string().max(4 * maxAccessTextLength),
     dropped: count,
   }),
   /** The ingress serves everything that it inherited, so its predecessors can retire. */

@@ -9,6 +9,7 @@ import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type {
+  AccessText,
   EdgeCredentialsMessage,
   FromIngress,
   WarningFields,
@@ -64,7 +65,7 @@ export type FromWorker =
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | Extract<FromIngress, { kind: 'peer-status' | 'access-text' }>
+  | Extract<FromIngress, { kind: 'peer-status' }>
   | { readonly kind: 'detour'; readonly message: ToBroker }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
@@ -72,6 +73,7 @@ export type FromWorker =
   /** `utilization` is the share of a core that the thread has used since its last report. */
   | { readonly kind: 'load'; readonly utilization: number; readonly connections: number }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
+  | ({ readonly kind: 'access-text' } & AccessText)
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'wake'; readonly serviceId: string }
   | { readonly kind: 'finished' }

@@ -5,7 +5,7 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
-import { countLines, type AccessText } from '#wire/ingress-message.ts'
+import { countLines } from '#wire/ingress-message.ts'
 
 /** The bounds of an `AccessLogFile`. */
 export interface AccessLogLimits {
@@ -59,18 +59,22 @@ export class AccessLogFile {
 
   /** Creates the file before the first request, because fail2ban does not start without it. */
   setEnabled(isEnabled: boolean): void {
-    if (isEnabled && !this.#isEnabled) void this.write({ text: '', dropped: 0 })
+    if (isEnabled && !this.#isEnabled) void this.write(Buffer.alloc(0), 0)
     this.#isEnabled = isEnabled
   }
 
-  /** Resolves with true once the lines are written or counted as lost, and with false after `close`. */
-  async write({ text, dropped }: AccessText): Promise<boolean> {
+  /**
+   * Resolves with true once the lines are written or counted as lost, and with false after `close`.
+   *
+   * @param dropped - How many earlier lines the ingress has dropped.
+   */
+  async write(lines: Buffer, dropped: number): Promise<boolean> {
     if (this.#isClosed) return false
     if (dropped > 0)
       this.#recordLoss(dropped, 'the disk was too slow, or the daemon was not running')
     this.#written = this.#written.then(async () => {
-      this.#error = await this.#append(text).then(() => null, errorMessage)
-      if (this.#error !== null) this.#recordLoss(countLines(text), this.#error)
+      this.#error = await this.#append(lines).then(() => null, errorMessage)
+      if (this.#error !== null) this.#recordLoss(countLines(lines), this.#error)
     })
     await this.#written
     return true
@@ -97,7 +101,7 @@ export class AccessLogFile {
     return this.#deps.clock.monotonicMs() - this.#loss.atMs < lossMemoryMs ? this.#loss.lines : 0
   }
 
-  async #append(text: string, mayRename = true): Promise<void> {
+  async #append(lines: Buffer, mayRename = true): Promise<void> {
     await using file = await open(this.#path, appendFlags, 0o640)
     const [stats, disk] = await Promise.all([file.stat(), statfs(this.#path)])
     const { maxBytes, minFreeBytes, minFreeShare } = this.#limits
@@ -109,13 +113,13 @@ export class AccessLogFile {
         fields,
         'the access log is full; it replaces the earlier file with the suffix .full',
       )
-      return await this.#append(text, false)
+      return await this.#append(lines, false)
     }
     if (disk.bavail * disk.bsize < minFreeBytes && disk.bavail < disk.blocks * minFreeShare)
       throw new Error('its disk is nearly full')
-    const start = this.#isTorn && stats.size > 0 ? '\n' : ''
+    if (this.#isTorn && stats.size > 0) await file.write('\n')
     this.#isTorn = true
-    await file.writeFile(start + text)
+    await file.writeFile(lines)
     this.#isTorn = false
   }
 

@@ -14,7 +14,6 @@ import {
   controlSocketName,
   fromIngressSchema,
   maxIngressMessageBytes,
-  type AccessText,
   type EdgeCredentialsMessage,
   type FromIngress,
   type ResolverQuery,
@@ -35,7 +34,7 @@ export interface IngressLinkOptions extends DriverDeps {
   /** Resolves with the response to a DNS query, or with null. Default: there is none. */
   readonly queryResolver?: (query: ResolverQuery) => Promise<string | null>
   /** Writes lines of the access log. False leaves them to the next daemon, as does the default. */
-  readonly writeAccess?: (batch: AccessText) => Promise<boolean>
+  readonly writeAccess?: (lines: Buffer, dropped: number) => Promise<boolean>
 }
 
 /** The messages that the link does not respond to by itself. */
@@ -277,7 +276,8 @@ export class IngressLink {
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
       else if (message.kind === 'resolver-query') void this.#resolve(message.id, message.query)
-      else if (message.kind === 'access-text') void this.#writeAccess(message)
+      else if (message.kind === 'access-text')
+        void this.#writeAccess(message.encoded, message.dropped)
       else if (this.#handler === null) this.#pendingMessages.push(message)
       else this.#handler.onMessage(message)
     }
@@ -302,10 +302,11 @@ export class IngressLink {
   }
 
   /** The ingress may have one batch in flight, which bounds what waits for the disk. */
-  async #writeAccess(batch: AccessText): Promise<void> {
+  async #writeAccess(encoded: string, dropped: number): Promise<void> {
     if (this.#isWritingAccess) return
     this.#isWritingAccess = true
-    if ((await this.#options.writeAccess?.(batch)) !== true) return
+    if ((await this.#options.writeAccess?.(Buffer.from(encoded, 'base64'), dropped)) !== true)
+      return
     // An ingress that does not read would otherwise collect replies without end.
     this.#isWritingAccess = this.#socket.writableLength >= 4 * maxIngressMessageBytes
     this.send({ kind: 'access-text-taken' })

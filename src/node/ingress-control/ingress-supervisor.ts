@@ -433,7 +433,7 @@ export class IngressSupervisor {
       ...this.#options,
       version: this.#version,
       queryResolver: (query) => this.#resolvers.query(query),
-      writeAccess: (batch) => this.#accessLog.write(batch),
+      writeAccess: (lines, dropped) => this.#accessLog.write(lines, dropped),
     }
   }
 

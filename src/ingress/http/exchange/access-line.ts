@@ -1,6 +1,7 @@
 // The lines of the edge's access log file, in the `common` and `json` formats of Traefik 3. The rules
 // of fail2ban and CrowdSec read them, so no byte of a client may end a field or a line.
 import { X509Certificate } from 'node:crypto'
+import QuickLRU from 'quick-lru'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { AccessLogFormat } from '#model/edge/route-model.ts'
@@ -99,7 +100,7 @@ function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
   const server = end.endpoint === null ? '-' : `${end.scheme}://${addressOf(end.endpoint)}`
   const router = end.route === null ? '-' : traefikName(end.route)
   return (
-    `${end.client} - ${user} [${commonTime(end.startedAtMs)}] "${method} ${escapeBytes(target)} ${protocol}" ` +
+    `${end.client} - ${user} [${secondOf(end.startedAtMs).common}] "${method} ${escapeBytes(target)} ${protocol}" ` +
     `${end.status || clientClosedRequest} ${end.bytesOut} "${escapeBytes(referer)}" "${escapeBytes(userAgent)}" ` +
     `${end.number} "${router}" "${server}" ${Math.floor(end.durationMs)}ms\n`
   )
@@ -109,11 +110,12 @@ function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
 function formatJson(request: CapturedRequest, end: FinishedRequest): string {
   const { peer, authority } = request
   const { endpoint, upstreamKey } = end
-  const [, host = authority, port = '-'] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(authority) ?? []
+  const [, host = authority, port = '-'] =
+    /^\[?((?<=\[)[^\]]*|[^:]*)\]?(?::(\d+))?/.exec(authority) ?? []
   const status = end.status || clientClosedRequest
   const duration = Math.round(end.durationMs * 1e6)
   const overhead = Math.round(end.overheadMs * 1e6)
-  const startedAt = new Date(end.startedAtMs).toISOString()
+  const startedAt = `${secondOf(end.startedAtMs).iso}.${String(Math.floor(end.startedAtMs) % 1000).padStart(3, '0')}Z`
   const address = endpoint === null ? undefined : addressOf(endpoint)
   const line = JSON.stringify({
     ClientAddr: formatHostPort({ host: peer.address, port: peer.port }),
@@ -139,7 +141,7 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     RetryAttempts: end.retries,
     RouterName: end.route === null ? undefined : traefikName(end.route),
     ServiceAddr: address,
-    ServiceName: upstreamKey === null ? undefined : traefikName(upstreamKey.replace('http/', '')),
+    ServiceName: upstreamKey === null ? undefined : traefikName(upstreamKey),
     ServiceURL: address && `${end.scheme}://${address}`,
     StartLocal: startedAt,
     StartUTC: startedAt,
@@ -152,7 +154,7 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     msg: '',
     request_Referer: decodeUtf8(request.referer) || undefined,
     'request_User-Agent': decodeUtf8(request.userAgent) || undefined,
-    time: `${new Date(end.startedAtMs + end.durationMs).toISOString().slice(0, 19)}Z`,
+    time: `${secondOf(end.startedAtMs + end.durationMs).iso}Z`,
   })
   return `${line}\n`
 }
@@ -173,26 +175,35 @@ const escapeUser = (user: string): string =>
 const decodeUtf8 = (text: string): string =>
   /[\u0080-\u00ff]/.test(text) ? Buffer.from(text, 'latin1').toString() : text
 
-/** Returns `NAME@PROVIDER`, with only the characters that CrowdSec's parser takes. */
+const traefikNames = new QuickLRU<string, string>({ maxSize: 1024 })
+
+/** Returns a route's name or an upstream's key as `NAME@PROVIDER`, with only the characters that CrowdSec's parser takes. */
 function traefikName(name: string): string {
+  const known = traefikNames.get(name)
+  if (known !== undefined) return known
   const provider = /@(file|mesh)(?=@|$)/.exec(name)?.[1] ?? 'swarm'
-  return `${name.replace(`@${provider}`, '').replaceAll(/[^\w.-]/g, '-')}@${provider}`
+  const own = name.replace(/^http\//, '').replace(`@${provider}`, '')
+  const result = `${own.replaceAll(/[^\w.-]/g, '-')}@${provider}`
+  traefikNames.set(name, result)
+  return result
 }
 
 /** Only its own node knows the address of a task, so the task's id stands for it. */
 const addressOf = ({ task, server, targetPort }: Endpoint): string =>
   formatHostPort({ host: server?.host.replaceAll('_', '-') ?? task, port: targetPort })
 
-let lastTime = { second: Number.NaN, text: '' }
+let lastSecond = { number: Number.NaN, common: '', iso: '' }
 
-/** Returns a time such as `29/Dec/2026:10:50:23 +0000`. */
-function commonTime(atMs: number): string {
-  const second = Math.floor(atMs / 1000)
-  if (second !== lastTime.second) {
-    const [, day, month, year, time] = new Date(atMs).toUTCString().split(' ')
-    lastTime = { second, text: `${day}/${month}/${year}:${time} +0000` }
+/** Returns a time as `29/Dec/2026:10:50:23 +0000` and as `2026-12-29T10:50:23`. */
+function secondOf(atMs: number): typeof lastSecond {
+  const number = Math.floor(atMs / 1000)
+  if (number !== lastSecond.number) {
+    const date = new Date(atMs)
+    const [, day, month, year, time] = date.toUTCString().split(' ')
+    const iso = date.toISOString().slice(0, 19)
+    lastSecond = { number, common: `${day}/${month}/${year}:${time} +0000`, iso }
   }
-  return lastTime.text
+  return lastSecond
 }
 
 const subjects = new WeakMap<ClientTls, string>()

@@ -68,6 +68,7 @@ test("writes the JSON format, with the client's certificate", async (t) => {
     TLSVersion: '1.3',
     'request_User-Agent': '"é"',
   })
+  assert.match(line, /"StartUTC":"\d{4}-\d\d-\d\dT[\d:]{8}\.\d{3}Z"/)
 })
 
 test("logs a trusted proxy's client, a client that has left, and any route as NAME@PROVIDER", async (t) => {

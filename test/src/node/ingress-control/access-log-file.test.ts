@@ -28,7 +28,7 @@ function setUp(t: TestContext, limits: Partial<AccessLogLimits> = {}) {
   const all = { maxBytes: 1000, minFreeBytes: 0, minFreeShare: 0, ...limits }
   const file = new AccessLogFile(path, { clock, log: silentLog }, all)
   file.setEnabled(true)
-  const write = (text: string, dropped = 0) => file.write({ text, dropped })
+  const write = (text: string, dropped = 0) => file.write(Buffer.from(text), dropped)
   const contents = () =>
     Object.fromEntries(
       readdirSync(folder.path).map((name) => [name, readFileSync(join(folder.path, name), 'utf8')]),
