@@ -196,7 +196,10 @@ const clientAuthTypes = {
 }
 
 function readTlsOptions(options: OptionReader): HandshakeOptions {
-  const isTls13Only = options.text('minversion') === 'VersionTLS13'
+  const minVersion = options.text('minversion')
+  const isTls13Only = minVersion === 'VersionTLS13'
+  if (!isTls13Only && !['', 'VersionTLS12'].includes(minVersion))
+    options.warn('minversion', 'is ignored: it must be VersionTLS12 or VersionTLS13')
   options.skip('preferserverciphersuites')
   options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'alpnprotocols')
   options.ignore('snistrict', 'disablesessiontickets')

@@ -37,7 +37,7 @@ interface Issued {
 }
 
 /** Issues a certificate for a name such as `O=a/CN=b`. Without an issuer it signs itself. */
-export function issue(
+function issue(
   subject: string,
   {
     issuer,

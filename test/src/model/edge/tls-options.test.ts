@@ -33,6 +33,13 @@ test('refuses TLS options that could admit more clients than they were meant to'
   )
 })
 
+test('warns of a minVersion that has no effect', () => {
+  const { warnings } = readDynamicFile({
+    tls: { options: { old: { minVersion: 'VersionTLS10' } } },
+  })
+  assert.match(warnings.join(), /minversion is ignored/)
+})
+
 test('missing options close the routers of their host, but only within their stack', () => {
   const a = { ...router('admin', '/admin', 'gone'), ...router('site', '/site') }
   assert.deepEqual(statesOf({ a, b: router('blog', '/blog') }), [
