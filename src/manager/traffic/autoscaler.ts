@@ -59,6 +59,8 @@ interface Sample {
  */
 export class Autoscaler {
   #nowMs = 0
+  /** The count in the last round. */
+  #replicas = 0
   /** Those of the last `holdMs`, oldest first. */
   #samples: readonly Sample[] = []
   #results: readonly (ScaleResult & { readonly atMs: number })[] = []
@@ -68,11 +70,13 @@ export class Autoscaler {
     const { replicas, min, max, mayGrow, mayShrink } = round
     const atMs = (this.#nowMs += round.elapsedMs)
     const isHeld = (one: { readonly atMs: number }): boolean => one.atMs > atMs - holdMs
-    // A new leader knows nothing of the last five minutes.
-    const isFirst = this.#results.length === 0
+    // A new leader knows nothing of the last five minutes, and a scale-up of its predecessor can be
+    // committed after its first round.
+    const hasRisen = replicas > this.#replicas
+    this.#replicas = replicas
     if (round.elapsedMs > 0) this.#samples = [...this.#samples.filter(isHeld), this.#sample(round)]
     const need = this.#highestNeed(round)
-    const floor = isFirst || !mayShrink ? replicas : min
+    const floor = hasRisen || !mayShrink ? replicas : min
     const current = { ...need, replicas: Math.min(max, Math.max(floor, need.replicas)), atMs }
     this.#results = [...this.#results.filter(isHeld), current]
     if (current.replicas > replicas) return mayGrow ? current : null

@@ -4,6 +4,7 @@ import { withStoredCount } from '#api/traffic/replicas.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { withReplicas } from '#model/service.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import { storeTrafficState } from '#model/traffic/state.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
 const load = (cluster: TrafficCluster, perSecond: number) => (): void =>
@@ -49,6 +50,16 @@ test('a new leader, a failed canary and a redeploy change no count', () => {
   assert.equal(store(5), '1 ')
   assert.match(store(3), /^1 the count 3 is ignored, because mesh.scale has chosen 5/)
   assert.equal(store(0), '0 ')
+})
+
+test('a scale-up of the former leader that is committed late is held for five minutes', () => {
+  const cluster = new TrafficCluster({ 'mesh.scale': '2-10', 'mesh.scale.requests': '90' }, 2)
+  cluster.run(10)
+  cluster.apply([storeTrafficState(cluster.catalog, cluster.service('web').id, { Replicas: 5 })])
+  cluster.run(290)
+  assert.equal(cluster.running.length, 5)
+  cluster.run(20)
+  assert.equal(cluster.running.length, 2)
 })
 
 test('missing figures allow a scale-up, but no scale-down', () => {
