@@ -1,7 +1,7 @@
 // Tells the operator what a canary changes, and which of that waits for its promotion.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '#model/catalog-object.ts'
-import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { edgeSettingsOf, routePortsOf } from '#model/cluster/edge.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
@@ -12,6 +12,7 @@ import { referencesOf } from '#model/secrets/data-reference.ts'
 import type { ServiceView } from '#model/service.ts'
 import { describeSpecChange, specChanges } from '#model/spec-changes.ts'
 import { deferredChangesOf } from '#model/traffic/stable-version.ts'
+import { portKey } from '#model/task-ports.ts'
 
 /** Lists the differences between the two versions of a canary. It shows no value that may be secret. */
 export function renderChanges(
@@ -65,6 +66,7 @@ export function stableVersionWarnings(catalog: CatalogReader, service: ServiceVi
   const rotated = referencesOf(stable.template.settings).filter((old) =>
     current.some((one) => one.kind === old.kind && one.name === old.name && one.id !== old.id),
   )
+  const unserved = unservedPortsOf(catalog, service, stable)
   const obstacle = findRollbackObstacle(catalog, stable.body.Spec)
   return [
     deferred === null
@@ -73,9 +75,30 @@ export function stableVersionWarnings(catalog: CatalogReader, service: ServiceVi
     foreign.length === 0
       ? []
       : `a Traefik of your own sees the change of ${named('the label', foreign)} at once, and applies it to both versions`,
+    unserved.length === 0
+      ? []
+      : `the canary gets none of the traffic of ${named('port', unserved)}, because it has neither that published port nor its target port`,
     [...new Set(rotated.map((data) => keptDataWarning(service, data)))],
     obstacle === null ? [] : `the canary of ${name} cannot be rolled back: ${obstacle}`,
   ].flat()
+}
+
+/** Lists the ports of the stable version that lead to no port of the new one, while it publishes others. */
+function unservedPortsOf(
+  catalog: CatalogReader,
+  service: ServiceView,
+  stable: ServiceView,
+): string[] {
+  const { openedPorts, closedPorts } = deferredChangesOf(service)
+  if (openedPorts.length === 0) return []
+  const targets = new Set([
+    ...service.ports.map(({ targetPort }) => targetPort),
+    ...routePortsOf(catalog, service).map(({ TargetPort }) => TargetPort),
+  ])
+  return stable.ports
+    .filter(({ targetPort }) => !targets.has(targetPort))
+    .map(({ protocol, publishedPort }) => portKey(protocol, publishedPort))
+    .filter((port) => closedPorts.includes(port))
 }
 
 /** Says that a rotation leaves the earlier content in use. */

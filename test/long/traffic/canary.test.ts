@@ -96,6 +96,32 @@ describe('releases on real engines', { skip: enginesUnavailable() }, () => {
     )
   })
 
+  test('the stable version keeps its port and its network until a rollback', async () => {
+    const changes = [
+      '--env-add=VERSION=v4',
+      '--network-rm=inner',
+      '--publish-rm=80',
+      '--publish-add=18501:80',
+      '--label-rm=mesh.ingress.18500.protocol',
+      '--label-add=mesh.canary=0%',
+    ]
+    const update = await n1.daemon.meshctl(
+      'service',
+      'update',
+      '-d',
+      '--no-resolve-image',
+      ...changes,
+      'web',
+    )
+    assert.match(update.stderr, /waits for the promotion.*the closing of port 18500\/tcp/)
+    await waitForStep(/step 1 of 1: 0% of the traffic until/)
+    for (let at = 0; at < 3; at++) assert.equal((await get()).body, 'v2\n')
+    assert.equal(await versionsByVip(), 'v2')
+    assert.match(await ok(n1, 'service', 'ps', 'web'), /web\.1 \(new\)/)
+    await ok(n1, 'service', 'rollback', 'web')
+    for (let at = 0; at < 3; at++) assert.equal((await get()).body, 'v2\n')
+  })
+
   test('a release that responds only with 404 waits for an operator', async () => {
     const changes = ['--env-add=STATUS=404', '--label-add=mesh.canary=50%:10s']
     await ok(n1, 'service', 'update', '-d', '--no-resolve-image', ...changes, 'web')

@@ -8,6 +8,7 @@ import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { callApi, startApi, type ApiServer } from '#test/support/api-server.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 /** Runs the leader and the agents on the catalog of an API. */
 class ApiCluster extends FakeCluster {
@@ -95,7 +96,8 @@ test('a dynamic port of the stable version keeps its number through a rollback',
   const dynamic = (TargetPort: number) => ({ EndpointSpec: { Ports: [{ TargetPort }] } })
   await cluster.call('POST', '/services/create', specOf({}, dynamic(80)))
   const { ports } = cluster.service('web')
-  await cluster.update(specOf({ Image: 'shop:2' }, dynamic(81)))
+  const warnings = await cluster.update(specOf({ Image: 'shop:2' }, dynamic(81)))
+  assert.match(warnings, /the canary gets none of the traffic of port 3\d+\/tcp/)
   assert.deepEqual(cluster.service('web').stable?.ports, ports)
   await cluster.update({}, '&rollback=previous')
   assert.deepEqual(cluster.service('web').ports, ports)
@@ -151,6 +153,17 @@ test('the changes of a canary are named, without the values that may be secret',
     cluster.running.filter(({ body }) => body.Canary === status.Canary?.Version).length,
     1,
   )
+})
+
+test('service ps marks the new and the old tasks, and lists the changes', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  await cluster.call('POST', '/services/create', specOf({}))
+  await cluster.update(specOf({ Image: 'shop:2' }))
+  const { out, err } = await meshctl(api.socketPath, ['service', 'ps', 'web'])
+  assert.match(out, /web\.1 \(new\) +shop:2 /)
+  assert.match(out, /web\.1 \(old\) +shop:1 /)
+  assert.match(err, /Changes of the new version:\n ~ Image: shop:1 → shop:2\n/)
 })
 
 test('a snapshot of a canary restores the stable version', async () => {
