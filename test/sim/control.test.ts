@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
-import { ControlSearch } from './control/control-search.ts'
+import { ControlSearch, trafficFaultsMs, TrafficSearch } from './control/control-search.ts'
 import { simulateControl } from './control/simulation.ts'
 
 const seeds = Number(process.env['MESH_SIM_CONTROL_SEEDS'] ?? 3)
@@ -28,6 +28,40 @@ test('leaders, agents and engines keep the invariants under faults, and converge
 for (const seed of failedSeeds('control')) {
   test(`seed ${seed}, which once failed, passes`, async () => {
     assert.deepEqual((await simulateControl(seed)).violations, [])
+  })
+}
+
+test('canaries, sleep and autoscaling keep their invariants under faults and new leaders', async () => {
+  const count = Math.ceil(seeds / 3)
+  const search = new TrafficSearch({
+    firstSeed,
+    seeds: count,
+    cpuSeconds: Infinity,
+    failuresWanted: 1,
+  })
+  await search.run()
+  const [failed] = search.failed
+  if (failed !== undefined) recordFailedSeed('traffic', failed.seed)
+  assert.deepEqual(
+    failed?.violations ?? [],
+    [],
+    `replay with: npm run sim -- --traffic --only --seed ${failed?.seed}`,
+  )
+  for (const kind of [
+    'canary-promoted',
+    'canary-failed',
+    'sleep',
+    'wake',
+    'scale-up',
+    'scale-down',
+  ] as const)
+    assert.ok(search.decisions.has(kind), `no decision was ${kind}`)
+  assert.ok(search.elections > count * 3, `${search.elections} elections`)
+})
+
+for (const seed of failedSeeds('traffic')) {
+  test(`seed ${seed} with traffic, which once failed, passes`, async () => {
+    assert.deepEqual((await simulateControl(seed, trafficFaultsMs, 'traffic')).violations, [])
   })
 }
 

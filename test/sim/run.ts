@@ -1,14 +1,15 @@
 /**
  * Simulates clusters over consecutive seeds, until the time is up or an invariant is violated:
  *
- *     bin/node test/sim/run.ts [--control] [--seed 1] [--minutes 1] [--until-failures 1] [--only]
+ *     bin/node test/sim/run.ts [--control | --traffic] [--seed 1] [--minutes 1] [--until-failures 1] [--only]
  *
- * By default it simulates Raft. With `--control` it simulates the leader, agents and engines.
+ * By default it simulates Raft. With `--control` it simulates the leader, agents and engines,
+ * and with `--traffic` the same with canaries, sleep and autoscaling.
  * `--minutes` is CPU time. `--only` runs a single seed, which reproduces a failure exactly. The
  * exit code is 0 if all seeds passed.
  */
 import { parseArgs } from 'node:util'
-import { ControlSearch } from './control/control-search.ts'
+import { ControlSearch, TrafficSearch } from './control/control-search.ts'
 import { RaftSearch } from './raft/simulation.ts'
 import type { Violation } from './seed-search.ts'
 
@@ -19,6 +20,7 @@ const { values } = parseArgs({
     'until-failures': { type: 'string', default: '1' },
     only: { type: 'boolean', default: false },
     control: { type: 'boolean', default: false },
+    traffic: { type: 'boolean', default: false },
   },
 })
 
@@ -47,7 +49,7 @@ const createRaftSearch = (): RaftSearch =>
   })
 
 const createControlSearch = (): ControlSearch =>
-  new ControlSearch({
+  new (values.traffic ? TrafficSearch : ControlSearch)({
     firstSeed,
     cpuSeconds,
     failuresWanted,
@@ -59,7 +61,7 @@ const createControlSearch = (): ControlSearch =>
     },
   })
 
-const search = values.control ? createControlSearch() : createRaftSearch()
+const search = values.control || values.traffic ? createControlSearch() : createRaftSearch()
 await search.run()
 console.log(search.describe())
 process.exit(search.failed.length > 0 ? 1 : 0)

@@ -1,10 +1,11 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import type { Catalog } from '#mesh/catalog/catalog.ts'
-import type { Change } from '#mesh/catalog/types.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nodesOf } from '#model/node.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
+import { replicasOf, trafficKind, trafficStateOf } from '#model/traffic/state.ts'
 import type { Trace } from '../digest.ts'
 import type { ReportViolation } from '../seed-search.ts'
 import { BackupChecker } from './backup-checker.ts'
@@ -99,11 +100,9 @@ export class ControlChecker {
     if (leader === null || transaction.changes.length >= maxChangesPerPass) return
     for (const service of servicesOf(after)) {
       // The service changed while the pass was in flight, so only the next pass can be right.
-      if (
-        readCatalog.get('service', service.id)?.version !==
-        before.get('service', service.id)?.version
-      )
-        continue
+      const hasChanged = (kind: string): boolean =>
+        readCatalog.get(kind, service.id)?.version !== before.get(kind, service.id)?.version
+      if (hasChanged('service') || hasChanged(trafficKind)) continue
       this.#checkService(service, after, leader)
     }
   }
@@ -170,8 +169,7 @@ export class ControlChecker {
   #checkService(service: ServiceView, catalog: Catalog, leader: NodeId): void {
     const tasks = tasksOf(catalog).filter((task) => task.serviceId === service.id)
     const runnable = withoutReplaced(tasks.filter(holdsSlot))
-    const desired =
-      service.mode.kind === 'replicated' ? service.mode.replicas : this.#world.machines.length
+    const desired = desiredTasksOf(service, catalog, this.#world.machines.length)
     const max = desired + surgeOf(service, desired)
     if (runnable.length > max) {
       const all = runnable.map(describeTask).join('; ')
@@ -317,8 +315,20 @@ function isStopFirst({ body }: ServiceView): boolean {
   return UpdateConfig?.Order === 'stop-first' && RollbackConfig?.Order === 'stop-first'
 }
 
+/** The number of tasks that a service should have now, by its spec and by traffic control. */
+export const desiredTasksOf = (
+  service: ServiceView,
+  catalog: CatalogReader,
+  nodes: number,
+): number =>
+  service.mode.kind === 'replicated'
+    ? replicasOf(trafficStateOf(catalog, service.id), service)
+    : nodes
+
 function surgeOf(service: ServiceView, desired: number): number {
   if (isStopFirst(service)) return 0
+  // Each version can have all slots, and replace its task in one of them.
+  if (service.mesh.traffic.canary !== null) return desired + 2
   const parallelism = service.body.Spec.UpdateConfig?.Parallelism ?? 1
   return parallelism === 0 ? desired : parallelism
 }

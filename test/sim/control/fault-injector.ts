@@ -31,6 +31,7 @@ const clusterFaults = [
 
 /** Most machines stay healthy, so that the cluster can keep making progress. */
 const maxFaultyMachines = 2
+const calmMs = 40_000
 
 /** Injects random faults, and repairs each after a random time. */
 export class FaultInjector {
@@ -44,7 +45,9 @@ export class FaultInjector {
 
   start(): void {
     const { clock, random } = this.#world
-    clock.after(500 + random.below(4000), () => {
+    // Traffic control decides little while the figures of a node are missing.
+    const isCalm = this.#world.workload === 'traffic' && random.below(15) === 0
+    clock.after((isCalm ? calmMs : 500) + random.below(4000), () => {
       if (this.#isStopped) return
       this.#injectRandom()
       this.start()

@@ -12,6 +12,10 @@ import { feedAgent } from '#node/state/agent-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import type { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { manageTraffic } from '#manager/leader/traffic-loop.ts'
+import { serviceById } from '#model/service.ts'
+import { planWake } from '#model/traffic/sleep.ts'
+import type { TrafficReport } from '#model/traffic/figures.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
 import type { ReportViolation } from '../seed-search.ts'
 import type { CatalogFeeds } from './catalog-feeds.ts'
@@ -24,6 +28,8 @@ import { performBackups } from './simulated-backups.ts'
 import type { SimulatedGossip } from './simulated-gossip.ts'
 import type { SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
+import { SimulatedIngress } from './simulated-ingress.ts'
+import type { TrafficChecker } from './traffic-checker.ts'
 import { receiveTransfers, type TransferDaemon } from './simulated-transfers.ts'
 
 /** The parts of the simulation that a machine is connected to. */
@@ -34,6 +40,9 @@ interface MachineEnvironment {
   readonly random: Random
   readonly log: CommittedLog
   readonly checker: ControlChecker
+  readonly workload: string
+  readonly traffic: TrafficChecker
+  readonly demand: ReadonlyMap<string, number>
   readonly connectivity: Connectivity
   readonly feeds: CatalogFeeds
   readonly gossip: SimulatedGossip
@@ -50,9 +59,12 @@ interface Incarnation {
   readonly store: ClusterStore
   readonly leader: Disposable | null
   readonly daemon: TransferDaemon
+  /** Null in a run without traffic. */
+  readonly ingress: SimulatedIngress | null
 }
 
 const dataPathPeriodMs = 1000
+const collectTimeoutMs = 3000
 
 /** A simulated machine with a container engine, and a daemon that can crash and restart. */
 export class ControlMachine {
@@ -99,7 +111,8 @@ export class ControlMachine {
     const session = this.engine.open()
     const leader = this.role === 'manager' ? this.#startLeader(store, clock) : null
     const daemon = { id, engine: this.engine, view: () => store.view }
-    this.#incarnation = { clock, session, store, leader, daemon }
+    const ingress = world.workload === 'traffic' ? this.#startIngress(store, clock) : null
+    this.#incarnation = { clock, session, store, leader, daemon, ingress }
     clock.every(dataPathPeriodMs, () => this.#probeDataPaths(store))
     world.connectivity.setUp(id, true)
     void this.#runAgent(this.#incarnation)
@@ -156,7 +169,44 @@ export class ControlMachine {
       }),
     )
     scope.use(manageBackups({ ...shared, node, derivePassword: (_password, name) => name }))
+    if (this.#world.workload === 'traffic')
+      scope.use(manageTraffic({ ...shared, node, collect: () => this.#collectTraffic(clock) }))
     return scope
+  }
+
+  #startIngress(store: ClusterStore, clock: MachineClock): SimulatedIngress {
+    const { random, demand, traffic: checker } = this.#world
+    const wake = (serviceId: string): void => this.#wake(serviceId)
+    const view = (): ClusterView => store.view
+    return new SimulatedIngress({ id: this.id, view, clock, random, demand, checker, wake })
+  }
+
+  /** The leader waits for the nodes that do not respond until its timeout. */
+  async #collectTraffic(clock: MachineClock): Promise<Map<NodeId, TrafficReport>> {
+    const { machines, connectivity, random } = this.#world
+    await sleep(clock, random.below(50))
+    const reports = new Map<NodeId, TrafficReport>()
+    for (const other of machines) {
+      const report = other.#incarnation?.ingress?.report()
+      if (report && connectivity.reaches(this.id, other.id)) reports.set(other.id, report)
+    }
+    if (reports.size < machines.length) await sleep(clock, collectTimeoutMs)
+    return reports
+  }
+
+  /** Any manager stores a wake. The ingress repeats its request while a client waits. */
+  #wake(serviceId: string): void {
+    const { machines, connectivity, raft, random, clock } = this.#world
+    const managers = machines.filter(
+      ({ id, role }) => role === 'manager' && connectivity.reaches(this.id, id),
+    )
+    const manager = managers.length === 0 ? undefined : managers[random.below(managers.length)]
+    const catalog = manager?.view?.catalog
+    const service = catalog && serviceById(catalog, serviceId)
+    const changes = service ? planWake(catalog, service, 'for a client', clock.nowMs()) : []
+    if (manager === undefined || changes.length === 0) return
+    const request = `wake ${this.id} ${this.#proposals++}`
+    raft.propose(manager.id, { request, atMs: clock.nowMs(), changes }).catch(() => {})
   }
 
   /** The leader proposes synchronously after its pass, so the store still holds what it read. */

@@ -58,6 +58,8 @@ const targetObject = (body: BackupTarget) => ({
 
 /** Makes a random change to a service or a node every few seconds. */
 export class Operator {
+  /** The time that the cluster has to converge after the last fault. */
+  readonly convergenceMs = 180_000
   readonly #world: ControlWorld
   /** Volumes that may have been deleted at their home. Their tasks wait for an adoption. */
   readonly #pruned = new Set<string>()

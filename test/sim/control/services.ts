@@ -1,12 +1,13 @@
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
-import type { Node, Service, ServiceSpec } from '#model/docker.ts'
+import type { NetworkAttachmentConfig, Node, Service, ServiceSpec } from '#model/docker.ts'
 import { serviceClaims } from '#model/service.ts'
 
 const second = 1e9
 
 const networkId = 'network'.padEnd(25, '0')
-const Networks = [{ Target: networkId }]
+/** Attaches a service to the network of `createNetwork`. */
+export const Networks: readonly NetworkAttachmentConfig[] = [{ Target: networkId }]
 
 /** Creates a network that is small enough for the allocation to wrap around in one run. */
 export const createNetwork: Change = {

@@ -3,18 +3,18 @@ import { typedBody } from '#model/catalog-object.ts'
 import { servicesOf } from '#model/service.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
+import type { DecisionKind } from '#model/traffic/state.ts'
 import type { SeedResult } from '../seed-search.ts'
 import { findOpenBackup } from './backup-checker.ts'
-import { describeTask } from './checker.ts'
+import { describeTask, desiredTasksOf } from './checker.ts'
 import { FaultInjector } from './fault-injector.ts'
 import { findViolatedConstraint } from './placement-checks.ts'
 import { Operator } from './operator.ts'
-import { ControlWorld } from './world.ts'
+import { TrafficOperator } from './traffic-operator.ts'
+import { ControlWorld, type ControlWorkload } from './world.ts'
 
 /** The duration of the fault phase. */
 export const faultsMs: number = 120_000
-/** The time that the cluster has to converge after the last fault. */
-const convergenceMs = 180_000
 /** How long a converged cluster must then stay without writes. */
 const stableMs = 30_000
 const stepMs = 1000
@@ -30,6 +30,8 @@ export interface ControlOutcome extends SeedResult {
   readonly moves: number
   /** Backups of volumes, for which the leader stopped their tasks. */
   readonly backups: number
+  /** How many decisions of each kind traffic control has made. */
+  readonly decisions: ReadonlyMap<DecisionKind, number>
   readonly entries: number
 }
 
@@ -37,9 +39,10 @@ export interface ControlOutcome extends SeedResult {
 export async function simulateControl(
   seed: number,
   forMs: number = faultsMs,
+  workload: ControlWorkload = 'tasks',
 ): Promise<ControlOutcome> {
-  const world = new ControlWorld(seed)
-  const operator = new Operator(world)
+  const world = new ControlWorld(seed, workload)
+  const operator = workload === 'traffic' ? new TrafficOperator(world) : new Operator(world)
   const faults = new FaultInjector(world)
   operator.start()
   await world.clock.run(15_000)
@@ -47,7 +50,7 @@ export async function simulateControl(
   while (world.nowMs < forMs && world.violations.length === 0) await world.clock.run(stepMs)
   faults.heal()
   operator.stop()
-  const convergedMs = world.violations.length === 0 ? await converge(world) : null
+  const convergedMs = world.violations.length === 0 ? await converge(world, operator) : null
   return {
     seed,
     simulatedMs: world.nowMs,
@@ -57,6 +60,7 @@ export async function simulateControl(
     handovers: world.checker.volumes.handovers,
     moves: world.checker.volumes.moves,
     backups: world.checker.backups.stored,
+    decisions: world.traffic.decisions,
     elections: world.raft.elections,
     entries: world.log.index,
     faults: world.eventCounts,
@@ -65,13 +69,19 @@ export async function simulateControl(
   }
 }
 
-async function converge(world: ControlWorld): Promise<number | null> {
+async function converge(
+  world: ControlWorld,
+  operator: Operator | TrafficOperator,
+): Promise<number | null> {
+  const findDivergence = (): string | null =>
+    (operator instanceof TrafficOperator ? operator.findDivergence() : null) ??
+    findServiceDivergence(world)
   const healedAtMs = world.nowMs
-  const limitMs = healedAtMs + convergenceMs
-  while (findDivergence(world) !== null && world.nowMs < limitMs && world.violations.length === 0) {
+  const limitMs = healedAtMs + operator.convergenceMs
+  while (findDivergence() !== null && world.nowMs < limitMs && world.violations.length === 0) {
     await world.clock.run(stepMs)
   }
-  const reason = findDivergence(world)
+  const reason = findDivergence()
   if (reason !== null) {
     world.report('convergence', reason)
     return null
@@ -79,7 +89,7 @@ async function converge(world: ControlWorld): Promise<number | null> {
   const convergedMs = world.nowMs - healedAtMs
   const index = world.log.index
   await world.clock.run(stableMs)
-  const after = findDivergence(world)
+  const after = findDivergence()
   if (after !== null) world.report('stability', after)
   const written = world.log.index - index
   if (written > 0) world.report('stability', `${written} entries were written after convergence`)
@@ -90,7 +100,7 @@ async function converge(world: ControlWorld): Promise<number | null> {
  * Describes a difference between the desired and the actual state, or returns null if there is
  * none.
  */
-function findDivergence(world: ControlWorld): string | null {
+function findServiceDivergence(world: ControlWorld): string | null {
   const { catalog } = world.log
   const openBackup = findOpenBackup(catalog)
   if (openBackup !== null) return openBackup
@@ -103,8 +113,7 @@ function findDivergence(world: ControlWorld): string | null {
         task.spec.image === service.template.image &&
         (isBatch ? task.state === 'complete' : task.isRunnable && task.state === 'running'),
     )
-    const desired =
-      service.mode.kind === 'replicated' ? service.mode.replicas : world.machines.length
+    const desired = desiredTasksOf(service, catalog, world.machines.length)
     const runnable = ownTasks.filter((task) => task.isRunnable)
     if (good.length < desired || runnable.length > (isBatch ? 0 : desired)) {
       return `${service.name} has ${good.length} of ${desired}: ${ownTasks.map(describeTask).join('; ')} ${JSON.stringify(service.updateStatus)}`

@@ -12,6 +12,10 @@ import { SimulatedRaft } from './simulated-raft.ts'
 import { addressOf, SimulatedMembership } from './simulated-membership.ts'
 import { Connectivity } from './connectivity.ts'
 import { SimulatedGossip } from './simulated-gossip.ts'
+import { TrafficChecker } from './traffic-checker.ts'
+
+/** The services of a run: those of `operator.ts`, or those with traffic control of `traffic-operator.ts`. */
+export type ControlWorkload = 'tasks' | 'traffic'
 
 const letters = ['a', 'b', 'c', 'd', 'e', 'f']
 const managerCount = 3
@@ -21,6 +25,7 @@ const managerCount = 3
  */
 export class ControlWorld {
   readonly seed: number
+  readonly workload: ControlWorkload
   readonly clusterId = 'cluster'.padEnd(25, '0')
   readonly clock = new FakeClock(settleMicrotasks)
   readonly random: SeededRandom
@@ -29,6 +34,9 @@ export class ControlWorld {
   readonly violations: Violation[] = []
   readonly log = new CommittedLog()
   readonly checker: ControlChecker
+  readonly traffic: TrafficChecker
+  /** The requests per second that each node gets, by the name of the service. */
+  readonly demand = new Map<string, number>()
   readonly connectivity: Connectivity
   readonly feeds: CatalogFeeds
   readonly gossip: SimulatedGossip
@@ -36,7 +44,8 @@ export class ControlWorld {
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
 
-  constructor(seed: number) {
+  constructor(seed: number, workload: ControlWorkload = 'tasks') {
+    this.workload = workload
     this.seed = seed
     this.random = new SeededRandom(seed)
     const { clock, random, log } = this
@@ -46,6 +55,8 @@ export class ControlWorld {
     this.connectivity = connectivity
     this.checker = new ControlChecker(this)
     log.onCommit((commit) => this.checker.onCommit(commit))
+    this.traffic = new TrafficChecker(this)
+    if (workload === 'traffic') log.onCommit((commit) => this.traffic.onCommit(commit))
     this.feeds = new CatalogFeeds({ clock, random, connectivity, log, managers })
     this.gossip = new SimulatedGossip({ clock, random, connectivity })
     this.membership = new SimulatedMembership({ clock, random, connectivity })

@@ -11,6 +11,8 @@ export interface PlantedBug {
   readonly isAboutBackups?: true
   /** The simulation with a hostile worker must find it. */
   readonly isAboutTrust?: true
+  /** The control simulation with traffic must find it. */
+  readonly isAboutTraffic?: true
 }
 
 /** Bugs that the simulations must detect. They show that the checks and faults are effective. */
@@ -222,5 +224,26 @@ export const plantedBugs: readonly PlantedBug[] = [
     find: 'volume.body.SilentNodes?.includes(node.id) !== true',
     replace: 'true',
     isAboutTrust: true,
+  },
+  {
+    name: "a canary's ports are opened before its promotion",
+    file: 'src/model/service.ts',
+    find: 'Ports: Stable.Ports,',
+    replace: '',
+    isAboutTraffic: true,
+  },
+  {
+    name: 'the ports of a stable version are not claimed',
+    file: 'src/model/service.ts',
+    find: ', ...(Stable?.Ports ?? [])]',
+    replace: ']',
+    isAboutTraffic: true,
+  },
+  {
+    name: 'requests do not keep a service awake',
+    file: 'src/manager/traffic/sleeper.ts',
+    find: 'load.requests + load.inFlight',
+    replace: 'load.inFlight',
+    isAboutTraffic: true,
   },
 ]

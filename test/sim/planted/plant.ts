@@ -37,7 +37,8 @@ export async function searchForBug(
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
     const isControl = bug.isAboutData ?? bug.isAboutBackups
-    const simulation = isControl ? 'control' : bug.isAboutTrust ? 'hostile' : 'raft'
+    const other = bug.isAboutTraffic ? 'traffic' : bug.isAboutTrust ? 'hostile' : 'raft'
+    const simulation = isControl ? 'control' : other
     return await runSearch(folder, options, simulation)
   } finally {
     await rm(folder, { recursive: true })
@@ -55,7 +56,7 @@ async function plant({ name, file, find, replace }: PlantedBug, folder: string):
 async function runSearch(
   folder: string,
   options: BugSearchOptions,
-  simulation: 'control' | 'hostile' | 'raft',
+  simulation: 'control' | 'traffic' | 'hostile' | 'raft',
 ): Promise<BugSearchResult> {
   const script = join(folder, 'test/sim/planted/bug-search.ts')
   const args = [script, String(options.failuresWanted), String(options.cpuSeconds), simulation]
