@@ -181,7 +181,7 @@ export class TrafficOperator {
     this.#store(service, continueUpdate(log.catalog, id, next, clock.nowMs()))
   }
 
-  /** Ends a step that waits for an operator, who promotes only a release that works. */
+  /** Ends a step without a time. A release that does not work gets no further than its first share. */
   #promote(service: ServiceView): void {
     const { log, clock } = this.#world
     const state = trafficStateOf(log.catalog, service.id)

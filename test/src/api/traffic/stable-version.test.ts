@@ -63,6 +63,8 @@ const specOf = (container: object, more: Partial<ServiceSpec> = {}): ServiceSpec
   ...more,
 })
 
+const dynamic = (TargetPort: number) => ({ EndpointSpec: { Ports: [{ TargetPort }] } })
+
 const withSecret = (SecretID: string) => ({
   Secrets: [{ SecretID, SecretName: 'key', File: { Name: 'key' } }],
 })
@@ -93,7 +95,6 @@ test('the secret, the config and the port of the stable version are in use until
 test('a dynamic port of the stable version keeps its number through a rollback', async () => {
   await using api = await startApi()
   const cluster = new ApiCluster(api)
-  const dynamic = (TargetPort: number) => ({ EndpointSpec: { Ports: [{ TargetPort }] } })
   await cluster.call('POST', '/services/create', specOf({}, dynamic(80)))
   const { ports } = cluster.service('web')
   const warnings = await cluster.update(specOf({ Image: 'shop:2' }, dynamic(81)))
