@@ -137,7 +137,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a task does not wait for the container of a removed service',
     file: 'src/node/agent/task-data.ts',
-    find: "    !holdsSlot(other) ||\n",
+    find: '    !holdsSlot(other) ||\n',
     replace: '',
     isAboutData: true,
   },
