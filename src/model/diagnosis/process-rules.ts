@@ -5,7 +5,8 @@ import type { ProcessObservation } from './observations.ts'
 import { listOf, mergeProblems, type NodeProblem } from './report.ts'
 
 /** What to do about a process that maps a replaced file. */
-export const restartRemedy = 'run `systemctl restart meshd` there, which drops no connection'
+export const restartRemedy =
+  'run `systemctl restart meshd` there, which keeps the connections of published ports; then unlock a manager with autolock'
 
 /** Whether a restart would replace the process, because it maps a replaced file. */
 export const needsRestart = ({ name, replaced }: ProcessObservation): boolean =>

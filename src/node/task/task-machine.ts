@@ -126,6 +126,7 @@ export class TaskMachine {
 
   /** Whether a container of the task runs or may be about to, or has not been inspected yet. */
   get mayRun(): boolean {
+    if (this.#hasProcessExited && hasEnded(this.#state)) return false
     return this.#phase === 'unknown' || (this.isActive && this.#phase !== 'creating')
   }
 
@@ -475,11 +476,16 @@ export class TaskMachine {
     return this.#report(this.#state, this.#message)
   }
 
-  /** A task that was being stopped keeps the result that it was stopped for. */
+  /**
+   * A task that was being stopped keeps the result that it was stopped for. The container is stopped
+   * too, because until then the engine holds its host ports and addresses.
+   */
   #onExitUnreported(): TaskEffect[] {
     if (!this.isActive || hasEnded(this.#state)) return []
     const reason = 'its process has ended, but the engine has not reported the exit'
-    return this.#terminate(this.#pendingResult ?? failed(reason))
+    const effects = this.#terminate(this.#pendingResult ?? failed(reason))
+    if (this.#phase !== 'terminated') return effects
+    return [...effects, ...this.#checkTerminated(this.#container)]
   }
 
   /** Fails the task. Later reports omit the ports, so that the failure itself can be published. */

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import type { EngineFixture, Machine } from '#test/support/docker/engine-fixture.ts'
 import type { LanEngine } from '#test/support/docker/lan-engine.ts'
 import {
@@ -140,6 +141,33 @@ export const engineFailureScenarios: readonly Scenario[] = [
         return current.length === 3 && !current.includes(lost)
       })
       await removeAndWait(fixture, 'mortal')
+    },
+  },
+  {
+    name: 'a task whose process ended unreported while no daemon ran is replaced',
+    only: 'docker',
+    longReason: 'real-timeout',
+    async run(fixture) {
+      const [, machine] = fixture.machines
+      const flags = ['--constraint', 'node.hostname==n2', '--restart-delay', '100ms']
+      await createService(fixture, 'unreported', flags)
+      await waitForSpread(fixture, 'unreported', [0, 1, 0])
+      const [id = ''] = await fixture.containers(machine, 'unreported')
+      const pid = Number(await engineOf(machine).docker('inspect', '-f', '{{.State.Pid}}', id))
+      const shim = Number(/^PPid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1])
+      await machine.daemon.killDaemon()
+      // Like a containerd that restarts, a stopped shim keeps the exit from the engine.
+      process.kill(shim, 'SIGSTOP')
+      try {
+        process.kill(pid, 'SIGKILL')
+        machine.daemon.start()
+        await waitForPs(fixture, 'unreported', /has not reported the exit/)
+        await waitForPs(fixture, 'unreported', /Running +Running/)
+      } finally {
+        process.kill(shim, 'SIGCONT')
+      }
+      await waitForSpread(fixture, 'unreported', [0, 1, 0])
+      await removeAndWait(fixture, 'unreported')
     },
   },
 ]

@@ -71,6 +71,10 @@ test('a task whose process is gone fails, although a healthy engine reports it a
   await fixture.clock.run(10_000)
   assert.deepEqual([fixture.task('t1')?.state, fixture.task('t2')?.state], ['failed', 'running'])
   assert.match(fixture.task('t1')?.err ?? '', /has not reported the exit/)
+  assert.deepEqual(
+    fixture.engine.calls.flatMap((call) => /^stop (\w+)/.exec(call)?.[1] ?? []),
+    ['c1'],
+  )
 })
 
 test('an exit that the engine reports a few seconds late keeps its code', async () => {
