@@ -68,7 +68,7 @@ export type DnsCounts = Readonly<Record<string, number>>
 
 /**
  * Why an overlay packet was dropped. The order is part of the wire format, and the strings are
- * values of the metric label `reason`. `docs/networks.md` explains them.
+ * values of the metric label `reason`. `docs/reference/networks.md` explains them.
  */
 export const dropReasons = [
   'unsupported',

@@ -1,4 +1,4 @@
-// `npm run reference`: writes the pages of `docs/reference`, which are generated from the code.
+// `npm run reference`: writes those pages of `docs/reference` that are generated from the code.
 
 import { join } from 'node:path'
 import { productRoot } from '#platform/runtime/paths.ts'
