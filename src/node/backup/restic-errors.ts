@@ -90,3 +90,56 @@ export function describeErrors({ errors, code }: Ending): string {
     .replaceAll(/Fatal: |\p{Cc}/gu, '')
   return text.slice(-maxReasonLength) || (code === null ? 'no response' : `exit code ${code}`)
 }
+
+/** What each command of restic does, in the operator's terms. */
+const actions: Readonly<Record<string, string>> = {
+  backup: 'store the backup',
+  cat: 'open the repository',
+  check: "verify the repository's data",
+  dump: 'read the backup',
+  forget: 'remove old backups',
+  init: 'create the repository',
+  ls: "list the backup's files",
+  prune: 'remove unused data',
+  'rebuild-index': "repair the repository's index",
+  restore: 'restore the backup',
+  snapshots: 'list the backups',
+  stats: 'measure the backup',
+  unlock: 'remove stale locks',
+}
+
+const causeByKind = {
+  'no-repository': 'the target does not have the repository',
+  locked: 'another run has locked the repository',
+  'wrong-password': "the password is not the repository's",
+}
+
+/** The words of S3 servers, of ssh and of Go's network library. They choose a text, and decide nothing. */
+const causeBySign: readonly (readonly [RegExp, string])[] = [
+  [
+    /Access Key Id|signature we calculated|Access Denied|Permission denied \(publickey/,
+    'the target refuses the credentials',
+  ],
+  [/no such host|Could not resolve hostname/, "the target's name does not resolve"],
+  [/x509: /, "the target's certificate is not accepted"],
+  [/Host key verification failed/, "the target's host key is not the known one"],
+  [
+    /connection (?:refused|timed out)|no route to host|network is unreachable|i\/o timeout/i,
+    'the target cannot be reached',
+  ],
+]
+
+/**
+ * Returns `cannot ACTION[ because CAUSE]; restic: DETAIL`. A notification has only the part before the
+ * semicolon, so that holds nothing but plain words.
+ */
+export function explainFailure(
+  command: string | undefined,
+  kind: ReturnType<typeof classifyFailure>,
+  detail: string,
+): string {
+  const cause =
+    kind === 'failed' ? causeBySign.find(([sign]) => sign.test(detail))?.[1] : causeByKind[kind]
+  const action = actions[command ?? ''] ?? 'use the repository'
+  return `cannot ${action}${cause === undefined ? '' : ` because ${cause}`}; restic: ${detail}`
+}

@@ -11,7 +11,13 @@ import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
-import { cannotOpen, classifyFailure, describeErrors, isListIncomplete } from './restic-errors.ts'
+import {
+  cannotOpen,
+  classifyFailure,
+  describeErrors,
+  explainFailure,
+  isListIncomplete,
+} from './restic-errors.ts'
 import { unreadableSnapshots } from './restic-errors.ts'
 import { guardLocks } from './restic-locks.ts'
 
@@ -90,8 +96,7 @@ const defaultOutputBytes = 8 << 20
 const maxWatchedLength = 8192
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
 /** Version 0.14 does not name the file that it cannot decrypt. */
-const damagedIndex =
-  /^restic \w+ failed: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
+const damagedIndex = /; restic: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
@@ -342,7 +347,7 @@ export class Restic {
     if (parsed.success) return parsed.data
     throw new MeshError({
       code: 'backup/failed',
-      reason: `restic ${args[0]} printed no valid JSON`,
+      reason: explainFailure(args[0], 'failed', 'its output is not valid JSON'),
     })
   }
 
@@ -382,7 +387,8 @@ export class Restic {
     let firstErrors = ''
     const onErrors = (text: string): void => {
       if (firstErrors.length > maxWatchedLength || !cannotOpen((firstErrors += text))) return
-      const reason = `restic ${args[0]} failed: ${describeErrors({ code: null, errors: firstErrors })}`
+      const detail = describeErrors({ code: null, errors: firstErrors })
+      const reason = explainFailure(args[0], 'failed', detail)
       stuck.abort(new MeshError({ code: 'backup/failed', reason }))
     }
     const exit = await run(restic, [...cache, ...access.args, ...args], {
@@ -397,15 +403,16 @@ export class Restic {
       input,
     })
     if (exit.code === 0 && call.hasFailed?.(exit.output, exit.errors) !== true) return exit.output
-    const ending = exit.cause === 'timeout' ? `did not end within ${timeoutMs / 1000} s` : 'failed'
+    const ending = exit.cause === 'timeout' ? `did not end within ${timeoutMs / 1000} s: ` : ''
     const sshErrors = access.sshLog === null ? '' : await readFile(access.sshLog, 'utf8')
     const errors = `${sshErrors}\n${exit.errors}`
     const detail =
       exit.cause === 'output-limit'
         ? 'its output is too large'
         : describeErrors({ ...exit, errors })
-    const reason = `restic ${args[0]} ${ending}: ${detail}`
-    throw new MeshError({ code: `backup/${classifyFailure(exit, version)}`, reason })
+    const kind = classifyFailure(exit, version)
+    const reason = explainFailure(args[0], kind, ending + detail)
+    throw new MeshError({ code: `backup/${kind}`, reason })
   }
 }
 

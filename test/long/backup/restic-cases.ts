@@ -188,7 +188,7 @@ export function testManager(): void {
     await once(server.listen(0, '127.0.0.1'), 'listening')
     const address = `s3:http://127.0.0.1:${(server.address() as AddressInfo).port}/backups`
     const restic = new Restic({ ...names, address, secret: 'old:key' })
-    await assert.rejects(restic.snapshots(), /snapshots failed: .*Access Key Id/)
+    await assert.rejects(restic.snapshots(), /refuses the credentials; .*Access Key Id/)
   })
 
   test('damage fails a restore, and is not read as a missing backup', async () => {
@@ -312,7 +312,7 @@ export function testWorker({ servesSftp = true } = {}): void {
     const pack = join(dir, folder, 'data', packs[sizes.findIndex((it) => it.size > 10_000)] ?? '')
     const intact = await readFile(pack)
     await writeFile(pack, Buffer.from(intact).fill(0, 100, 200))
-    await assert.rejects(restic.forget([first.id]), /restic check failed/)
+    await assert.rejects(restic.forget([first.id]), /cannot verify the repository's data/)
     await writeFile(pack, intact)
     await waitFor(
       'the lock is gone',

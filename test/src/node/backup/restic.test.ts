@@ -6,6 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { test, type TestContext } from 'node:test'
+import { describeFault, type MeshError } from '#mesh/base/mesh-error.ts'
+import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { repositoryPassword, type Repository } from '#node/backup/repository.ts'
 import { Restic, type ResticOptions } from '#node/backup/restic.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -166,17 +168,32 @@ for (const [version, code, errors, kind] of [
 ] as const) {
   test(`with restic ${version}, exit code ${code} and "${errors}" are ${kind}`, async (t) => {
     fakeRestic(t, `echo '${errors}' >&2; exit ${code}`, version)
-    const reason = `restic snapshots failed: ${errors.replace('Fatal: ', '')}`
-    await assert.rejects(resticOf(repository).snapshots(), {
-      fault: { code: `backup/${kind}`, reason },
+    await assert.rejects(resticOf(repository).snapshots(), ({ fault }: MeshError) => {
+      assert.equal(fault.code, `backup/${kind}`)
+      assert.equal(fault.reason?.split('; restic: ')[1], errors.replace('Fatal: ', ''))
+      return true
     })
+  })
+}
+
+for (const [errors, cause] of [
+  [unknownKey, ' because the target refuses the credentials'],
+  ['Fatal: wrong password or no key found', " because the password is not the repository's"],
+  ['dial tcp: lookup s3.example.com: no such host', " because the target's name does not resolve"],
+  ['open /data/file: permission denied', ': permission denied'],
+  ['a new failure', ''],
+] as const) {
+  test(`the notification of "${errors}" has plain words`, async (t) => {
+    fakeRestic(t, `echo '${errors}' >&2; exit 1`, '0.14.0')
+    const text = await resticOf(repository).exists().then(String, describeFault)
+    assert.equal(summarizeError(text), `cannot open the repository${cause}`)
   })
 }
 
 test('an error in JSON is shown as its text', async (t) => {
   const line = { message_type: 'exit_error', code: 1, message: 'Fatal: the disk is full' }
   fakeRestic(t, `echo '${JSON.stringify(line)}' >&2; exit 1`, '0.18.1')
-  await assert.rejects(resticOf(repository).snapshots(), /failed: the disk is full/)
+  await assert.rejects(resticOf(repository).snapshots(), /restic: the disk is full/)
 })
 
 test('an empty list with a warning does not mean that there is no backup', async (t) => {
@@ -188,7 +205,8 @@ test('an empty list with a warning does not mean that there is no backup', async
 test('a restic that keeps trying to open the repository is stopped, and its reason is shown', async (t) => {
   const retry = 'echo "Stat(<config/>) returned error, retrying after 1.2s: the key is unknown" >&2'
   fakeRestic(t, `${retry}; ${retry}; exec /bin/sleep 600`, '0.18.1')
-  const reason = 'restic cat failed: unable to open config file: the key is unknown'
+  const reason =
+    'cannot open the repository; restic: unable to open config file: the key is unknown'
   await assert.rejects(resticOf(repository).exists(), { fault: { code: 'backup/failed', reason } })
 })
 
