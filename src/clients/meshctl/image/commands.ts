@@ -4,7 +4,7 @@ import type { WithSession } from '../session/session.ts'
 import { listImages, pushImages, removeImages } from './images.ts'
 
 const pushHelp = `
-The image comes from the engine that DOCKER_HOST names, or else from the default one.
+The image comes from the engine that docker uses, or from the default one if that is meshd.
 Services then get it from the managers, and no registry is consulted for its name.
 
 Example:

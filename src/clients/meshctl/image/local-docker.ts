@@ -18,6 +18,20 @@ export interface DockerCall {
 
 const maxMessageLength = 2000
 
+const chosenContexts = new WeakMap<CliIo, Promise<string>>()
+
+/** Takes the current context, unless that leads to a cluster. The default one follows DOCKER_HOST. */
+async function chooseContext(io: CliIo): Promise<string> {
+  if (io.env['DOCKER_HOST']) return 'default'
+  const query = async (...args: string[]): Promise<string> =>
+    (await spawnDocker(io, { args, failure: 'cannot read the Docker context' }, text)).trim()
+  const current = await query('context', 'inspect', '--format', '{{.Name}}')
+  if (current === 'default') return current
+  // If it does not respond, the next call says so. Another engine may have an older image of the same name.
+  const platform = await query('version', '--format', '{{.Server.Platform.Name}}').catch(() => '')
+  return platform === 'meshd' ? 'default' : current
+}
+
 /**
  * Runs `docker`, and passes its standard output to `consume`.
  *
@@ -25,11 +39,21 @@ const maxMessageLength = 2000
  */
 export async function runDocker<T>(
   io: CliIo,
-  { args, failure, input, env, isVerbose = false }: DockerCall,
+  call: DockerCall,
   consume: (output: Readable) => Promise<T>,
 ): Promise<T> {
-  // Docker's current context may be the cluster. The default one follows DOCKER_HOST.
-  const environment = { ...io.env, ...env, DOCKER_CONTEXT: 'default' }
+  const context = await chosenContexts.getOrInsertComputed(io, chooseContext)
+  const engine = io.env['DOCKER_HOST'] || `the Docker context ${context}`
+  const hint = `this used ${engine}; if that is the wrong engine, set DOCKER_CONTEXT or DOCKER_HOST`
+  return spawnDocker(io, { ...call, hint, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
+}
+
+async function spawnDocker<T>(
+  io: CliIo,
+  { args, failure, hint, input, env, isVerbose = false }: DockerCall & { readonly hint?: string },
+  consume: (output: Readable) => Promise<T>,
+): Promise<T> {
+  const environment = { ...io.env, ...env }
   // BuildKit draws its progress only on a terminal.
   const stderr = isVerbose && io.isTerminal ? 'inherit' : 'pipe'
   const child = spawn('docker', args, { env: environment, stdio: ['pipe', 'pipe', stderr] })
@@ -52,16 +76,15 @@ export async function runDocker<T>(
   output.destroy()
   const status = await ended
   if (status instanceof Error) {
-    const hint = "install Docker's command line, which builds and exports the images"
     throw new CommandError(exitCodes.error, {
       what: 'cannot run docker',
       why: status.message,
-      hint,
+      hint: "install Docker's command line, which builds and exports the images",
     })
   }
   if (status === 0 || hasStopped) return consumed
   const why = messages.trim() || `docker ${args[0]} ended with status ${status}`
-  throw new CommandError(exitCodes.error, { what: failure, why })
+  throw new CommandError(exitCodes.error, { what: failure, why, ...(hint && { hint }) })
 }
 
 /** What `docker image inspect` prints. `Id` is the config's digest, except with the containerd store. */
@@ -74,7 +97,7 @@ export interface LocalImage {
 
 /** @throws CommandError if the engine lacks the image. */
 export async function inspectLocalImage(io: CliIo, name: string): Promise<LocalImage> {
-  const failure = `cannot read the image ${name} from ${io.env['DOCKER_HOST'] || 'the default engine'}`
+  const failure = `cannot read the image ${name}`
   const call = { args: ['image', 'inspect', '--format', '{{json .}}', '--', name], failure }
   return JSON.parse(await runDocker(io, call, text)) as LocalImage
 }

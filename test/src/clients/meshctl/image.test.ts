@@ -12,6 +12,12 @@ import { succeeded } from '#test/support/meshctl.ts'
 
 const script = `#!/bin/sh
 cd "$(dirname "$0")"
+case "$1 $DOCKER_CONTEXT" in
+  context*) echo "$DOCKER_CONTEXT"; exit ;;
+  'version cluster') echo meshd; exit ;;
+  'version stopped') exit 1 ;;
+  version*) echo 'Docker Engine'; exit ;;
+esac
 echo "$DOCKER_CONTEXT $1 $2" >>calls
 case "$*" in
   *absent) echo 'No such image' >&2; exit 1 ;;
@@ -85,13 +91,26 @@ test('a push sends only new layers, and does not export an image that the cluste
   ])
 })
 
+test("a push uses Docker's current context if that is not a cluster, also one that does not respond", async () => {
+  await using cluster = await startImageCluster()
+  for (const DOCKER_CONTEXT of ['colima', 'stopped']) {
+    await hold(cluster, testImage([DOCKER_CONTEXT]), 'classic')
+    const env = { PATH: `${cluster.root}/bin:${process.env['PATH']}`, DOCKER_CONTEXT }
+    await succeeded(cluster.meshctl(['image', 'push', 'app'], { env }))
+    assert.deepEqual(callsOf(cluster), [
+      `${DOCKER_CONTEXT} image inspect`,
+      `${DOCKER_CONTEXT} image save`,
+    ])
+  }
+})
+
 test('a layer that the archive lacks is an error, unless the cluster has it', async () => {
   await using cluster = await startImageCluster()
   await hold(cluster, testImage(['base', 'top']), 'containerd', 0)
   const { code, err } = await run(cluster, 'image', 'push', 'app', 'absent')
   assert.equal(code, 1)
   assert.match(err, /layer \w{12} of app:latest is missing\nwhy: .*`docker save` has left it out/)
-  assert.match(err, /cannot read the image absent from the default engine\nwhy: No such image/)
+  assert.match(err, /cannot read the image absent\nwhy: No such image\ntry: .* context default;/)
   assert.deepEqual(cluster.nodes[0].files(), [])
   await hold(cluster, testImage(['base']), 'classic')
   await succeeded(run(cluster, 'image', 'push', 'base'))
