@@ -70,7 +70,8 @@ function explainTemporaryFailure(
 ): string {
   const { code, unreachable } = fault
   if (code === 'ca/unavailable') return String(fault.reason)
-  if (code !== 'raft/no-leader') return `${deps.selfName()} could not complete the join: ${code}`
+  if (code !== 'raft/no-leader')
+    return `the manager ${deps.selfName()} could not complete the join: ${code}`
   const ca = deps.policy.clusterCa(deps.catalog())
   const hasValidToken = ca !== null && roleOfSecret(secret, ca) !== null
   const missing = hasValidToken ? [unreachable].flat().join(', ') : ''
@@ -103,7 +104,7 @@ async function admit(
   }
   const unreachable = await findUnreachablePorts(request)
   const isOutboundOnly = unreachable.some(({ protocol }) => protocol === 'tcp')
-  const finding = `${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
+  const finding = `the manager ${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
   const obstacle = isOutboundOnly ? explainPortsNeeded(role, request, deps) : null
   if (obstacle !== null) {
     return refuse(`${finding}; open the port, or correct the address; ${obstacle}`)
@@ -162,7 +163,7 @@ function checkLoopback(request: JoinRequest, { policy, catalog }: AdmitDeps): st
   const managers = policy.members(catalog()).filter(({ role }) => role === 'manager')
   const [first] = managers
   if (first === undefined || isLocalOnly(request) || !managers.every(isLocalOnly)) return null
-  return `${first.name} advertises the loopback address ${first.gossipAddress}; restart it with an --advertise-addr that other machines can reach`
+  return `the node ${first.name} advertises the loopback address ${first.gossipAddress}; restart it with an --advertise-addr that other machines can reach`
 }
 
 const isLocalOnly = ({ gossipAddress }: { readonly gossipAddress: string }): boolean =>

@@ -37,7 +37,9 @@ export function renderError(error: ErrorBody): ErrorResponse {
   return { message: formatErrorMessage(error), ...parts }
 }
 
-const capitalize = (text = ''): string => text.charAt(0).toUpperCase() + text.slice(1)
+/** Leaves a first word such as `n1`, `shop_db` or `meshd` as it is, because that is a name. */
+const capitalize = (text = ''): string =>
+  text.replace(/^(?!mesh(?:d|ctl)\b)[a-z](?=[a-z']*(?:[ ,;]|$))/, (first) => first.toUpperCase())
 
 /** 400: the request is malformed or invalid. */
 export const badRequest = (what: string, why?: string, hint?: string): ApiError =>

@@ -71,6 +71,8 @@ function instructions(
     hosts.length > 0 ? hosts.map((host) => formatHostPort({ host, port })) : Managers
   const endpoints = addresses.map((address) => `tcp://${address}`)
   const files = ['ca', 'cert', 'key'].map((file) => `${file}=${join(directory, `${file}.pem`)}`)
+  // The name `meshd` is usually taken by the context of the local socket.
+  const context = `meshd-${Name.replaceAll(/[^\w.-]/g, '-')}`
   const earlier = Earlier.map(
     (it) =>
       `An earlier one stays valid until ${it.ExpiresAt.slice(0, 10)}. To revoke it: meshctl user rm ${it.ID}\n`,
@@ -79,11 +81,11 @@ function instructions(
 ${earlier.join('')}Give the folder ${directory} to the user, and keep no copy: it holds the private key.
 To connect with meshctl or with docker:
 
-    meshctl context create meshd --tls-dir ${[directory, ...endpoints].map(quoted).join(' ')}
-    meshctl context use meshd
+    meshctl context create ${context} --tls-dir ${[directory, ...endpoints].map(quoted).join(' ')}
+    meshctl context use ${context}
 
-    docker context create meshd --docker ${quoted([`host=${endpoints[0]}`, ...files].join(','))}
-    docker context use meshd
+    docker context create ${context} --docker ${quoted([`host=${endpoints[0]}`, ...files].join(','))}
+    docker context use ${context}
 `
 }
 

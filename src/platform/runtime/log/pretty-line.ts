@@ -36,7 +36,10 @@ function formatEntry(prefix: readonly unknown[], { area, msg, err, ...fields }: 
   const formatted = formatFields(fields)
   const message = (err as { message?: unknown } | null | undefined)?.message
   const reason = err === undefined ? [] : [`err=${formatValue(message ?? err)}`]
-  const parts = [...prefix, area, String(msg), ...formatted, ...reason]
+  // A message such as "backup run ended" names its area itself, also one in the plural.
+  const [subject] = String(msg).split(' ', 1)
+  const isRepeated = area === subject || area === `${subject}s`
+  const parts = [...prefix, isRepeated ? '' : area, String(msg), ...formatted, ...reason]
   return `${parts.filter((part) => typeof part === 'string' && part !== '').join(' ')}\n`
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { toErrorBody } from '#api/server/api-error.ts'
+import { badRequest, toErrorBody } from '#api/server/api-error.ts'
 import { toApiError } from '#api/task-sessions/session-server.ts'
 import { copyFault } from '#node/copy/programs.ts'
 
@@ -20,4 +20,13 @@ test('a response shows the reason and the hint of a failed copy, and not the fie
 test('a response keeps the other details of a fault', () => {
   const error = new MeshError({ code: 'storage/io', path: 'wal', reason: 'EIO' })
   assert.equal(toErrorBody(error)?.what, 'storage/io (path="wal", reason="EIO")')
+})
+
+const messageOf = (why: string): string => badRequest('no', why, 'try again').message
+
+test("the message for Docker's clients capitalizes its sentences, but not a name", () => {
+  assert.equal(messageOf('the port is closed'), 'no. The port is closed. Try again')
+  for (const name of ['n1', 'web-a', 'shop_db', 'db.example.com', 'meshd']) {
+    assert.equal(messageOf(`${name} is old`), `no. ${name} is old. Try again`)
+  }
 })

@@ -80,3 +80,14 @@ test('a line for the journal starts with its priority, and has no time or node',
   assert.equal(lineFormatter('json', true)(line), `<4>${line}`)
   assert.equal(lineFormatter('json', false)(line), line)
 })
+
+test('a line of text does not repeat the area with which its message begins', () => {
+  for (const [area, msg, text] of [
+    ['backup', 'backup run ended', 'backup run ended'],
+    ['volumes', 'volume moved', 'volume moved'],
+    ['ca', 'cannot sign', 'ca cannot sign'],
+  ]) {
+    const line = JSON.stringify({ level: 30, area, msg })
+    assert.equal(lineFormatter('pretty', true)(line), `<6>${text}\n`)
+  }
+})
