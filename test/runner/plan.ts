@@ -256,6 +256,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
   'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/guides/home-and-cloud.test.ts': 'it needs a cluster of its own, and takes minutes',
+  'test/long/guides/tutorial.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/hosts/confinement.test.ts': 'it needs an emulator, and takes minutes',
   'test/long/hosts/host-services.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/hosts/kernels.test.ts': 'it needs an emulator, and takes minutes',

@@ -188,7 +188,7 @@ describe('the Debian package', { skip }, () => {
     await eventually(
       async () => {
         const usedState = await run(listHostState)
-        for (const item of ['web.1', 'shop_default', 'meshd/whoami', 'mt-', 'fwmark', 'mb-+']) {
+        for (const item of ['hello.1', 'shop_default', 'meshd/whoami', 'mt-', 'fwmark', 'mb-+']) {
           assert.ok(usedState.includes(item), `${item} is missing from:\n${usedState}`)
         }
       },

@@ -52,7 +52,11 @@ export interface Pebble extends Program {
 }
 
 /** Starts Pebble. It rejects half of all nonces, and resolves names through `dnsServer`. */
-export async function startPebble(host: string, dnsServer: string): Promise<Pebble> {
+export async function startPebble(
+  host: string,
+  dnsServer: string,
+  ports = validationPorts,
+): Promise<Pebble> {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-pebble-'))
   const certificate = join(dir, 'cert.pem')
   const privateKey = join(dir, 'key.pem')
@@ -67,8 +71,8 @@ export async function startPebble(host: string, dnsServer: string): Promise<Pebb
     managementListenAddress: `${host}:15000`,
     certificate,
     privateKey,
-    httpPort: validationPorts.http,
-    tlsPort: validationPorts.tls,
+    httpPort: ports.http,
+    tlsPort: ports.tls,
   }
   writeFileSync(join(dir, 'config.json'), JSON.stringify({ pebble }))
   const command = ['pebble', '-config', join(dir, 'config.json'), '-dnsserver', dnsServer]

@@ -13,17 +13,17 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/debian-roots/$suite
 root=$cache/root
 installed=(systemd-sysv udev dbus docker.io iptables iproute2 procps curl tzdata)
 [ "$suite" = bookworm ] || installed+=(docker-cli)
-downloaded=(libatomic1 nftables conntrack ufw firewalld)
+downloaded=(libatomic1 nftables conntrack ufw firewalld restic rclone rsync)
 
 mkdir -p "$cache"
 exec 9>"$cache/lock"
 flock 9
 
 if [ ! -e "$cache/installed" ]; then
-  rm -rf "$root"
+  rm -rf "$root" "$cache/downloaded"
   unshare --mount nice mmdebstrap --quiet --mode=root --variant=apt --skip=cleanup/apt \
     --include="${installed[*]}" \
-    --customize-hook="chroot \"\$1\" sh -c 'apt-get clean; apt-get -qqy --download-only install ${downloaded[*]}'" \
+    --customize-hook="chroot \"\$1\" apt-get clean" \
     "$suite" "$root" "$(mirror)" >&2
   cd "$root"
   printf 'APT::Install-Recommends "false";\nAPT::Keep-Downloaded-Packages "true";\n' >etc/apt/apt.conf.d/90host
@@ -39,5 +39,9 @@ if [ ! -e "$cache/installed" ]; then
   : >etc/machine-id
   rm -f var/lib/dbus/machine-id
   touch "$cache/installed"
+fi
+if [ "$(cat "$cache/downloaded" 2>/dev/null)" != "${downloaded[*]}" ]; then
+  chroot "$root" apt-get -qqy --download-only install "${downloaded[@]}" >&2
+  echo "${downloaded[*]}" >"$cache/downloaded"
 fi
 echo "$root"

@@ -1,11 +1,12 @@
 // What a new user meets in a checkout. `test/e2e/package/install.test.ts` runs the README's install.
 
 import assert from 'node:assert/strict'
-import { mkdtempDisposableSync } from 'node:fs'
+import { globSync, mkdtempDisposableSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { parse } from 'yaml'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { documentedCommands } from '#test/support/package/documents.ts'
 import { readSourceFile, writeTreeFile } from '#tools/packaging/release.ts'
@@ -29,6 +30,28 @@ test("the README's service and the example stack publish different ports", () =>
   assert.ok(ofReadme.length > 0 && ofStack.length > 0)
   assert.deepEqual(
     ofReadme.filter((port) => ofStack.includes(port)),
+    [],
+  )
+})
+
+test("the README's figures are results of docs/benchmarks.md", () => {
+  const [introduction = ''] = readSourceFile('README.md').split(/^## /m)
+  const results = readSourceFile('docs/benchmarks.md').matchAll(
+    /(?:Traefik|HAProxy|VXLAN) +\| \**([\d.]+)/g,
+  )
+  const known = new Set(Array.from(results, ([, result]) => result))
+  const figures = introduction.match(/\b\d\.\d\d\b/g) ?? assert.fail('it has no figures')
+  assert.deepEqual(
+    figures.filter((figure) => !known.has(figure)),
+    [],
+  )
+})
+
+test('the index links every page of docs', () => {
+  const index = readSourceFile('docs/README.md')
+  const pages = globSync('**/*.md', { cwd: join(productRoot, 'docs'), exclude: ['README.md'] })
+  assert.deepEqual(
+    pages.filter((page) => !index.includes(`](${page})`)),
     [],
   )
 })
