@@ -231,11 +231,12 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     const pem = join(dirname(at(0).socketPath), 'own.pem')
     await writeFile(`${pem}.crt`, cert)
     await writeFile(`${pem}.key`, key)
-    const edgePorts = ['--http-port', `${port + 1}`, '--https-port', `${port + 2}`]
+    const edgePorts = ['--entrypoint-add', `web=${port + 1},websecure=${port + 2}`]
     // Nothing listens at the directory, so the order for the route fails.
     const acme = ['--acme-email', 'ops@example.com', '--acme-directory', 'https://127.0.53.1:1/dir']
     for (const command of [
-      ['edge', 'enable', ...edgePorts, ...acme],
+      ['edge', 'update', ...edgePorts, ...acme],
+      ['edge', 'enable'],
       ['cert', 'add', `${pem}.crt`, `${pem}.key`],
       ['network', 'create', 'backend'],
       'service create -d --no-resolve-image --replicas 0 --mount src=kept,dst=/a meshd/whoami'.split(

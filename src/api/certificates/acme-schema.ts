@@ -47,15 +47,15 @@ export const acmeChangeSchema = z.strictObject({
     .exactOptional(),
   Challenge: z.enum(challengeTypes).exactOptional(),
   Dns: dnsSchema.exactOptional(),
-  Enabled: z.boolean().default(true),
+  Enabled: z.boolean().exactOptional(),
   Removed: z
-    .array(z.enum(['CaPem', 'Challenge', 'Dns']))
-    .max(3)
+    .array(z.enum(['Email', 'Directory', 'CaPem', 'Challenge', 'Dns']))
+    .max(5)
     .default([]),
 })
 
 /**
- * Applies a change. `Dns` is replaced as a whole.
+ * Applies a change, which turns ACME on unless it only removes settings. `Dns` is replaced as a whole.
  *
  * @returns Undefined if ACME is off.
  * @throws ApiError 400 if the result cannot work.
@@ -67,7 +67,8 @@ export function applyAcmeChange(
 ): AcmeSettings | undefined {
   if (change === undefined) return current
   const { Enabled, Removed, ...changed } = change
-  if (!Enabled) return undefined
+  const onlyRemoves = Removed.length > 0 && Object.keys(changed).length === 0
+  if (!(Enabled ?? (current !== undefined || !onlyRemoves))) return undefined
   const kept = Object.entries(current ?? {}).filter(
     ([name]) => !Removed.some((one) => one === name),
   )
@@ -82,7 +83,7 @@ export function applyAcmeChange(
 function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: CatalogReader): void {
   const subject = `the DNS provider ${Provider}`
   if (Secret === undefined && Provider !== 'webhook') {
-    throw badRequest(`${subject} needs credentials`, undefined, 'add --acme-dns-secret NAME')
+    throw badRequest(`${subject} needs credentials`, undefined, 'add --acme-dns-opt secret=NAME')
   }
   if (Secret !== undefined && dataByName(catalog, 'secret', Secret) === undefined) {
     const hint =
@@ -92,7 +93,7 @@ function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: Cata
   }
   if (Endpoint === undefined) {
     if (Provider === 'cloudflare') return
-    const hint = `add --acme-dns-endpoint ${Provider === 'webhook' ? 'URL' : 'HOST[:PORT]'}`
+    const hint = `add --acme-dns-opt endpoint=${Provider === 'webhook' ? 'URL' : 'HOST[:PORT]'}`
     throw badRequest(`${subject} needs an endpoint`, undefined, hint)
   }
   if (Provider === 'rfc2136') {
@@ -105,7 +106,7 @@ function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: Cata
     throw badRequest(`the endpoint of ${subject} must be an HTTP or HTTPS URL without a query`)
   }
   if (url.username + url.password !== '') {
-    const hint = 'store USER:PASSWORD in a secret, and add --acme-dns-secret NAME'
+    const hint = 'store USER:PASSWORD in a secret, and add --acme-dns-opt secret=NAME'
     throw badRequest(`the endpoint of ${subject} must not hold credentials`, undefined, hint)
   }
   const isLocal = url.hostname === 'localhost' || isLoopbackIp(url.hostname.replace(/[[\]]/g, ''))

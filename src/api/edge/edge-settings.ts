@@ -5,7 +5,7 @@ import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/edge-limits.ts'
+import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/limits.ts'
 import {
   canonicalEntryPoint,
   isBuiltInEntryPoint,
@@ -28,7 +28,7 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { checkClientAuth, checkDays } from '../server/version-guards.ts'
+import { checkClientAuth, checkDays, checkSpellings } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
@@ -151,6 +151,7 @@ function applyChange(
   const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
   const { Acme: currentAcme, AccessLogFormat, ...kept } = current
   checkDays(catalog, Object.entries(others.Limits ?? {}))
+  checkSpellings(catalog, Object.entries(others.Limits ?? {}))
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {
@@ -210,7 +211,7 @@ function checkEntryPoints(
     throw badRequest(
       `/ping needs the TCP entry point ${ping}`,
       undefined,
-      `add it with --entrypoint ${ping}=PORT, or use --ping none`,
+      `add it with --entrypoint-add ${ping}=PORT, or use --ping none`,
     )
   }
   if (EntryPoints.length > maxEntryPoints) {
@@ -244,6 +245,6 @@ function checkPortIsFree(
   throw conflict(
     `the entry point ${Name} cannot use port ${Port}/${Protocol}`,
     `service ${holder.name} publishes it`,
-    `remove that port from ${holder.name}, or choose another one for the edge`,
+    `remove that port from ${holder.name}, or choose another one with \`meshctl edge update --entrypoint-add ${Name}=PORT\``,
   )
 }

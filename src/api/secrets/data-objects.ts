@@ -164,7 +164,7 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
   }
   const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
   if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {
-    const hint = 'replace it with meshctl secret rotate, or run meshctl edge enable --acme-dns none'
+    const hint = 'replace it with meshctl secret rotate, or run meshctl edge update --acme-dns none'
     throw badRequest(`secret '${name}' is in use by the edge's DNS provider`, undefined, hint)
   }
   const target = backupTargetsOf(catalog).find(({ Secret }) => kind === 'secret' && Secret === name)

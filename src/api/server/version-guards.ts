@@ -33,6 +33,30 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
   )
 }
 
+/** The labels that accept `none` since 0.7, and the one limit of the edge whose default is not always that. */
+const takesNoneSince07 = /^mesh\.ingress\.|^idle-timeout$/
+
+/**
+ * Refuses the spellings of 0.7 while a node runs 0.6. That version would ignore the setting, or close the
+ * published port. Delete this guard in 0.9.
+ *
+ * @param settings - Valid `mesh.*` labels, or limits of the edge.
+ * @throws ApiError 409
+ */
+export function checkSpellings(
+  catalog: CatalogReader,
+  settings: readonly [string, string][],
+): void {
+  const found = settings.find(([name, value]) => value === 'none' && takesNoneSince07.test(name))
+  const [older] = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
+  if (older === undefined) return
+  throw conflict(
+    `${found?.join('=')} needs meshd 0.7 on every node`,
+    `node ${older}`,
+    'upgrade that node, or keep the spelling of 0.6 until then',
+  )
+}
+
 /**
  * Refuses a port's `outage-timeout` while a node runs 0.6. That version would close the port. Delete
  * this guard in 0.9.

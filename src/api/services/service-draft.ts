@@ -44,6 +44,7 @@ import {
   checkOutageTimeout,
   checkSchedules,
   checkSites,
+  checkSpellings,
 } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
@@ -153,6 +154,7 @@ function draft(
   const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
   checkOutageTimeout(context.view.catalog, spec.Labels)
   checkDays(context.view.catalog, labels)
+  checkSpellings(context.view.catalog, labels)
   checkSites(context.view.catalog, spec.Labels)
   checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])
   checkKeptPaths(context.view.catalog, spec.Labels)

@@ -129,7 +129,7 @@ function edge({ catalog }: ClusterView): AlertCondition[] {
     Title: 'No node serves the edge',
     Detail: `none meets ${compiled.settings.Constraints?.join(' and ')}`,
     Remedy:
-      'give a node the label with `meshctl node update`, or run `meshctl edge enable --constraint`',
+      'give a node the label with `meshctl node update`, or run `meshctl edge update --constraint`',
   })
   return [ofNodes, ...ofRoutes]
 }

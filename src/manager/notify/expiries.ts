@@ -40,7 +40,7 @@ const ofEdge = memoize(({ Acme, Dynamic = {} }: EdgeSettings): Expiry[] => {
       key: 'acme-ca',
       subject: 'ACME',
       what: 'the CA of the ACME server',
-      remedy: 'run `meshctl edge enable --acme-ca FILE` with its successor',
+      remedy: 'run `meshctl edge update --acme-ca FILE` with its successor',
     }),
     ...[...transports].flatMap(([subject, { caPem }]) => {
       const what = `the CA of the servers transport ${subject}`

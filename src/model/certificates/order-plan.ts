@@ -61,7 +61,7 @@ export function whyNotOrderable(name: string, acme: AcmeSettings | null): string
     return "Let's Encrypt issues certificates only for public names"
   }
   if (name.startsWith('*.') && acme.Dns === undefined) {
-    return 'a wildcard needs DNS-01; run meshctl edge enable --acme-dns PROVIDER'
+    return 'a wildcard needs DNS-01; run meshctl edge update --acme-dns PROVIDER'
   }
   return null
 }

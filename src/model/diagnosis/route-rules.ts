@@ -36,7 +36,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
       finding(text, 'correct the label or the file; `meshctl route ls` lists all problems'),
     )
   for (const text of trust.slice(0, maxBrokenRoutes)) {
-    findings.push(finding(text, 'list the proxies exactly with `meshctl edge enable --trust`'))
+    findings.push(finding(text, 'list the proxies exactly with `meshctl edge update --trust`'))
   }
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`
@@ -59,7 +59,7 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
     names.length === 0
       ? `none meets ${constraints}`
       : `only ${listOf(names)} can, by ${constraints}`
-  const remedy = `${names.length === 0 ? '' : 'bring such a node back, '}give a node the label with \`meshctl node update\`, or run \`meshctl edge enable --constraint\``
+  const remedy = `${names.length === 0 ? '' : 'bring such a node back, '}give a node the label with \`meshctl node update\`, or run \`meshctl edge update --constraint\``
   return [{ ...finding(`no running node serves the edge: ${cause}`, remedy), Severity: 'error' }]
 }
 

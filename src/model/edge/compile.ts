@@ -243,7 +243,7 @@ function resolveEntryPoints(
   if (takesAllPorts(router) && !isKept(service, router)) {
     const own = entryPoints.filter((name) => !isBuiltInEntryPoint(name))
     const problem =
-      'without TLS it would take all connections from the HTTP routers of web and websecure, so it gets those only if its entrypoints name them; `meshctl edge enable --entrypoint NAME=PORT` adds another'
+      'without TLS it would take all connections from the HTTP routers of web and websecure, so it gets those only if its entrypoints name them; `meshctl edge update --entrypoint-add NAME=PORT` adds another'
     return { entryPoints: own, problems: [problem] }
   }
   const missing = names.filter((name) => !entryPoints.includes(name))
@@ -251,7 +251,7 @@ function resolveEntryPoints(
   const suffix = transport === 'udp' ? '/udp' : ''
   const problems = missing.map(
     (name) =>
-      `it needs a ${transport} entry point; add it with \`meshctl edge enable --entrypoint ${name}=PORT${suffix}\``,
+      `it needs a ${transport} entry point; add it with \`meshctl edge update --entrypoint-add ${name}=PORT${suffix}\``,
   )
   return { entryPoints, problems }
 }

@@ -3,7 +3,7 @@ import type { JsonObject } from '#mesh/base/json.ts'
 import type { AcmeSettings } from './acme-settings.ts'
 import type { AccessLogFormat } from './route-model.ts'
 
-/** What `meshctl edge enable` and `edge apply` set. It corresponds to Traefik's static settings. */
+/** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
 export interface EdgeSettings {
   /** A disabled edge keeps its settings, but holds no ports. */
   readonly Enabled: boolean

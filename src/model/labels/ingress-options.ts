@@ -1,7 +1,7 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { UpstreamConnections } from '../edge/route-model.ts'
 import { parseByteSize } from '../formats/units.ts'
-import { parseDuration, type LabelRow } from './label-row.ts'
+import { describeValues, isZeroDuration, parseDuration, type LabelRow } from './label-row.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
@@ -66,7 +66,7 @@ export interface IngressOptions {
 /** Twice what Traefik allows. Swarm's published ports never probe a client. */
 export const defaultOutageTimeoutMs = 300_000
 
-/** The options of a port that has no labels. */
+/** The options of a port that has no labels. `portOptionsOf` adds the limits of an HTTP port. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',
   balance: 'p2c',
@@ -93,6 +93,112 @@ type OptionParser = Omit<OptionRow, 'description'>
 const section = 'Published ports'
 const needsHttp = { parent: 'mesh.ingress.PORT.protocol=http' }
 
+/** A timeout or a limit, which a published port and the edge both have. */
+interface LimitRow extends OptionRow {
+  /** Its default on the edge and on HTTP ports, as an operator would write it. */
+  readonly defaultValue: string
+  /** Its default on HTTP ports in 0.6, if that was another one. `defaultIngressOptions` has those. */
+  readonly formerDefault?: string
+  /** The exceptions to the default. */
+  readonly note?: string
+}
+
+/** The limits by name: the NAME of `edge update --limit` and of `mesh.ingress.PORT.NAME`. */
+export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
+  Object.entries<LimitRow>({
+    'connect-timeout': {
+      description: 'Maximum time for a task to accept a connection',
+      defaultValue: '30s',
+      formerDefault: '3s',
+      note: '3s if another task can be tried, and on a TCP port',
+      ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), {}),
+    },
+    'idle-timeout': {
+      description: 'Closes a connection after this time without data',
+      defaultValue: 'none',
+      note: '1m for UDP',
+      ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
+    },
+    'outage-timeout': {
+      description: 'Maximum time for which an idle client may be without network',
+      defaultValue: '5m',
+      ...timeoutOption((outageTimeoutMs) => ({ outageTimeoutMs }), {}),
+    },
+    'max-connections': {
+      description: 'Maximum connections or UDP flows of a port on each node',
+      defaultValue: 'none',
+      ...countOption((maxConnections) => ({ maxConnections })),
+    },
+    'max-connections-per-source': {
+      description: 'The same limit for one IPv4 address or one IPv6 /64',
+      defaultValue: 'none',
+      ...countOption((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
+    },
+    'max-requests': {
+      description: "Maximum requests in progress to a service's port on each node",
+      defaultValue: 'none',
+      ...countOption((maxRequests) => ({ maxRequests })),
+      ...needsHttp,
+    },
+    'max-requests-per-source': {
+      description: 'Maximum requests in progress of one IPv4 address or one IPv6 /64',
+      defaultValue: 'none',
+      ...countOption((maxRequestsPerSource) => ({ maxRequestsPerSource })),
+      ...needsHttp,
+    },
+    'header-timeout': {
+      description: 'Maximum time for a request head, or for a TLS handshake',
+      defaultValue: '60s',
+      formerDefault: '10s',
+      ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
+    },
+    'body-timeout': {
+      description: 'Maximum time for which a client neither sends nor reads a body',
+      defaultValue: '1h',
+      formerDefault: '25s',
+      ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
+    },
+    'upload-timeout': {
+      description: 'Maximum time for a client to send a whole request body',
+      defaultValue: 'none',
+      ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs })),
+    },
+    'response-timeout': {
+      description: "Responds with 504 if the task's headers take longer",
+      defaultValue: 'none',
+      ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms })),
+    },
+    'keep-alive-timeout': {
+      description: 'Maximum idle time between two requests',
+      // Google's load balancers keep a connection for 600 s, and fail a request if it closes earlier.
+      defaultValue: '11m',
+      formerDefault: '60s',
+      ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
+    },
+    'max-header-size': {
+      description: 'Maximum size of the head of a request or a response',
+      defaultValue: '1m',
+      formerDefault: '16k',
+      ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
+    },
+    'max-header-memory': {
+      description: "Refuses large request heads when the node's take this much",
+      defaultValue: '128m',
+      ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
+    },
+    'max-body-size': {
+      description: 'Maximum size of a request body',
+      defaultValue: 'none',
+      ...orNone(
+        sizeOption([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
+      ),
+    },
+  }),
+)
+
+const describeLimit = ({ description, defaultValue, note }: LimitRow): string =>
+  `${description}. Default: ${defaultValue}${note === undefined ? '' : `; ${note}`}.`
+
 /** The rows of the labels `mesh.ingress.PORT.<option>`, by option. */
 export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
   Object.entries<OptionRow>({
@@ -110,7 +216,7 @@ export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
     },
     'proxy-protocol': {
       description: 'Sends a PROXY protocol header to the task. Default: none.',
-      ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+      ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' }, none: {} }),
     },
     'client-address': {
       description: "Whether the task sees the client's address as the source. Default: keep.",
@@ -127,82 +233,32 @@ export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
     },
     trust: {
       description: "Proxies that may state their client's address. Default: none.",
-      ...listOption(
-        (item) => (parseIpRange(item) === null ? null : item),
-        'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
-        (trust) => ({ trust }),
+      ...orNone(
+        listOption(
+          (item) => (parseIpRange(item) === null ? null : item),
+          'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
+          (trust) => ({ trust }),
+        ),
       ),
     },
-    'connect-timeout': {
-      description: 'Maximum time for a task to accept a connection. Default: 3s.',
-      ...timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), {}),
-    },
-    'idle-timeout': {
-      description: 'Closes a connection after this time without data. Default: none; 1m for UDP.',
-      ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
-    },
-    'outage-timeout': {
-      description: 'Maximum time for which an idle client may be without network. Default: 5m.',
-      ...timeoutOption((outageTimeoutMs) => ({ outageTimeoutMs }), {}),
-    },
-    'max-connections': {
-      description: 'Maximum open connections or UDP flows on each node. Default: no limit.',
-      ...countOption((maxConnections) => ({ maxConnections })),
-    },
-    'max-connections-per-source': {
-      description: 'The same limit for one IPv4 address or one IPv6 /64.',
-      ...countOption((maxConnectionsPerSource) => ({
-        maxConnectionsPerSource,
-      })),
-    },
-    'max-requests': {
-      description: 'Maximum requests in progress on each node. Default: no fixed limit.',
-      ...countOption((maxRequests) => ({ maxRequests })),
-      ...needsHttp,
-    },
-    'max-requests-per-source': {
-      description: 'The same limit for one IPv4 address or one IPv6 /64.',
-      ...countOption((maxRequestsPerSource) => ({ maxRequestsPerSource })),
-      ...needsHttp,
-    },
-    'header-timeout': {
-      description: 'Maximum time for a client to send the request head. Default: 10s.',
-      ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
-    },
-    'body-timeout': {
-      description: 'Maximum time for which a client neither sends nor reads a body. Default: 25s.',
-      ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-    },
-    'upload-timeout': {
-      description: 'Maximum time for a client to send a whole request body. Default: none.',
-      ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs })),
-    },
-    'response-timeout': {
-      description: "Responds with 504 if the task's headers take longer. Default: none.",
-      ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms })),
-    },
-    'keep-alive-timeout': {
-      description: 'Maximum idle time between two requests. Default: 60s.',
-      ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
-    },
-    'max-header-size': {
-      description: 'Maximum size of the request line and headers. Default: 16k.',
-      ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
-    },
-    'max-header-memory': {
-      description: "Refuses large request heads when the node's take this much. Default: 128m.",
-      ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
-    },
-    'max-body-size': {
-      description: 'Maximum size of a request body. Default: no limit.',
-      ...sizeOption([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
-    },
+    ...Object.fromEntries(
+      [...limitRows].map(([name, row]) => [name, { ...row, description: describeLimit(row) }]),
+    ),
     'access-log': {
-      description: "Writes requests to the node's log. Default: off.",
-      ...sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
+      description: "Writes requests to the node's log. Default: none.",
+      ...orNone(sampleRateOption((accessLogEvery) => ({ accessLogEvery }))),
     },
   }),
 )
+
+/** Also accepts `none`, for an option that is off by default. */
+function orNone(parser: OptionParser): OptionParser {
+  return {
+    ...parser,
+    parse: (value) => (value === 'none' ? {} : parser.parse(value)),
+    values: `${describeValues(parser)}, or none`,
+  }
+}
 
 function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): OptionParser {
   return {
@@ -232,12 +288,12 @@ function listOption(
 
 function countOption(toOptions: (count: number) => Partial<IngressOptions>): OptionParser {
   const maxCount = 1_000_000
-  return {
+  return orNone({
     parse: (value) =>
       /^[1-9]\d{0,6}$/.test(value) && Number(value) <= maxCount ? toOptions(Number(value)) : null,
     values: `a number from 1 to ${maxCount}`,
     section,
-  }
+  })
 }
 
 /** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
@@ -250,21 +306,22 @@ function timeoutOption(
       const ms = parseDuration(value, 1, Number.MAX_SAFE_INTEGER)
       return ms === null ? null : toOptions(ms)
     },
-    values: 'a duration such as 10s or 2d, and not 0: this timeout protects the ingress',
+    values: 'a duration such as 10s or 2d, and not none: this timeout protects the ingress',
     section,
     ...condition,
   }
 }
 
-/** A timeout that `0` switches off. */
+/** A timeout that `none` switches off. Its value is then 0. */
 function optionalTimeoutOption(
   toOptions: (ms: number) => Partial<IngressOptions>,
   condition: Pick<OptionRow, 'parent'> = needsHttp,
 ): OptionParser {
   const { parse } = timeoutOption(toOptions)
   return {
-    parse: (value) => (parseDuration(value) === 0 ? toOptions(0) : parse(value)),
-    values: 'a duration such as 10s or 2d, or 0 for no timeout',
+    parse: (value) => (value === 'none' || isZeroDuration(value) ? toOptions(0) : parse(value)),
+    values: 'a duration such as 10s or 2d, or none',
+    isFormerNone: isZeroDuration,
     section,
     ...condition,
   }
@@ -292,7 +349,7 @@ function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>)
       const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
       return every === undefined ? null : toOptions(Number(every))
     },
-    values: 'all, or a share such as 1/100',
+    values: 'all, a share such as 1/100',
     section,
     ...needsHttp,
   }

@@ -23,6 +23,8 @@ export interface ValueParser<Value> {
   readonly parse: (text: string) => Value | null
   /** Returns a more exact error message for a malformed value than `values` gives, or null. */
   readonly explain?: (text: string) => string | null
+  /** Whether a value is what 0.6 had in place of `none`. `parse` still accepts it. */
+  readonly isFormerNone?: (text: string) => boolean
 }
 
 /** One label. Its validation, its readers and the reference of labels all use this row. */
@@ -98,3 +100,6 @@ export function parseDuration(
   const ms = parseGoDuration(text, { allowDays: true })
   return ms !== null && ms >= minMs && ms <= maxMs ? Math.min(ms, maxDurationMs) : null
 }
+
+/** Whether a text is a duration of zero, such as `0` or `0s`. */
+export const isZeroDuration = (text: string): boolean => parseDuration(text) === 0

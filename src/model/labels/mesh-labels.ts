@@ -16,7 +16,7 @@ import {
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
-import { explainMalformed, parseDuration, type LabelRow, type LabelValues } from './label-row.ts'
+import { explainMalformed, isZeroDuration, type LabelRow, type LabelValues } from './label-row.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
 import { trafficLabels, trafficSettingsOf, type TrafficSettings } from './traffic-labels.ts'
@@ -31,7 +31,7 @@ export interface MeshLabels {
    * `mesh.update.deadline`, the time that a new task has to start running, or null for the default.
    */
   readonly updateDeadlineMs: number | null
-  /** `mesh.reschedule`: `Infinity` for `never`, or null for the cluster's default. */
+  /** `mesh.reschedule`: `Infinity` for `none`, or null for the cluster's default. */
   readonly rescheduleMs: number | null
   readonly container: ContainerOptions
   readonly schedule: Schedule | null
@@ -104,6 +104,12 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
   }
 }
 
+/** Returns the row of a label, or undefined for an unknown one. */
+const labelRowOf = (label: string): LabelRow | undefined =>
+  label.startsWith('mesh.ingress.')
+    ? ingressOptions.get(splitPortLabel(label)?.option ?? '')
+    : labelTable.get(label)
+
 /** Splits the name of a published port's label. Returns null for any other label. */
 function splitPortLabel(label: string): { readonly port: number; readonly option: string } | null {
   const [, digits, option] = ingressPattern.exec(label) ?? []
@@ -126,10 +132,8 @@ function findProblems(labels: LabelValues, ingress: MeshLabels['ingress']): Labe
   const ineffective: LabelProblem[] = []
   for (const [label, value] of Object.entries(labels)) {
     if (!label.startsWith('mesh.')) continue
-    const { port = 0, option = '' } = splitPortLabel(label) ?? {}
-    const row = label.startsWith('mesh.ingress.')
-      ? ingressOptions.get(option)
-      : labelTable.get(label)
+    const port = splitPortLabel(label)?.port ?? 0
+    const row = labelRowOf(label)
     const protocolLabel = `mesh.ingress.PORT.protocol=${ingress.get(port)?.protocol}`
     if (row === undefined) {
       invalid.push(problem('unknown', label, () => describeUnknown(label)))
@@ -210,10 +214,10 @@ export function findIneffectiveLabel(
     if (!protocols.includes('tcp') && !appliesToUdp) {
       return `${label} has no effect on port ${digits}/${protocols[0]}`
     }
-    const hasNoIdleTimeout =
-      parseDuration(labels[`mesh.ingress.${digits}.idle-timeout`] ?? '') === 0
-    if (appliesToUdp && hasNoIdleTimeout && option.startsWith('max-connections')) {
-      return `${label} would block port ${digits}/udp permanently: with idle-timeout=0 its flows never end`
+    const isLimit = option.startsWith('max-connections') && labels[label] !== 'none'
+    const idleTimeout = labels[`mesh.ingress.${digits}.idle-timeout`] ?? ''
+    if (appliesToUdp && isLimit && (idleTimeout === 'none' || isZeroDuration(idleTimeout))) {
+      return `${label} would block port ${digits}/udp permanently: with idle-timeout=none its flows never end`
     }
   }
   return findIneffectiveBinding(labels, ports)

@@ -105,7 +105,8 @@ test('the request rate is within 10 % of what was sent', async () => {
 
 test('markup in names, labels and log lines stays text, and no variable is shown', async () => {
   const markup = '<img src=x id=injected onerror=alert(1)>'
-  await ok(nodes[0], 'edge', 'enable', '--http-port', '18180', '--https-port', '18143')
+  await ok(nodes[0], 'edge', 'update', '--entrypoint-add', 'web=18180,websecure=18143')
+  await ok(nodes[0], 'edge', 'enable')
   await ok(
     nodes[0],
     ...['service', 'create', '-d', '--name', 'markup', '--env', 'PASSWORD=hunter2'],

@@ -76,8 +76,9 @@ const startNodes = async (): Promise<void> => {
 
 before(async () => {
   await Promise.all([startPeers(), startNodes()])
-  const ports = ['--http-port', `${validationPorts.http}`, '--https-port', `${validationPorts.tls}`]
-  await meshctl('edge', 'enable', ...ports, ...pebble.flags, '--acme-email', 'ops@example.com')
+  const ports = ['--entrypoint-add', `web=${validationPorts.http},websecure=${validationPorts.tls}`]
+  await meshctl('edge', 'update', ...ports, ...pebble.flags)
+  await meshctl('edge', 'enable', '--acme-email', 'ops@example.com')
   await until(async () => {
     const create = ['service', 'create', '--detach', '--name', 'web', 'meshd/whoami']
     const { code, stderr } = await manager().meshctl(...create)
@@ -133,7 +134,7 @@ test('a renewal by TLS-ALPN-01 replaces the certificate and keeps open connectio
   const oldSerial = connection.getPeerCertificate().serialNumber
   const earlierOutput = pebble.output().length
   await dns.manage('clear-a', { host: 'app.test.' })
-  await meshctl('edge', 'enable', '--acme-challenge', 'tls-alpn-01')
+  await meshctl('edge', 'update', '--acme-challenge', 'tls-alpn-01')
   await meshctl('cert', 'renew', 'app.test')
   const sockets = new Set<TLSSocket>()
   await until(async () => {
@@ -159,15 +160,15 @@ test('a wildcard is ordered through the webhook', async () => {
     void handle().finally(() => res.setHeader('connection', 'close').end())
   })
   await once(webhook.listen(8056, helperAddress).unref(), 'listening')
-  const endpoint = ['--acme-dns-endpoint', `http://${helperAddress}:8056`]
+  const endpoint = ['--acme-dns-opt', `endpoint=http://${helperAddress}:8056`]
   await meshctl(
     'edge',
-    'enable',
+    'update',
     '--acme-dns',
     'webhook',
     ...endpoint,
-    '--acme-dns-resolver',
-    dns.dnsServer,
+    '--acme-dns-opt',
+    `resolver=${dns.dnsServer}`,
   )
   const labels = [
     'traefik.enable=true',

@@ -46,7 +46,8 @@ before(async () => {
   const keyFile = join(cluster.dir, 'app.key')
   writeFileSync(caFile, certificate.chainPem)
   writeFileSync(keyFile, certificate.keyPem)
-  await ok(manager, 'edge', 'enable', '--http-port', `${httpPort}`, '--https-port', `${port}`)
+  await ok(manager, 'edge', 'update', '--entrypoint-add', `web=${httpPort},websecure=${port}`)
+  await ok(manager, 'edge', 'enable')
   await ok(manager, 'cert', 'add', caFile, keyFile)
   await ok(
     manager,

@@ -62,7 +62,8 @@ const traefikStack: Scenario = {
     const [n1, n2] = fixture.machines
     const file = join(fixture.dir, 'edge-stack.yaml')
     await writeFile(file, stackFile)
-    await ok(n1, 'edge', 'enable', '--http-port', `${port}`, '--https-port', `${port + 1}`)
+    await ok(n1, 'edge', 'update', '--entrypoint-add', `web=${port},websecure=${port + 1}`)
+    await ok(n1, 'edge', 'enable')
     const deploy = ['stack', 'deploy', '--resolve-image', 'never', '-c', file, 'site']
     await dockerOn(n2)(...deploy)
     // Docker's CLI prints the warnings of an update, but drops those of a new service.
@@ -96,7 +97,8 @@ const proxyNetwork: Scenario = {
   async run(fixture) {
     const [n1, n2] = fixture.machines
     const docker = dockerOn(n1)
-    await ok(n1, 'edge', 'enable', '--http-port', `${port}`, '--https-port', `${port + 1}`)
+    await ok(n1, 'edge', 'update', '--entrypoint-add', `web=${port},websecure=${port + 1}`)
+    await ok(n1, 'edge', 'enable')
     await docker('network', 'create', '-d', 'overlay', '--attachable', 'edge-front')
     await docker(
       'network',
@@ -181,8 +183,9 @@ const guardedSite: Scenario = {
   longReason: 'rule-tested-in-ci',
   async run(fixture) {
     const [n1, n2] = fixture.machines
-    const ports = ['--http-port', `${port}`, '--https-port', `${port + 1}`]
-    await ok(n1, 'edge', 'enable', ...ports, '--trust', '0.0.0.0/0')
+    const ports = ['--entrypoint-add', `web=${port},websecure=${port + 1}`]
+    await ok(n1, 'edge', 'update', ...ports, '--trust', '0.0.0.0/0')
+    await ok(n1, 'edge', 'enable')
     const deploy = async (name: string, labels: readonly string[]): Promise<string> => {
       const file = join(fixture.dir, `${name}.json`)
       await writeFile(file, siteFile(name, labels))
@@ -232,7 +235,7 @@ const guardedSite: Scenario = {
       await expect(/ 403 /, 'bridged', daemon.address, 'a.test')
     }
     await expect(/ 400 /, 'inside', name, 'a.test', '/public/a%2Fb')
-    await ok(n1, 'edge', 'enable', '--trust', `0.0.0.0/0,${subnet}`)
+    await ok(n1, 'edge', 'update', '--trust', `0.0.0.0/0,${subnet}`)
     await expect(/^first/, 'inside', name, 'a.test')
     for (let round = 0; round < 5; round++) {
       assert.match(await get('inside', name, 'a.test'), /^first/)
@@ -245,7 +248,7 @@ const guardedSite: Scenario = {
       'edge-in is removed',
       async () => (await dockerOn(n1)('network', 'rm', 'edge-in')) !== '',
     )
-    await ok(n1, 'edge', 'enable', '--trust', 'none')
+    await ok(n1, 'edge', 'update', '--trust', 'none')
     await ok(n1, 'edge', 'disable')
   },
 }

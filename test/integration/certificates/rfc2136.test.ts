@@ -37,9 +37,10 @@ test('orders a domain, its wildcard and aliases, once a wrong key is replaced', 
   await using pebble = await startPebble(host, knot.address)
   await using cluster = await AcmeCluster.start(systemClock)
   await cluster.createSecret('tsig', `acme-key:${btoa('wrong')}`)
-  const dns = ['--acme-dns', 'rfc2136', '--acme-dns-secret', 'tsig']
-  dns.push('--acme-dns-endpoint', knot.address, '--acme-dns-resolver', knot.address)
-  await cluster.ok('edge', 'enable', ...pebble.flags, ...dns)
+  const dns = ['--acme-dns', 'rfc2136', '--acme-dns-opt', 'secret=tsig']
+  dns.push(`--acme-dns-opt=endpoint=${knot.address}`, `--acme-dns-opt=resolver=${knot.address}`)
+  await cluster.ok('edge', 'update', ...pebble.flags, ...dns)
+  await cluster.ok('edge', 'enable')
   await cluster.route('web', 'a.test')
   const { LastError } = await cluster.waitFor('a.test', { Status: 'failed' })
   assert.match(LastError ?? '', /did not update the zone a.test: NOTAUTH/)

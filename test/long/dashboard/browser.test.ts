@@ -28,7 +28,8 @@ const nowhere = '--constraint node.labels.zone==none'
 
 before(async () => {
   ;[manager] = await cluster.startNodes('manager')
-  await run('edge enable --http-port 18180 --https-port 18143')
+  await run('edge update --entrypoint-add web=18180,websecure=18143')
+  await run('edge enable')
   await run('network create -d overlay --subnet 10.20.0.0/24 backend')
   await create('web --network backend --label mesh.route=web.localhost:80 meshd/whoami')
   await create('db --publish 18125:80 --label com.docker.stack.namespace=shop meshd/whoami')

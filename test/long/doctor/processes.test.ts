@@ -168,8 +168,9 @@ test('a bundle holds none of the secrets that were planted everywhere', async ()
   await ok(manager, 'cert', 'add', file('c', cert + key))
   const closed = `${manager.address}:9/MARKER`
   const acme = ['--acme-directory', `https://${closed}`, '--acme-dns', 'webhook']
-  const dns = ['--acme-dns-secret', 'dns', '--acme-dns-endpoint', `https://${closed}`]
-  await ok(manager, 'edge', 'enable', '--acme', ...acme, ...dns)
+  const dns = ['--acme-dns-opt', 'secret=dns', '--acme-dns-opt', `endpoint=https://${closed}`]
+  await ok(manager, 'edge', 'update', '--acme', ...acme, ...dns)
+  await ok(manager, 'edge', 'enable')
   const headers = { customRequestHeaders: { Name: 'MARKER' } }
   const dynamic = JSON.stringify({ http: { middlewares: { f: { headers } } } })
   await ok(manager, 'edge', 'apply', file('d.yml', dynamic))

@@ -128,7 +128,8 @@ before(async () => {
     prefix,
     flags: ['--ingress-user', '65534'],
   })
-  await ok(node, 'edge', 'enable', '--access-log', 'common')
+  await ok(node, 'edge', 'update', '--access-log', 'common')
+  await ok(node, 'edge', 'enable')
   await waitFor('the file exists before the first request', () => existsSync(logPath))
   const labels = [
     'enable=true',
@@ -285,7 +286,7 @@ test('CrowdSec bans a scanner from either format', async (t) => {
   await assertBan(t, attackers[1], () =>
     curl(attackers[1], 'https://web.test/[1-5]', '-A', 'Nikto'),
   )
-  await ok(node, 'edge', 'enable', '--access-log', 'json')
+  await ok(node, 'edge', 'update', '--access-log', 'json')
   await eventually(async () => {
     await curl(visitor, 'https://web.test/')
     assert.match(readFileSync(logPath, 'utf8'), /^\{"ClientAddr"/m)

@@ -36,7 +36,8 @@ test('only the chosen nodes serve the edge', { skip: enginesUnavailable() }, asy
   await using fixture = await EngineFixture.ofEngines(['system', 'system', 'system'])
   const [n1, n2, n3] = fixture.machines
   await ok(n1, 'node', 'demote', 'n2', 'n3')
-  await ok(n1, 'edge', 'enable', '--tls-default')
+  await ok(n1, 'edge', 'update', '--tls-default')
+  await ok(n1, 'edge', 'enable')
   await dockerOn(n1)(
     'network',
     'create',
@@ -75,7 +76,7 @@ test('only the chosen nodes serve the edge', { skip: enginesUnavailable() }, asy
 
   await ok(n1, 'node', 'update', '--label-add', 'edge=true', 'n2')
   const failures = await fixture.underLoad(80, [n2], async () => {
-    const printed = await ok(n1, 'edge', 'enable', '--constraint', 'node.labels.edge==true')
+    const printed = await ok(n1, 'edge', 'update', '--constraint', 'node.labels.edge==true')
     assert.match(printed, /^The edge is enabled on n2: /)
     await waitForEdge(fixture, [n2])
     await dockerOn(n3)('run', '-d', '--name', 'tunnel', '--network', 'front', ...idle)

@@ -36,16 +36,9 @@ before(async () => {
     flags: [...workers, '--ingress-engine', 'node'],
   })
   nodes.push(manager, worker)
-  await ok(
-    manager,
-    'edge',
-    'enable',
-    '--tls-default',
-    '--http-port',
-    `${httpPort}`,
-    '--https-port',
-    `${httpsPort}`,
-  )
+  const ports = `web=${httpPort},websecure=${httpsPort}`
+  await ok(manager, 'edge', 'update', '--tls-default', '--entrypoint-add', ports)
+  await ok(manager, 'edge', 'enable')
   const labels = Object.entries(middlewares).flatMap(([name, options]) => [
     `traefik.http.routers.${name}.rule=Host(\`${name}.test\`)`,
     `traefik.http.routers.${name}.middlewares=${name}`,

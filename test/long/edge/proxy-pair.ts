@@ -1,5 +1,5 @@
 import { after } from 'node:test'
-import { limitedOptions } from '#model/labels/edge-limits.ts'
+import { limitedOptions } from '#model/labels/limits.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { buildEdgeTable } from '#test/src/ingress/router/edge-table.ts'

@@ -96,7 +96,8 @@ describe('a public manager with two workers at home', { skip: enginesUnavailable
   test('the edge serves the example stack, with its database at home', async () => {
     await run('node', 'update', '--label-add', 'site=cloud', 'n1')
     for (const name of ['n2', 'n3']) await run('node', 'update', '--label-add', 'site=home', name)
-    await run('edge', 'enable', '--constraint', 'node.labels.site==cloud')
+    await run('edge', 'update', '--constraint', 'node.labels.site==cloud')
+    await run('edge', 'enable')
     const dir = join(fixture.dir, 'notes')
     await cp(join(productRoot, 'docs/examples/notes'), dir, { recursive: true })
     await writeFile(join(dir, 'db_password.txt'), 'correct horse\n')

@@ -127,7 +127,13 @@ class Soak {
     concurrency: number,
     target: Omit<RoundTarget, 'api'>,
   ): Promise<Soak> {
-    await ok(manager, 'edge', 'enable', `--http-port=${edgePort}`, `--https-port=${edgePort + 1}`)
+    await ok(
+      manager,
+      'edge',
+      'update',
+      `--entrypoint-add=web=${edgePort},websecure=${edgePort + 1}`,
+    )
+    await ok(manager, 'edge', 'enable')
     return new Soak({ ...target, api: new SwarmApi(manager.socketPath) }, concurrency)
   }
 

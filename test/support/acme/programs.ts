@@ -45,7 +45,7 @@ async function startProgram(
 export const validationPorts = { http: 5002, tls: 5001 }
 
 export interface Pebble extends Program {
-  /** The flags of `edge enable` that select it. */
+  /** The flags of `edge update` that select it. */
   readonly flags: readonly string[]
   /** The root of the certificates that it issues. */
   readonly rootPem: string

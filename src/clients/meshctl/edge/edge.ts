@@ -3,16 +3,9 @@ import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import { edgeLimits } from '#model/labels/edge-limits.ts'
-import {
-  httpEntryPoint,
-  httpsEntryPoint,
-  type EdgeSettings,
-  type EntryPointSettings,
-} from '#model/edge/settings.ts'
+import type { EdgeChange } from '../../api-client/requests.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
-import { acmeChangeOf } from '../flags/acme-flags.ts'
-import { FlagValues } from '../flags/flag-values.ts'
+import { edgeChangeOf } from './settings-flags.ts'
 import {
   printListing,
   printObjects,
@@ -23,80 +16,37 @@ import {
 import { parseFilterFlags, printWarnings, readText, type Session } from '../session/session.ts'
 import { listRouteTraffic } from '../output/route-traffic.ts'
 
-const switches = {
-  'redirect-https': 'RedirectHttps',
-  'tls-default': 'TlsDefault',
-  'exposed-by-default': 'ExposedByDefault',
-  'insecure-skip-verify': 'InsecureSkipVerify',
-} as const
-
-/** `edge enable`. Settings without a flag stay as they are. */
+/** `edge enable`. */
 export async function enableEdge(session: Session, options: object): Promise<void> {
-  const flags = new FlagValues(options, session.io.env)
-  const trust = flags.texts('trust')?.flatMap((list) => list.split(','))
-  const constraints = flags.texts('constraint')
-  const accessLog = flags.text('access-log')
-  const limits = Object.keys(edgeLimits).flatMap((name) => {
-    const value = flags.text(name)
-    return value === undefined ? [] : [[name, value] as const]
-  })
-  const [Network, PingEntryPoint] = ['network', 'ping'].map((flag) =>
-    flags.text(flag)?.replace(/^none$/, ''),
-  )
-  const result = await session.client.updateEdge({
-    Enabled: true,
-    ...(limits.length > 0 && { Limits: Object.fromEntries(limits) }),
-    ...(Network !== undefined && { Network }),
-    ...(PingEntryPoint !== undefined && { PingEntryPoint }),
-    ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
-    EntryPoints: entryPointsOf(flags),
-    RemovedEntryPoints: flags.texts('entrypoint-rm') ?? [],
-    ...(constraints && { Constraints: constraints.filter((text) => text !== 'none') }),
-    ...(trust && { Trust: trust.filter((range) => range !== 'none') }),
-    ...(accessLog !== undefined && parseAccessLog(accessLog)),
-    ...(await acmeChangeOf(flags)),
-  })
+  await changeEdge(session, { Enabled: true, ...(await edgeChangeOf(options, session.io)) })
+}
+
+/**
+ * `edge update`. Settings without a flag stay as they are, and so does a disabled edge.
+ *
+ * @throws CommandError (usage) if no flag is given.
+ */
+export async function updateEdge(session: Session, options: object): Promise<void> {
+  if (Object.keys(options).length === 0)
+    throw usageError('nothing to change', 'add a flag; `meshctl edge update --help` lists them')
+  await changeEdge(session, await edgeChangeOf(options, session.io))
+}
+
+async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
+  const result = await session.client.updateEdge(change)
   printWarnings(session, result)
-  const ports = result.Settings.EntryPoints.map(
-    ({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`,
-  )
-  const nodes = result.Settings.Constraints?.length
-    ? result.Nodes.join(', ') || 'no node'
-    : 'every node'
-  session.io.out(`The edge is enabled on ${nodes}: ${ports.join(', ')}\n`)
-  if (accessLog !== undefined && result.Settings.AccessLogFormat !== undefined) {
+  const { Enabled, EntryPoints, Constraints } = result.Settings
+  const ports = EntryPoints.map(({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`)
+  const nodes = Constraints?.length ? result.Nodes.join(', ') || 'no node' : 'every node'
+  const state = Enabled
+    ? 'The edge is enabled'
+    : 'The settings are saved. The edge is disabled; `meshctl edge enable` opens it'
+  session.io.out(`${state} on ${nodes}: ${ports.join(', ')}\n`)
+  if (change.AccessLogFormat !== undefined) {
     session.io.out(
       'Each node writes /var/log/meshd/access.log, or without systemd access.log in its data directory.\n',
     )
   }
-}
-
-function entryPointsOf(flags: FlagValues): EntryPointSettings[] {
-  const builtIn = Object.entries({ 'http-port': httpEntryPoint, 'https-port': httpsEntryPoint })
-  const changed = builtIn.flatMap(([flag, Name]): EntryPointSettings[] => {
-    const port = flags.text(flag)
-    if (port === undefined) return []
-    if (!/^\d{1,5}$/.test(port)) throw invalidValue(`--${flag}`, port, 'give a port number')
-    return [{ Name, Protocol: 'tcp', Port: Number(port) }]
-  })
-  return [...changed, ...(flags.texts('entrypoint') ?? []).map(parseEntryPoint)]
-}
-
-function parseEntryPoint(value: string): EntryPointSettings {
-  const [, Name, port, protocol] = /^([^=]+)=:?(\d{1,5})(?:\/(tcp|udp))?$/.exec(value) ?? []
-  if (Name === undefined) {
-    throw invalidValue('--entrypoint', value, 'write it as postgres=5432 or syslog=514/udp')
-  }
-  return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
-}
-
-function parseAccessLog(value: string): Pick<EdgeSettings, 'AccessLogEvery' | 'AccessLogFormat'> {
-  if (value === 'common' || value === 'json') return { AccessLogFormat: value }
-  if (value === 'off' || value === 'all') return { AccessLogEvery: value === 'all' ? 1 : 0 }
-  const every = /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-  if (every === undefined)
-    throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or off')
-  return { AccessLogEvery: Number(every) }
 }
 
 export async function disableEdge({ client, io }: Session): Promise<void> {

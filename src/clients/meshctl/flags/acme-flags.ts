@@ -1,4 +1,4 @@
-// The ACME flags of `edge enable`.
+// The ACME flags of `edge update`.
 import type { Option } from 'commander'
 import type { EdgeChange } from '../../api-client/requests.ts'
 import {
@@ -6,84 +6,97 @@ import {
   dnsProviderNames,
   type AcmeDnsSettings,
 } from '#model/edge/acme-settings.ts'
+import { splitKeyValue } from '#model/formats/key-value.ts'
 import { usageError } from '../session/command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
-import { oneOf, parseDurationNs } from './value-parsers.ts'
-import { readText } from '../session/session.ts'
+import { warnOfFormerValue } from './former-spellings.ts'
+import { isUnset, oneOf, parseDurationNs } from './value-parsers.ts'
+import { readText, type CliIo } from '../session/session.ts'
 
-/** Any of them, except `--acme=false`, turns ACME on. */
-export const acmeOptions: readonly Option[] = [
+/** The keys of `--acme-dns-opt`, each with the form of its value and its help. */
+export const acmeDnsKeys = {
+  secret: ['NAME', "The secret with the DNS provider's credentials"],
+  endpoint: ['ADDRESS', 'HOST[:PORT] for rfc2136, or the URL of the webhook'],
+  resolver: ['IP[:PORT]', "A name server that must return the record (default: the zone's)"],
+  delay: ['DURATION', 'Wait this long instead of looking up the record'],
+} as const
+
+/** Creates the flags anew for one command. One that gives a setting turns ACME on. */
+export const acmeOptions = (): Option[] => [
   ...booleanOptions('--acme', "Order certificates by ACME, and accept the CA's terms of service"),
   valueOption('--acme-email <address>', 'Order certificates by ACME, with this contact address'),
   valueOption('--acme-directory <url>', "ACME directory (default: Let's Encrypt)"),
   valueOption(
     '--acme-ca <file>',
-    'PEM root certificates to trust for the directory (none: the public ones)',
+    'PEM root certificates to trust for the directory (default: the public ones)',
   ),
   valueOption(
     '--acme-challenge <type>',
-    'http-01, tls-alpn-01, dns-01 or default (dns-01 with --acme-dns, else http-01)',
+    'http-01, tls-alpn-01 or dns-01 (default: dns-01 with --acme-dns, else http-01)',
   ),
   valueOption('--acme-dns <provider>', 'DNS provider: cloudflare, rfc2136, webhook or none'),
-  valueOption('--acme-dns-secret <name>', "Secret with the DNS provider's credentials"),
-  valueOption(
-    '--acme-dns-endpoint <address>',
-    'HOST[:PORT] for rfc2136, or the URL of the webhook',
-  ),
-  repeatedOption(
-    '--acme-dns-resolver <ip[:port]>',
-    "Name server that must return the TXT record (default: the zone's servers)",
-  ),
-  valueOption('--acme-dns-delay <duration>', 'Wait this long instead of looking up the TXT record'),
+  repeatedOption('--acme-dns-opt <key=value>', 'Option of the DNS provider; see below'),
 ]
 
 /** Reads the flags. Settings without a flag are absent. */
-export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 'Acme'>> {
-  const Email = flags.text('acme-email')
-  const Directory = flags.text('acme-directory')
-  const caFile = flags.text('acme-ca')
-  const challenge = flags.text('acme-challenge')
-  const Dns = dnsOf(flags)
-  const Removed = [
-    ...(caFile === 'none' ? ['CaPem'] : []),
-    ...(challenge === 'default' ? ['Challenge'] : []),
-    ...(Dns === null ? ['Dns'] : []),
-  ]
+export async function acmeChangeOf(
+  flags: FlagValues,
+  io: CliIo,
+): Promise<Pick<EdgeChange, 'Acme'>> {
+  const isFormerReset = flags.text('acme-challenge') === 'default'
+  if (isFormerReset) warnOfFormerValue(io, '--acme-challenge default', "--acme-challenge ''")
+  const given = Object.entries({
+    Email: flags.text('acme-email'),
+    Directory: flags.text('acme-directory'),
+    CaPem: flags.text('acme-ca'),
+    Challenge: isFormerReset ? '' : flags.text('acme-challenge'),
+    Dns: flags.text('acme-dns'),
+  })
+  // There is always a directory and a challenge, so `none` must not select those of Let's Encrypt.
+  const Removed = given
+    .filter(([name, text]) =>
+      /^(?:Directory|Challenge)$/.test(name) ? text === '' : isUnset(text),
+    )
+    .map(([name]) => name)
+  const { Email, Directory, CaPem, Challenge, Dns } = Object.fromEntries(
+    given.filter(([name]) => !Removed.includes(name)),
+  )
+  if (Dns === undefined && flags.has('acme-dns-opt'))
+    throw usageError('--acme-dns-opt needs --acme-dns PROVIDER, which replaces all DNS settings')
   const Acme = {
     ...(Removed.length > 0 && { Removed }),
     ...(Email && { Email }),
     ...(Directory && { Directory }),
-    ...(caFile && caFile !== 'none' && { CaPem: await readText(caFile) }),
-    ...(challenge &&
-      challenge !== 'default' && {
-        Challenge: oneOf('--acme-challenge', challenge, challengeTypes),
-      }),
-    ...(Dns && { Dns }),
+    ...(CaPem && { CaPem: await readText(CaPem) }),
+    ...(Challenge && { Challenge: oneOf('--acme-challenge', Challenge, challengeTypes) }),
+    ...(Dns && { Dns: dnsOf(Dns, flags.texts('acme-dns-opt') ?? []) }),
   }
-  const isOn = flags.isOn('acme')
+  const Enabled = flags.isOn('acme')
   const hasSettings = Object.keys(Acme).length > 0
-  if (isOn !== false) return isOn === true || hasSettings ? { Acme } : {}
-  if (hasSettings) throw usageError('--acme=false cannot be combined with other ACME flags')
-  return { Acme: { Enabled: false } }
+  if (Enabled === undefined) return hasSettings ? { Acme } : {}
+  if (!Enabled && hasSettings)
+    throw usageError('--acme=false cannot be combined with other ACME flags')
+  return { Acme: { ...Acme, Enabled } }
 }
 
-function dnsOf(flags: FlagValues): AcmeDnsSettings | null | undefined {
-  const Secret = flags.text('acme-dns-secret')
-  const Endpoint = flags.text('acme-dns-endpoint')
-  const Resolvers = flags.texts('acme-dns-resolver')?.flatMap((list) => list.split(','))
-  const delay = flags.text('acme-dns-delay')
-  const details = {
+function dnsOf(provider: string, options: readonly string[]): AcmeDnsSettings {
+  const pairs = options.map(splitKeyValue)
+  // The error quotes no option, in case that is a credential.
+  if (pairs.some(([key, value]) => !Object.hasOwn(acmeDnsKeys, key) || value === undefined)) {
+    const keys = Object.keys(acmeDnsKeys).join(', ')
+    throw usageError('invalid --acme-dns-opt', `write it as KEY=VALUE, with one of ${keys}`)
+  }
+  const valuesOf = (name: keyof typeof acmeDnsKeys): string[] =>
+    pairs.flatMap(([key, value]) => (key === name && value ? value : []))
+  const Secret = valuesOf('secret').at(-1)
+  const Endpoint = valuesOf('endpoint').at(-1)
+  const Resolvers = valuesOf('resolver').flatMap((list) => list.split(','))
+  const delay = valuesOf('delay').at(-1)
+  return {
+    Provider: oneOf('--acme-dns', provider, dnsProviderNames),
     ...(Secret && { Secret }),
     ...(Endpoint && { Endpoint }),
-    ...(Resolvers && { Resolvers }),
-    ...(delay && { DelayMs: Math.round(parseDurationNs('--acme-dns-delay', delay) / 1e6) }),
+    ...(Resolvers.length > 0 && { Resolvers }),
+    ...(delay && { DelayMs: Math.round(parseDurationNs('--acme-dns-opt delay', delay) / 1e6) }),
   }
-  const provider = flags.text('acme-dns')
-  if (provider !== undefined && provider !== 'none') {
-    return { Provider: oneOf('--acme-dns', provider, dnsProviderNames), ...details }
-  }
-  if (Object.keys(details).length === 0) return provider === 'none' ? null : undefined
-  throw usageError(
-    'the --acme-dns-* flags need --acme-dns PROVIDER, which replaces all DNS settings',
-  )
 }

@@ -57,3 +57,11 @@ export function warnOfFormerSpellings(program: Command, write: (text: string) =>
       write(`warning: \`${former}\` is deprecated; use \`meshctl ${replacement}\`\n`)
   })
 }
+
+/** Warns of a former value of a flag. Both texts have the flag, as in `--access-log off`. */
+export function warnOfFormerValue(
+  io: { err(text: string): void },
+  ...[former, replacement]: FormerSpelling
+): void {
+  io.err(`warning: \`${former}\` is deprecated; use \`${replacement}\`\n`)
+}

@@ -142,3 +142,6 @@ export const parseAvailability = (text: string) =>
 /** Parses the value of a flag, unless the flag is absent. */
 export const ifGiven = <T>(text: string | undefined, parse: (text: string) => T): T | undefined =>
   text === undefined ? undefined : parse(text)
+
+/** Whether a value removes a setting that is off by default: `none` says no, and an empty one resets. */
+export const isUnset = (text: string | undefined): boolean => text === 'none' || text === ''

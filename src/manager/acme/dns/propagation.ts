@@ -70,7 +70,7 @@ export async function waitForRecord(
   }
 }
 
-const remedy = 'if the leader cannot query them, set --acme-dns-resolver or --acme-dns-delay'
+const remedy = 'if the leader cannot query them, set --acme-dns-opt resolver=IP or delay=90s'
 
 /** Returns one IPv4 address of each authoritative server. A resolver would cache a miss. */
 async function findNameServers(fqdn: string): Promise<string[]> {

@@ -32,7 +32,7 @@ export function readDynamicFile(document: JsonObject): FileDeclarations {
     const protocol = root.toLowerCase()
     if (!['http', 'tcp', 'udp', 'tls'].includes(protocol)) {
       errors.push(
-        `${root} is not a section of a dynamic file; \`edge enable\` has the static settings`,
+        `${root} is not a section of a dynamic file; \`edge update\` has the static settings`,
       )
       continue
     }

@@ -115,29 +115,35 @@ test('validates, merges and removes the ACME settings', async () => {
   const refusals = {
     '--acme-directory http://ca.test': /HTTPS URL/,
     '--acme-challenge dns-01': /needs a DNS provider/,
-    '--acme-dns-secret token': /need --acme-dns PROVIDER/,
+    '--acme-dns-opt secret=token': /needs --acme-dns PROVIDER/,
+    '--acme-dns cloudflare --acme-dns-opt token=x': /one of secret, endpoint/,
+    '--acme-directory none': /HTTPS URL/,
     '--acme-dns cloudflare': /needs credentials/,
-    '--acme-dns cloudflare --acme-dns-secret missing': /does not exist/,
-    '--acme-dns rfc2136 --acme-dns-secret token': /needs an endpoint/,
-    '--acme-dns webhook --acme-dns-endpoint https://u:p@hook.test': /must not hold credentials/,
-    '--acme-dns webhook --acme-dns-endpoint http://hook.test --acme-dns-secret token': /in clear/,
+    '--acme-dns cloudflare --acme-dns-opt secret=missing': /does not exist/,
+    '--acme-dns rfc2136 --acme-dns-opt secret=token': /needs an endpoint/,
+    '--acme-dns webhook --acme-dns-opt endpoint=https://u:p@hook.test': /must not hold credentials/,
+    '--acme-dns webhook --acme-dns-opt endpoint=http://hook.test --acme-dns-opt secret=token':
+      /in clear/,
   }
   for (const [flags, reason] of Object.entries(refusals)) {
-    assert.match((await cluster.meshctl('edge', 'enable', ...flags.split(' '))).err, reason)
+    assert.match((await cluster.meshctl('edge', 'update', ...flags.split(' '))).err, reason)
   }
   const acmeAfter = async (flags: string): Promise<unknown> => {
-    await cluster.ok('edge', 'enable', ...flags.split(' '))
+    await cluster.ok('edge', 'update', ...flags.split(' '))
     return JSON.parse(await cluster.ok('edge', 'inspect', '-f', '{{json .Acme}}'))
   }
   const { cert, key } = selfSigned(['ca.test'])
   assert.deepEqual(await acmeAfter(`--acme-ca ${fileWith(key + cert)}`), { CaPem: cert })
   assert.deepEqual(
-    await acmeAfter('--acme-dns cloudflare --acme-dns-secret token --acme-dns-delay 1m'),
+    await acmeAfter('--acme-dns cloudflare --acme-dns-opt secret=token --acme-dns-opt delay=1m'),
     {
       CaPem: cert,
       Dns: { Provider: 'cloudflare', Secret: 'token', DelayMs: 60_000 },
     },
   )
   assert.deepEqual(await acmeAfter('--acme-dns none --acme-ca none'), {})
+  await acmeAfter('--acme-email a@b.test --acme-directory https://ca.test --acme-challenge http-01')
+  assert.deepEqual(await acmeAfter('--acme-email= --acme-directory= --acme-challenge='), {})
   assert.equal(await acmeAfter('--acme=false'), null)
+  assert.equal(await acmeAfter('--acme-email='), null, 'an empty value does not accept the terms')
 })

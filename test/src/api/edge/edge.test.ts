@@ -41,15 +41,23 @@ async function create(
   return (json as { Warnings: unknown }).Warnings
 }
 
-test('edge enable changes only the named settings, and edge disable keeps them', async () => {
+test('edge update changes only the named settings, and edge enable and disable keep them', async () => {
   await using api = await startApi()
   await succeeded(
-    run(api, 'edge enable --redirect-https --tls-default --https-port 8443 --trust 10.0.0.0/8,::1'),
+    run(
+      api,
+      'edge update --redirect-https --tls-default --entrypoint-add websecure=8443 --trust 10.0.0.0/8,::1',
+    ),
   )
   await succeeded(
-    run(api, 'edge enable --tls-default=false --entrypoint log=514/udp --entrypoint db=5432'),
+    run(
+      api,
+      'edge update --tls-default=false --entrypoint-add log=514/udp --entrypoint-add db=5432',
+    ),
   )
-  await succeeded(run(api, 'edge enable --entrypoint-rm db --entrypoint http=8000'))
+  await succeeded(run(api, 'edge update --entrypoint-rm db --entrypoint-add http=8000'))
+  assert.equal(storedEdgeSettings(api.mesh.view().catalog).Enabled, false)
+  await succeeded(run(api, 'edge enable'))
   await succeeded(run(api, 'edge disable'))
   assert.deepEqual(JSON.parse((await succeeded(run(api, 'edge inspect -f json'))).out), {
     ...defaultEdgeSettings,
@@ -63,18 +71,32 @@ test('edge enable changes only the named settings, and edge disable keeps them',
   })
 })
 
-test('edge enable sets and resets limits, the network and the entry point of /ping', async () => {
+test('edge update sets and resets limits, the network and the entry point of /ping', async () => {
   await using api = await startApi()
   await succeeded(
-    run(api, 'edge enable --body-timeout 2h --max-body-size 1g --network proxy --ping http'),
+    run(
+      api,
+      'edge update --limit body-timeout=2h --limit max-body-size=1g --network proxy --ping http',
+    ),
   )
-  await succeeded(run(api, 'edge enable --max-body-size default --idle-timeout 0'))
-  await fails(api, 'edge enable --header-timeout soon', 1, /header-timeout must be a duration/)
-  await fails(api, 'edge enable --ping lb', 1, /needs the TCP entry point lb/)
+  await succeeded(run(api, 'edge update --limit max-body-size= --limit idle-timeout=none'))
+  await succeeded(run(api, 'edge update --entrypoint-add web=81'))
+  await succeeded(run(api, 'edge update --entrypoint-add web='))
+  await succeeded(run(api, 'edge enable'))
+  await fails(api, 'edge update --limit body-timout=1h', 1, /did you mean body-timeout/)
+  await fails(api, 'edge update --limit body-timeout=none', 1, /protects the ingress/)
+  await fails(api, 'edge update --limit body-timeout', 2, /body-timeout=2h/)
+  await fails(
+    api,
+    'edge update --limit header-timeout=soon',
+    1,
+    /header-timeout must be a duration/,
+  )
+  await fails(api, 'edge update --ping lb', 1, /needs the TCP entry point lb/)
   assert.deepEqual(JSON.parse((await succeeded(run(api, 'edge inspect -f json'))).out), {
     ...defaultEdgeSettings,
     Enabled: true,
-    Limits: { 'body-timeout': '2h', 'idle-timeout': '0' },
+    Limits: { 'body-timeout': '2h', 'idle-timeout': 'none' },
     Network: 'proxy',
     PingEntryPoint: 'web',
   })
@@ -85,12 +107,14 @@ test('edge enable sets and resets limits, the network and the entry point of /pi
 
 test('refuses invalid settings, and stores nothing', async () => {
   await using api = await startApi()
-  await fails(api, 'edge enable --http-port 443', 1, /web and websecure both use port 443/)
-  await fails(api, 'edge enable --http-port 2377', 1, /API and join port/)
-  await fails(api, 'edge enable --trust 10.0.0/8', 1, /address or a CIDR/)
-  await fails(api, 'edge enable --entrypoint-rm https', 1, /websecure cannot be removed/)
-  await fails(api, 'edge enable --entrypoint db', 2, /postgres=5432/)
+  await fails(api, 'edge update --entrypoint-add web=443', 1, /web and websecure both use port 443/)
+  await fails(api, 'edge update', 2, /nothing to change/)
+  await fails(api, 'edge update --trust 10.0.0/8', 1, /address or a CIDR/)
+  await fails(api, 'edge update --entrypoint-rm https', 1, /websecure cannot be removed/)
+  await fails(api, 'edge update --entrypoint-add db', 2, /postgres=5432/)
   assert.equal(storedEdgeSettings(api.mesh.view().catalog), defaultEdgeSettings)
+  await succeeded(run(api, 'edge enable'))
+  await fails(api, 'edge update --entrypoint-add web=2377', 1, /API and join port/)
 })
 
 for (const mode of ['ingress', 'host']) {
@@ -118,7 +142,8 @@ test('--route, --route-add and --route-rm edit the label', async () => {
     run(api, 'service create -d --name web --route a.test:80 --route b.test/x:81 x'),
   )
   assert.match(err, /no effect until you run `meshctl edge enable`/)
-  await succeeded(run(api, 'edge enable --https-port 8443'))
+  await succeeded(run(api, 'edge update --entrypoint-add websecure=8443'))
+  await succeeded(run(api, 'edge enable'))
   const { out } = await succeeded(
     run(api, 'service update --route-rm a.test --route-add b.test/x:80,c.test:81 web'),
   )
@@ -194,13 +219,14 @@ test('the deploy, route ls and doctor say why a route is inactive, until a label
   assert.doesNotMatch((await api.call('GET', '/services')).text, /Routing/)
 })
 
-test('edge enable and doctor say which networks a trusted range leaves out', async () => {
+test('edge update and doctor say which networks a trusted range leaves out', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'network create --subnet 10.200.1.0/24 tunnel'))
   const leftOut = /10.128.0.0\/9 leaves out 10.200.1.0\/24/
-  assert.match((await run(api, 'edge enable --trust 10.128.0.0/9')).err, leftOut)
+  await succeeded(run(api, 'edge enable'))
+  assert.match((await run(api, 'edge update --trust 10.128.0.0/9')).err, leftOut)
   assert.match(examine(api)?.trust.join() ?? '', leftOut)
-  await succeeded(run(api, 'edge enable --trust 10.128.0.0/9,10.200.1.0/24'))
+  await succeeded(run(api, 'edge update --trust 10.128.0.0/9,10.200.1.0/24'))
   assert.deepEqual(examine(api)?.trust, [])
 })
 
@@ -323,12 +349,12 @@ test('edge apply reads the certificates of caFiles, and no key beside them', asy
 test("the access log goes either to its file or to the node's log", async () => {
   await using api = await startApi()
   const after = async (flags: string): Promise<unknown[]> => {
-    await succeeded(run(api, `edge enable ${flags}`))
+    await succeeded(run(api, `edge update ${flags}`))
     const { AccessLogEvery, AccessLogFormat } = storedEdgeSettings(api.mesh.view().catalog)
     return [AccessLogEvery, AccessLogFormat]
   }
   assert.deepEqual(await after('--access-log 1/5'), [5, undefined])
   assert.deepEqual(await after('--access-log json'), [0, 'json'])
   assert.deepEqual(await after('--tls-default'), [0, 'json'])
-  assert.deepEqual(await after('--access-log off'), [0, undefined])
+  assert.deepEqual(await after('--access-log none'), [0, undefined])
 })

@@ -53,6 +53,41 @@ test('a former command or flag works, and warns with its replacement', async () 
   assert.doesNotMatch((await run('swarm update --help')).out, /rebalance/)
 })
 
+/** Runs command lines on a new cluster, and returns their warnings and the settings of its edge. */
+async function edgeAfter(...lines: string[]) {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  let err = ''
+  for (const line of lines) {
+    const result = await meshctl(api.socketPath, line.split(' '))
+    assert.equal(result.code, 0, result.err)
+    err += result.err
+  }
+  return { err, settings: (await api.call('GET', '/mesh/edge')).json }
+}
+
+test('the flags and values that edge enable had in 0.6 set what those of edge update set', async () => {
+  const former = await edgeAfter(
+    'edge enable --http-port 81 --entrypoint db=5432 --tls-default=true --access-log off',
+    'edge enable --body-timeout 2h --max-requests 5 --acme-challenge default',
+    'edge enable --max-requests default --acme-dns webhook --acme-dns-endpoint https://a.test',
+  )
+  const current = await edgeAfter(
+    'edge update --entrypoint-add web=81,db=5432 --tls-default --access-log none',
+    'edge update --limit body-timeout=2h --acme-dns webhook --acme-dns-opt endpoint=https://a.test',
+    'edge enable',
+  )
+  assert.deepEqual(current, { err: '', settings: former.settings })
+  for (const replacement of [
+    'meshctl edge update --entrypoint-add web=VALUE',
+    'meshctl edge update --tls-default',
+    'meshctl edge update --limit body-timeout=VALUE',
+    '--limit max-requests=',
+    '--access-log none',
+    "--acme-challenge ''",
+  ])
+    assert.equal(former.err.split(`use \`${replacement}\`\n`).length, 2, replacement)
+})
+
 test('backup restore is volume restore', async () => {
   await using api = await startApi({}, { nodes: ['n1'] })
   const restore = (noun: string) => meshctl(api.socketPath, [noun, 'restore', 'data', '--at=3h'])

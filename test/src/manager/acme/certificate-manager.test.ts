@@ -210,14 +210,14 @@ test('only the nodes of the edge get its keys, and only their receipts are await
   const { self, nodeIds } = cluster.api.mesh
   await waitFor('it has the keys', () => cluster.credentials !== null)
   const former = cluster.credentials?.ticketKeys ?? []
-  const refused = await cluster.meshctl('edge', 'enable', '--constraint', 'node.labels.edge==true')
+  const refused = await cluster.meshctl('edge', 'update', '--constraint', 'node.labels.edge==true')
   assert.match(refused.err, /no node meets node.labels.edge==true/)
-  const malformed = await cluster.meshctl('edge', 'enable', '--constraint', 'edge')
+  const malformed = await cluster.meshctl('edge', 'update', '--constraint', 'edge')
   assert.match(malformed.err, /must be key==value/)
 
   for (const node of nodeIds) if (node !== self) cluster.silentNodes.add(node)
   assert.ok(cluster.silentNodes.size > 0)
-  const printed = await cluster.ok('edge', 'enable', '--constraint', `node.id==${self}`)
+  const printed = await cluster.ok('edge', 'update', '--constraint', `node.id==${self}`)
   assert.match(printed, /^The edge is enabled on \w+: web/)
   await cluster.route('web', 'a.test')
   await cluster.waitFor('a.test', { Status: 'valid' })
@@ -229,8 +229,8 @@ test('only the nodes of the edge get its keys, and only their receipts are await
     (cluster.credentials?.ticketKeys ?? former).every((key) => !former.includes(key)),
   )
 
-  await cluster.ok('edge', 'enable', '--constraint', `node.id!=${self}`)
+  await cluster.ok('edge', 'update', '--constraint', `node.id!=${self}`)
   await waitFor('the ingress of this manager has no keys', () => cluster.credentials === null)
-  assert.match(await cluster.ok('edge', 'enable', '--constraint', 'none'), /on every node/)
+  assert.match(await cluster.ok('edge', 'update', '--constraint', 'none'), /on every node/)
   await waitFor('they are back', () => cluster.credentials?.certificates.length === 1)
 })

@@ -97,8 +97,8 @@ const invalid = [
   ['mesh.prefer', 'locl', 'malformed', 'any, local or node.labels.NAME'],
   ['mesh.prefer', 'node.labels.site==home', 'malformed', 'any, local or node.labels.NAME'],
   ['mesh.discovery', 'startd', 'malformed', 'mesh.discovery=started?'],
-  ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1 or v2'],
-  ['mesh.ingress.80.proxy-protocol', 'none', 'malformed', 'v1 or v2'],
+  ['mesh.ingress.80.proxy-protocol', '2', 'malformed', 'v1, v2 or none'],
+  ['mesh.ingress.80.proxy-protocol', 'off', 'malformed', 'v1, v2 or none'],
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],
   ['mesh.ingress.80.balance', 'rr', 'malformed', 'least, round-robin or source-hash'],
   ['mesh.ingress.80.trust', '10.0.0.0/33', 'malformed', 'addresses or CIDRs'],
@@ -115,7 +115,7 @@ const invalid = [
   ['mesh.ingress.80.listen', '10.0.0.0/8', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.listen', '', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.trust', '10.0.0.0/33', 'malformed', 'CIDRs such as 10.0.0.0/8'],
-  ['mesh.ingress.80.idle-timeout', 'none', 'malformed', 'or 0 for no timeout'],
+  ['mesh.ingress.80.idle-timeout', 'off', 'malformed', 'or none'],
   ['mesh.ingress.80.idle-timeout', '-1s', 'malformed', 'a duration such as 10s'],
   ['mesh.ingress.80.connect-timeout', '0', 'malformed', 'protects the ingress'],
   ['mesh.ingress.80.max-connections', '0', 'malformed', 'a number from 1'],
@@ -227,7 +227,7 @@ test('rejects labels for a port that bypasses the ingress', () => {
 })
 
 test('rejects a limit on UDP flows that never expire', () => {
-  const labels = { 'mesh.ingress.53.idle-timeout': '0', 'mesh.ingress.53.max-connections': '9' }
+  const labels = { 'mesh.ingress.53.idle-timeout': 'none', 'mesh.ingress.53.max-connections': '9' }
   const port = { TargetPort: 53, PublishedPort: 53 }
   assert.equal(findIneffectiveLabel(labels, [port]), null)
   assert.match(
@@ -236,9 +236,9 @@ test('rejects a limit on UDP flows that never expire', () => {
   )
 })
 
-test('reads 0 as no timeout, and durations beyond a day', () => {
+test('reads none as no timeout, and durations beyond a day', () => {
   for (const [value, ms] of [
-    ['0', 0],
+    ['none', 0],
     ['0s', 0],
     ['2000h', 7.2e9],
   ] as const) {

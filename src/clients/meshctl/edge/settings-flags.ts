@@ -1,0 +1,189 @@
+// The flags of `edge update`, and those that `edge enable` had until 0.6.
+import type { Option } from 'commander'
+import type { EdgeChange } from '../../api-client/requests.ts'
+import {
+  canonicalEntryPoint,
+  defaultEdgeSettings,
+  type EntryPointSettings,
+} from '#model/edge/settings.ts'
+import { splitKeyValue } from '#model/formats/key-value.ts'
+import { limitRows } from '#model/labels/ingress-options.ts'
+import { defaultLimit } from '#model/labels/limits.ts'
+import { acmeChangeOf, acmeDnsKeys, acmeOptions } from '../flags/acme-flags.ts'
+import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
+import { formerOption, warnOfFormerValue } from '../flags/former-spellings.ts'
+import { isUnset } from '../flags/value-parsers.ts'
+import { invalidValue } from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
+
+const settingOptions = (): Option[] => [
+  ...acmeOptions(),
+  ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
+  ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
+  ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
+  ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
+  repeatedOption(
+    '--constraint <constraint>',
+    'Serve the edge only on nodes that meet this placement constraint (none: on all nodes)',
+  ),
+  repeatedOption(
+    '--entrypoint-add <name=port[/udp]>',
+    'Add an entry point, or change its port (default: web=80,websecure=443)',
+  ),
+  repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
+  repeatedOption(
+    '--trust <cidr>',
+    'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
+  ),
+  valueOption(
+    '--access-log <mode>',
+    "Log requests to a file in Traefik's format (common, json), to the node's log (all, or a share such as 1/100), or not (none)",
+  ),
+  valueOption(
+    '--network <name>',
+    'Dial tasks from this network if they are on it (none: from any)',
+  ),
+  valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+  repeatedOption('--limit <name=value>', 'Set a timeout or a limit; see below'),
+]
+
+/** A flag of 0.6 that is now a value of another flag: that flag, and what precedes the value. */
+type MergedFlag = readonly [former: string, flag: string, prefix: string]
+
+const mergedFlags: readonly MergedFlag[] = [
+  ['http-port', 'entrypoint-add', 'web='],
+  ['https-port', 'entrypoint-add', 'websecure='],
+  ['entrypoint', 'entrypoint-add', ''],
+  ...Object.keys(acmeDnsKeys).map((key): MergedFlag => [
+    `acme-dns-${key}`,
+    'acme-dns-opt',
+    `${key}=`,
+  ]),
+  ...[...limitRows.keys()].map((name): MergedFlag => [name, 'limit', `${name}=`]),
+]
+
+/** Creates the flags of `edge update`. */
+export const updateOptions = (): Option[] => [
+  ...settingOptions(),
+  formerOption(repeatedOption('--entrypoint <value>', ''), '--entrypoint-add'),
+]
+
+/** Creates the flags of `edge enable`. All but `--acme-email` are former spellings. */
+export const enableOptions = (): Option[] => [
+  ...settingOptions()
+    .filter(({ long }) => !mergedFlags.some(([, flag]) => long === `--${flag}`))
+    // The hidden ones are the forms `--flag=false`, for which the flag itself warns.
+    .map((option) =>
+      option.hidden || option.long === '--acme-email'
+        ? option
+        : formerOption(option, `edge update ${option.long}`),
+    ),
+  ...mergedFlags.map(([former, flag, prefix]) =>
+    formerOption(
+      repeatedOption(`--${former} <value>`, ''),
+      `edge update --${flag}${prefix && ` ${prefix}VALUE`}`,
+    ),
+  ),
+]
+
+const limitsHelp = [...limitRows].map(
+  ([name, { defaultValue, note, description }]) =>
+    `  ${name}=${defaultValue}${note === undefined ? '' : ` (${note})`}\n      ${description}`,
+)
+
+const dnsKeysHelp = Object.entries(acmeDnsKeys).map(
+  ([key, [value, help]]) => `  ${key}=${value}\n      ${help}`,
+)
+
+/** The text after the flags of `edge update`. */
+export const updateHelp: string = `
+Settings without a flag stay as they are, and an empty value returns one to its
+default. --constraint and --trust replace their lists.
+
+Limits and their defaults, which an HTTP port has as mesh.ingress.PORT.NAME:
+${limitsHelp.join('\n')}
+
+Keys of --acme-dns-opt:
+${dnsKeysHelp.join('\n')}
+
+Examples:
+  meshctl edge update --constraint node.labels.edge==true
+  meshctl edge update --entrypoint-add web=8080,websecure=8443
+  meshctl edge update --limit body-timeout=2h --limit max-body-size=
+  meshctl edge update --acme-dns cloudflare --acme-dns-opt secret=dns-token`
+
+const switches = {
+  'redirect-https': 'RedirectHttps',
+  'tls-default': 'TlsDefault',
+  'exposed-by-default': 'ExposedByDefault',
+  'insecure-skip-verify': 'InsecureSkipVerify',
+} as const
+
+/**
+ * Reads the flags of both commands. Settings without a flag are absent.
+ *
+ * @throws CommandError (usage) for a malformed value.
+ */
+export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChange> {
+  const flags = new FlagValues(withMergedFlags(options), io.env)
+  const listOf = (flag: string) => flags.texts(flag)?.flatMap((list) => list.split(','))
+  const Trust = listOf('trust')?.filter((range) => !isUnset(range))
+  const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
+  const accessLog = flags.text('access-log')
+  const limits = flags.texts('limit')?.map((text) => parseLimit(text, io))
+  const [Network, PingEntryPoint] = ['network', 'ping'].map((flag) =>
+    flags.text(flag)?.replace(/^none$/, ''),
+  )
+  return {
+    ...(limits && { Limits: Object.fromEntries(limits) }),
+    ...(Network !== undefined && { Network }),
+    ...(PingEntryPoint !== undefined && { PingEntryPoint }),
+    ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
+    EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
+    RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
+    ...(Constraints && { Constraints }),
+    ...(Trust && { Trust }),
+    ...(accessLog !== undefined && parseAccessLog(accessLog, io)),
+    ...(await acmeChangeOf(flags, io)),
+  }
+}
+
+function withMergedFlags(options: object): object {
+  const lists: Record<string, readonly string[]> = { ...options }
+  for (const [former, flag, prefix] of mergedFlags) {
+    const values = lists[former]?.map((value) => prefix + value)
+    if (values !== undefined) lists[flag] = [...(lists[flag] ?? []), ...values]
+  }
+  return lists
+}
+
+/** The manager checks the name and the value. */
+function parseLimit(text: string, io: CliIo): readonly [string, string] {
+  const [name, value] = splitKeyValue(text)
+  if (value === undefined) throw invalidValue('--limit', text, 'write it as body-timeout=2h')
+  if (value === defaultLimit) warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=`)
+  if (limitRows.get(name)?.isFormerNone?.(value))
+    warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=none`)
+  return [name, value || defaultLimit]
+}
+
+function parseEntryPoint(value: string): EntryPointSettings {
+  const name = canonicalEntryPoint(/^([^=]+)=$/.exec(value)?.[1] ?? '')
+  const builtIn = defaultEdgeSettings.EntryPoints.find(({ Name }) => Name === name)
+  if (builtIn !== undefined) return builtIn
+  const [, Name, port, protocol] = /^([^=]+)=:?(\d{1,5})(?:\/(tcp|udp))?$/.exec(value) ?? []
+  if (Name === undefined) {
+    throw invalidValue('--entrypoint-add', value, 'write it as postgres=5432 or syslog=514/udp')
+  }
+  return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
+}
+
+function parseAccessLog(value: string, io: CliIo): EdgeChange {
+  if (value === 'common' || value === 'json') return { AccessLogFormat: value }
+  if (value === 'off') warnOfFormerValue(io, '--access-log off', '--access-log none')
+  if (value === 'off' || isUnset(value)) return { AccessLogEvery: 0 }
+  const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
+  if (every === undefined)
+    throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or none')
+  return { AccessLogEvery: Number(every) }
+}

@@ -1,0 +1,55 @@
+// The timeouts and limits of the edge and of HTTP ports. `limitRows` has their names, values and defaults.
+import {
+  defaultIngressOptions,
+  ingressOptions,
+  limitRows,
+  type IngressOptions,
+} from './ingress-options.ts'
+import { closestMatch } from '../formats/did-you-mean.ts'
+import { explainMalformed } from './label-row.ts'
+
+/** Values such as `10m`, by the names of `limitRows`. */
+export type EdgeLimits = Readonly<Record<string, string>>
+
+/** In a change of the edge's settings through the API, this value removes a limit. */
+export const defaultLimit = 'default'
+
+/**
+ * None is stricter than Traefik's, except that Traefik lets a download pause for ever. The limits without
+ * a former default have theirs in `defaultIngressOptions` already.
+ */
+const defaultOptions = [...limitRows.values()].reduce<IngressOptions>(
+  (options, row) => ({ ...options, ...(row.formerDefault && row.parse(row.defaultValue)) }),
+  { ...defaultIngressOptions, failoverTimeoutMs: defaultIngressOptions.connectTimeoutMs },
+)
+
+/** @returns What is wrong with a limit, or null. */
+export function findLimitError(name: string, value: string): string | null {
+  const row = limitRows.get(name)
+  if (row === undefined) {
+    const closest = closestMatch(name.slice(0, 64), [...limitRows.keys()])
+    return `the edge has no limit ${name}; did you mean ${closest}?`
+  }
+  if (value === defaultLimit || row.parse(value) !== null) return null
+  return `${name} ${explainMalformed(row, value)}`
+}
+
+/** Returns the options of the edge's listeners and upstreams. An invalid limit has no effect. */
+export function limitedOptions(limits: EdgeLimits = {}): IngressOptions {
+  const changes = Object.entries(limits).map(([name, value]) =>
+    ingressOptions.get(name)?.parse(value),
+  )
+  return changes.reduce<IngressOptions>(
+    (options, change) => changeOptions(options, change ?? {}),
+    defaultOptions,
+  )
+}
+
+/** Applies a change. A connect timeout that the operator has chosen holds for every dial. */
+export function changeOptions(
+  options: IngressOptions,
+  change: Partial<IngressOptions>,
+): IngressOptions {
+  const { failoverTimeoutMs: _, ...withoutFailover } = options
+  return { ...(change.connectTimeoutMs === undefined ? options : withoutFailover), ...change }
+}
