@@ -108,8 +108,10 @@ export class DnsResolver {
 
   async #resolve(query: DnsQuery, source: QuerySource): Promise<Outcome> {
     const client = this.#zone?.clientAt(source.address) ?? null
-    if (this.#zone === null || client === null || !query.isInternet) return refused
-    const resolution = this.#zone.resolve(client, query.name, query.type)
+    if (this.#zone === null || client === null) return refused
+    const resolution = query.isInternet
+      ? this.#zone.resolve(client, query.name, query.type)
+      : this.#zone.forward(client, false)
     switch (resolution.kind) {
       case 'records': {
         // Most clients use the first address, so its choice balances their connections.
@@ -130,7 +132,7 @@ export class DnsResolver {
   async #forward(
     query: DnsQuery,
     { address, transport }: QuerySource,
-    { servers: chosen, isLocalName, pid }: Extract<Resolution, { kind: 'forward' }>,
+    { servers: chosen, isLocalName, hasAddress, pid }: Extract<Resolution, { kind: 'forward' }>,
   ): Promise<Outcome> {
     const { hostServers, upstreamPort: port = 53, log } = this.#deps
     if (!this.#forwards.acquire(address)) return ['overloaded', { rcode: rcodes.servFail }]
@@ -151,6 +153,7 @@ export class DnsResolver {
     }
     if (response !== null && !isServerFailure(response)) return ['forwarded', response]
     // systemd-resolved, for one, fails every name with a single label.
+    if (isLocalName && hasAddress) return ['resolved', { rcode: rcodes.noError }]
     if (isLocalName) return ['nxdomain', { rcode: rcodes.nxDomain }]
     if (response === null && this.#throttle.shouldLog(hosts.join())) {
       log.warn({ servers: hosts }, "no name server responds to a container's query")

@@ -31,6 +31,8 @@ export type Resolution =
        * such names, so the client should get NXDOMAIN soon even if no server responds.
        */
       readonly isLocalName: boolean
+      /** The name has an address, so the client gets an empty response in place of that NXDOMAIN. */
+      readonly hasAddress?: true
       /** The servers are in the network namespace of this process, and not in the host's. */
       readonly pid?: number
     }
@@ -128,7 +130,11 @@ export class DnsZone {
     }
     // Start-up scripts wait for a service until its name resolves.
     if (entries.length > 0 && isAddressType) return { kind: 'nxdomain' }
-    return this.#forward(client, qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key))
+    const other = this.forward(client, qualified.length > 0 || /^(?:tasks\.)?[^.]+$/.test(key))
+    if (found === undefined) return other
+    // NXDOMAIN would deny the records of every type (RFC 2308 §5).
+    if (other.kind === 'nxdomain') return { kind: 'records', type: 'A', data: [], ttlSeconds: 0 }
+    return other.kind === 'forward' ? { ...other, hasAddress: true } : other
   }
 
   /**
@@ -146,11 +152,12 @@ export class DnsZone {
   #resolveAddress(client: DnsClient, address: string, type: string): Resolution {
     const names = client.networks.find((each) => each.contains(address))
     const name = names?.nameOf(address)
-    if (name === undefined || type !== 'PTR') return this.#forward(client, names !== undefined)
+    if (name === undefined || type !== 'PTR') return this.forward(client, names !== undefined)
     return { kind: 'records', type: 'PTR', data: [name], ttlSeconds: taskTtlSeconds }
   }
 
-  #forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {
+  /** Chooses the servers for a query that the zone does not serve. */
+  forward({ networks, endpoint }: DnsClient, isLocalName: boolean): Resolution {
     const own = endpoint?.dnsServers ?? []
     const chosen = (own.length > 0 ? own : this.#engineServers).filter(
       (server) => !this.isGateway(server),

@@ -274,6 +274,18 @@ describe('forwarding', () => {
     assert.deepEqual(dataOf((await overTcp([outside]))[0]), many)
   })
 
+  test('covers other classes, and a failure does not deny a name that exists', async () => {
+    hostServers = [upstreams[0]]
+    let flags: number = rcodes.noError
+    await startUpstream(upstreams[0], (query) => [responseTo(query, [], { flags })])
+    const questions = [{ name: 'version.bind', type: 'TXT', class: 'CH' } as const]
+    await overUdp(dnsPacket.encode({ id: 7, questions }))
+    assert.equal(server.counts['forwarded'], 1)
+    flags = rcodes.refused
+    assert.equal(rcodeOf(await overUdp(encodeQuery('api', 'TXT'))), rcodes.noError)
+    assert.equal(rcodeOf(await overUdp(encodeQuery('other', 'TXT'))), rcodes.nxDomain)
+  })
+
   test('never goes to a gateway', async () => {
     hostServers = [gateway]
     assert.equal(rcodeOf(await overUdp(outside)), rcodes.servFail)

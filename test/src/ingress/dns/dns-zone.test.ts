@@ -296,7 +296,7 @@ describe('clients', () => {
   test('nothing is forwarded for a client that has only internal networks', () => {
     assert.equal(resolve('private', '10.0.0.3'), '0.101 ttl 30')
     assert.equal(resolve('example.com', '10.0.0.3'), 'nxdomain')
-    assert.equal(resolve('private TXT', '10.0.0.3'), 'nxdomain')
+    assert.equal(resolve('private TXT', '10.0.0.3'), 'empty')
     assert.equal(resolve('1.2.0.192.in-addr.arpa PTR', '10.0.0.3'), 'nxdomain')
     assert.equal(resolve('example.com', '10.0.0.4'), 'forward')
   })
