@@ -130,7 +130,9 @@ const compiled = new QuickLRU<string, NextRun | string>({ maxSize: 1000 })
 
 /** Returns the times of a pattern, or why it is invalid. */
 function compile(text: string, defaultZone: string): NextRun | string {
-  const [prefix = '', timezone = defaultZone] = zonePrefix.exec(text) ?? []
+  const [prefix = '', named = 'Local'] = zonePrefix.exec(text) ?? []
+  // Go's `Local` is the zone of the scheduler. Managers may differ in theirs, so the label stands for it.
+  const timezone = named === 'Local' ? defaultZone : named
   const pattern = text.slice(prefix.length).trim()
   // `Cron` reads a text with a colon as a date, and an empty time zone as that of the machine.
   if (!/^[\w\s*?,./#@+-]{1,256}$/.test(pattern)) return 'it is empty or has other characters'
@@ -166,6 +168,10 @@ function compileCron(pattern: string, timezone: string): NextRun | string {
     const next: NextRun = (afterMs) => cron.nextRun(new Date(afterMs))?.getTime() ?? null
     return next(0) === null ? 'no date matches it' : next
   } catch (error) {
-    return errorMessage(error).replace(/^CronPattern: |\.$/g, '')
+    const reason = errorMessage(error).replace(/^CronPattern: |\.$/g, '')
+    // Other crons take `*/90` for minute 0 of every hour, which is rarely what its author meant.
+    return /steps cannot be greater/.test(reason)
+      ? 'a step cannot exceed its field; for such an interval, write @every 90m or @every 48h'
+      : reason
   }
 }

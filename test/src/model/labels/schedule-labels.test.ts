@@ -64,6 +64,8 @@ test('a prefix names the time zone, in place of the label', () => {
     const pattern = `${prefix}=Asia/Tokyo 30 2 * * *`
     assert.deepEqual(timesOf(pattern, 'Europe/Berlin', '2025-01-01T00:00Z', 1), ['01-01T17:30'])
   }
+  const local = timesOf('CRON_TZ=Local 30 2 * * *', 'Asia/Tokyo', '2025-01-01T00:00Z', 1)
+  assert.deepEqual(local, ['01-01T17:30'])
   assert.deepEqual(timesOf('CRON_TZ=Asia/Tokyo @midnight', 'UTC', '2025-01-01T00:00Z', 1), [
     '01-01T15:00',
   ])
@@ -87,6 +89,7 @@ test('names the label that is invalid', () => {
     [{ 'mesh.schedule': '61 * * * *' }, /^mesh.schedule=61 .*cron expression.*minute/],
     [{ 'mesh.schedule': 'CRON_TZ=Mars/Olympus @every 1h' }, /Mars.Olympus is no time zone/],
     [{ 'mesh.schedule': 'CRON_TZ= @daily' }, /time zone is malformed/],
+    [{ 'mesh.schedule': '*/90 * * * *' }, /write @every 90m/],
     [{ 'mesh.schedule': '@every 0s' }, /needs a duration/],
     [{ 'mesh.schedule': '@every day' }, /needs a duration/],
     [{ 'mesh.schedule': '1.5 * * * *' }, /other characters/],
