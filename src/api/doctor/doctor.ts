@@ -23,6 +23,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
+import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { networksOf } from '#model/network.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
@@ -102,6 +103,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
         service: text,
         bindError: error,
         isPartlyBound: z.boolean().exactOptional(),
+        wakesService: z.boolean().exactOptional(),
         connectError: error,
         tasks: z.number(),
         closedTarget: z.number().nullable(),
@@ -282,9 +284,11 @@ async function examine(context: ApiContext): Promise<Examination> {
     images: await images,
     view: context.localView(),
     activeServices: services
-      .filter(
-        (one) => one.mode.kind === 'global' || replicasOf(trafficStateOf(catalog, one.id), one) > 0,
-      )
+      .filter((one) => {
+        const state = trafficStateOf(catalog, one.id)
+        if (state.Sleep && hasJustWoken(state.Sleep, context.deps.clock.nowMs())) return false
+        return one.mode.kind === 'global' || replicasOf(state, one) > 0
+      })
       .map(({ name }) => name),
   }
 }

@@ -57,6 +57,8 @@ export interface PortObservation {
   readonly bindError: string | null
   /** `bindError` concerns only some of its addresses. */
   readonly isPartlyBound?: boolean
+  /** No connection was tried, because it would count as a client of a service with `mesh.sleep`. */
+  readonly wakesService?: boolean
   /** Of a connection from the node itself. UDP is not probed, because it has no handshake. */
   readonly connectError: string | null
   /** The number of tasks that can receive traffic, on any node. */

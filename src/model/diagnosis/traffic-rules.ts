@@ -25,7 +25,15 @@ export const publishedPortsCheck: DoctorCheck = {
   needsNodes: true,
   gaps(examination, findings) {
     const failing = nodesWhere(examination, ({ ports }) => ports?.some((it) => it.taskError))
+    const spared = observedNodes(examination).flatMap(({ observation }) =>
+      (observation.ports ?? []).filter(({ wakesService }) => wakesService),
+    )
     return [
+      ...gapOf(
+        'connections to',
+        distinct(spared, 'port'),
+        'they would keep a service from sleeping',
+      ),
       ...gapOf('further ports of', nodesWithout(examination, 'ports'), 'too many to probe'),
       ...gapOf('the tasks on', findings.length > 0 ? [] : failing, explainedElsewhere),
     ]

@@ -55,7 +55,10 @@ async function probeNetwork(
   const { clock, node } = parts
   const ready = readyEndpoints(network)
   const local = ready.filter((endpoint) => endpoint.node === node.self)
-  const source = local.find(({ serviceId }) => serviceId !== undefined) ?? local[0]
+  const tasks = local.filter(({ serviceId }) => serviceId !== undefined)
+  const sleepers = new Set(network.services.flatMap((it) => (it.sleepsAfterMs ? it.id : [])))
+  const source =
+    tasks.find(({ serviceId = '' }) => !sleepers.has(serviceId)) ?? tasks[0] ?? local[0]
   if (source === undefined) return null
   const pid = await withTimeout(clock, lookupTimeoutMs, findProcess(parts, source), () => null)
   if (pid === null) return null
@@ -81,9 +84,11 @@ async function probeNetwork(
   })
   const service = network.services.find(({ id }) => id === source.serviceId)
   const name = service?.name ?? source.names[0] ?? ''
+  // A connection to its virtual IP would keep a service from sleeping.
+  const vip = service?.sleepsAfterMs === undefined ? service?.vip : undefined
   const [dnsError, vipError, results] = await Promise.all([
     probeDns(pid, network.gateway, name, clock),
-    service?.vip === undefined ? null : probeTcp(pid, service.vip, clock),
+    vip === undefined ? null : probeTcp(pid, vip, clock),
     Promise.all(paths),
   ])
   const remaining = stillReady()

@@ -87,6 +87,12 @@ async function probeClusterPorts(
 
 const nameOf = ({ port, protocol }: IngressPort | ListenerConfig): string => `${port}/${protocol}`
 
+/** A connection to such a port wakes its service, or keeps it awake. On an HTTP port, only a request does. */
+const wakesService = (listener: ListenerConfig | undefined): boolean =>
+  listener?.control?.sleep !== undefined &&
+  listener.protocol === 'tcp' &&
+  listener.options.protocol !== 'http'
+
 /** Reports this node's published ports, and connects to each TCP port and to a task behind it. */
 export async function probePublishedPorts(parts: ObservedParts): Promise<PortObservation[] | null> {
   const ports = parts.ingressPorts()
@@ -95,8 +101,9 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
   const probed = ports.filter(({ protocol }) => protocol === 'tcp').slice(0, maxProbedPorts)
   const probes = probed.map(async (port, at) => {
     await sleep(parts.clock, at * portIntervalMs)
-    const errors = [connectLocally(port), connectToTask(parts, listeners.get(nameOf(port)))]
-    return [port, await Promise.all(errors)] as const
+    const listener = listeners.get(nameOf(port))
+    const connected = wakesService(listener) ? null : connectLocally(port)
+    return [port, await Promise.all([connected, connectToTask(parts, listener)])] as const
   })
   const results = new Map(await Promise.all(probes))
   // A service may have been removed meanwhile.
@@ -109,6 +116,7 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
       bindError: port.errors[0] ?? null,
       ...(port.errors.length > 0 &&
         port.addresses.some(({ state }) => state === 'bound') && { isPartlyBound: true }),
+      ...(wakesService(listeners.get(nameOf(port))) && { wakesService: true }),
       connectError: results.get(port)?.[0] ?? null,
       tasks: port.tasks,
       closedTarget: port.closedTargets?.targetPort ?? null,
@@ -153,6 +161,7 @@ export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservat
   const listeners = [...entryPointListeners(catalog, peer.id), ...(published ?? [])]
     .toSorted((left, right) => left.port - right.port)
     .filter(({ protocol, options }) => protocol === 'tcp' && options.listen.length === 0)
+    .filter((listener) => !wakesService(listener))
     .slice(0, maxProbedPorts)
   const probes = listeners.map(async (listener, at) => {
     await sleep(parts.clock, at * portIntervalMs)
