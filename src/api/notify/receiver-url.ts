@@ -26,11 +26,17 @@ const knownServices: readonly (readonly [RegExp, MessageFormat])[] = [
   [/^hooks\.slack(?:-gov)?\.com\//, 'slack'],
   [/^(?:\w+\.)?discord(?:app)?\.com\/[^?]*\/slack(?:\?|$)/, 'slack'],
   [/^(?:\w+\.)?discord(?:app)?\.com\//, 'discord'],
-  [/^[^/]+\.(?:webhook\.office\.com|logic\.azure\.com|api\.powerplatform\.com)\//, 'teams'],
+  [
+    /^[^/]+\.(?:webhook\.office\.com|logic\.azure\.(?:com|us|cn)|api\.powerplatform\.com)\//,
+    'teams',
+  ],
+  [/^chat\.googleapis\.com\//, 'slack'],
   [/^ntfy[./]/, 'ntfy'],
   [/^gotify[./]|\/message\?(?:.*&)?token=/, 'gotify'],
   // The incoming webhook of Mattermost.
   [/\/hooks\/[a-z\d]{26}$/, 'slack'],
+  // That of Rocket.Chat: the id of the integration, and a token.
+  [/\/hooks\/(?:[a-zA-Z\d]{17}|[a-f\d]{24})\/[a-zA-Z\d]{48}$/, 'slack'],
 ]
 
 /**
@@ -57,7 +63,11 @@ export function publicAddressOf({ protocol, hostname, port }: URL): string {
 }
 
 /** Lists what an operator may not expect of this URL. */
-export function warningsOf({ protocol, hostname, username }: URL, hasCa: boolean): string[] {
+export function warningsOf({ protocol, hostname, port, username }: URL, hasCa: boolean): string[] {
+  if (protocol === 'smtp:' && port === '465')
+    return ['port 465 usually begins with TLS, which needs smtps://']
+  if (protocol === 'smtps:' && (port === '25' || port === '587'))
+    return [`port ${port} usually offers STARTTLS, which needs smtp://`]
   if (isLoopbackHost(hostname)) {
     return ['any manager may send, so the receiver must listen at this address on each of them']
   }

@@ -51,13 +51,24 @@ export async function listNotifications(
   })
 }
 
-/** `POST /mesh/notifications/receivers`. It sends nothing, so the receiver need not run yet. */
+/**
+ * `POST /mesh/notifications/receivers`. It sends nothing, so the receiver need not run yet. With the URL of
+ * an existing receiver and another CA, it changes only that receiver's CA.
+ */
 export async function addReceiver(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const wanted = decode(requestSchema, await readJson(request.req), 'receiver')
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
   const Format = formatOf(url, wanted.Format)
+  const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
+  if (renewed !== null) {
+    const { ID: id, Name, Address } = renewed
+    const ifVersion = catalog.get(receiverKind, id)?.version ?? null
+    await context.write([{ kind: 'update', object: objectOf(renewed), ifVersion }])
+    const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
+    return sendJson<AddedReceiver>(request, 200, { ...result, HasExisted: true })
+  }
   requireManagersFor(catalog, Format)
   const { Name = freeName(catalog, Format), CaPem } = wanted
   const receiver: NotifyReceiver = {
@@ -71,12 +82,33 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
     ClusterID: context.deps.node.clusterId,
   }
   requireNew(catalog, receiver)
-  const { ID: id, Address, SigningKey } = receiver
-  const claims = [nameClaim(receiverKind, Name)]
-  const object = { kind: receiverKind, id, claims, body: toJson(receiver) }
-  await context.write([{ kind: 'create', object }])
+  const { Address, SigningKey } = receiver
+  await context.write([{ kind: 'create', object: objectOf(receiver) }])
   const Warnings = warningsOf(url, CaPem !== undefined)
   sendJson<AddedReceiver>(request, 201, { Name, Format, Address, SigningKey, Warnings })
+}
+
+const objectOf = (receiver: NotifyReceiver) => ({
+  kind: receiverKind,
+  id: receiver.ID,
+  claims: [nameClaim(receiverKind, receiver.Name)],
+  body: toJson(receiver),
+})
+
+/** Returns the receiver that a request repeats but for its CA, with the new CA. */
+function withOtherCa(
+  catalog: CatalogReader,
+  { Url, Name, Format, CaPem }: z.infer<typeof requestSchema>,
+): NotifyReceiver | null {
+  if (CaPem === undefined) return null
+  const existing = receiversOf(catalog).find(
+    (it) =>
+      it.Url === Url &&
+      it.CaPem !== CaPem &&
+      it.Format === (Format ?? it.Format) &&
+      it.Name === (Name ?? it.Name),
+  )
+  return existing === undefined ? null : { ...existing, CaPem }
 }
 
 /** A leader of 0.6 has only three formats, and would send nothing. */

@@ -72,7 +72,7 @@ const ofReceiver = memoize(({ Name, CaPem }: NotifyReceiver): Expiry[] =>
     key: `receiver/${Name}`,
     subject: Name,
     what: `the CA of receiver ${Name}`,
-    remedy: `add the receiver again with its successor as --ca-file, and run \`meshctl notify rm ${Name}\``,
+    remedy: `run \`meshctl notify add --name ${Name} --ca-file FILE URL\` with its successor and the same URL, which changes only the CA`,
   }),
 )
 

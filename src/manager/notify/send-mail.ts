@@ -5,6 +5,7 @@ import { isLoopbackHost, parseMailUrl } from '#model/notify/mail-url.ts'
 import type { NotifyReceiver } from '#model/notify/receiver.ts'
 import { renderMail } from '../alerts/formats.ts'
 import type { NotifyMessage } from '../alerts/message.ts'
+import { explainCode } from './error-codes.ts'
 
 /** The fields of nodemailer's errors that quote neither the URL nor the server. */
 interface MailError {
@@ -37,8 +38,11 @@ export async function sendMail(
     port,
     secure: isImplicitTls,
     requireTLS: needsTls,
+    // Postfix offers STARTTLS even if it cannot load its certificate, and then replies with 454.
+    opportunisticTLS: !needsTls,
     tls: { rejectUnauthorized: needsTls, ...(CaPem !== undefined && { ca: CaPem }) },
-    ...(login && { auth: login }),
+    // Otherwise the login is skipped if the server offers no AUTH, and a sample proves nothing about it.
+    ...(login && { auth: login, forceAuth: true }),
   })
   try {
     await transport.sendMail({
@@ -65,7 +69,7 @@ const refusedParts: Readonly<Record<string, string>> = {
 
 function describeFailure({ code, originalCode, command = '', responseCode }: MailError): string {
   if (responseCode === undefined)
-    return `the connection failed with ${originalCode ?? code ?? 'unknown error'}`
+    return `the connection failed with ${explainCode(originalCode ?? code)}`
   // RFC 4954 §6: 530 asks for a login, in reply to any command.
   if (responseCode === 530) return 'the server requires a login or TLS (530)'
   const part = code === 'EAUTH' ? 'the login' : (refusedParts[command] ?? 'the message')

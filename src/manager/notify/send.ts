@@ -7,6 +7,7 @@ import { deadline } from '#platform/runtime/deadline.ts'
 import { requestUrl } from '#platform/runtime/http-request.ts'
 import { renderMessage } from '../alerts/formats.ts'
 import type { NotifyMessage } from '../alerts/message.ts'
+import { explainCode } from './error-codes.ts'
 
 /** `signal` abandons the request. */
 export interface SendContext {
@@ -40,8 +41,7 @@ export async function sendMessage(
   } catch (error) {
     if (limit.isExpired) return `no response in ${timeoutMs / 1000} s`
     // The message of an error may name the host, which can be the secret part of a URL.
-    const { code = 'unknown error' } = error as NodeJS.ErrnoException
-    return `the request failed with ${code}`
+    return `the request failed with ${explainCode((error as NodeJS.ErrnoException).code)}`
   }
 }
 

@@ -17,6 +17,8 @@ export interface NewReceiver {
 /** Its response, which is the only one that has the key. */
 export interface AddedReceiver extends Pick<NotifyReceiver, 'Name' | 'Format' | 'Address'> {
   readonly SigningKey: string | undefined
+  /** Only its CA has changed. */
+  readonly HasExisted?: true
   readonly Warnings: readonly string[]
 }
 

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { createInterface } from 'node:readline'
 import { after, test } from 'node:test'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { startApi } from '#test/support/api-server.ts'
@@ -97,4 +99,34 @@ test('a password goes to no other machine in clear or unverified, but a relay ne
   assert.equal(await send(`${login}@127.0.0.1`, plain.port), accepted)
   assert.equal(await send(remoteHost, relay.port), accepted)
   assert.match(await send('127.0.0.1', 1), /ECONNREFUSED/)
+})
+
+test('a relay that fails at STARTTLS gets the message, unless there is a login', async () => {
+  // The replies of Postfix 3.7 without its certificate and without SASL. Mailpit cannot give them.
+  const replies: Record<string, string> = {
+    EHLO: '250-relay\r\n250 STARTTLS',
+    STARTTLS: '454 4.7.0 TLS not available due to local problem',
+    AUTH: '503 5.5.1 Error: authentication not enabled',
+    DATA: '354 End data with <CR><LF>.<CR><LF>',
+  }
+  const commands: string[] = []
+  await using relay = createServer((socket) => {
+    socket.write('220 relay\r\n')
+    createInterface(socket)
+      .on('error', () => {})
+      .on('line', (line) => {
+        if (commands.at(-1) === 'DATA' && line !== '.') return
+        const [command = ''] = line.split(' ')
+        commands.push(command)
+        socket.write(`${replies[command] ?? '250 Ok'}\r\n`)
+      })
+  })
+  const port = await freePort()
+  relay.listen(port, '127.0.0.1')
+  const send = (host: string) => sendSample(`smtp://${host}:${port}?to=a@example.com`)
+  assert.match(await send(`${login}@${remoteHost}`), /refused STARTTLS/)
+  assert.deepEqual(commands, ['EHLO', 'STARTTLS'])
+  assert.match(await send(`${login}@127.0.0.1`), /refused the login \(503\)/)
+  assert.equal(await send(remoteHost), accepted)
+  assert.equal(commands.filter((command) => command === 'DATA').length, 1)
 })

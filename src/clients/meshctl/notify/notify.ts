@@ -30,7 +30,8 @@ export async function addReceiver(
   const Url = (url === '-' ? await io.readSecret('URL: ') : url).trim()
   const added = await client.notifications.add({ Url, Name: name, Format: type, CaPem })
   const { Name, Format, Address, SigningKey } = added
-  io.out(`Added receiver ${Name} (${Format}, ${Address}).\n`)
+  const action = added.HasExisted ? 'Changed the CA of' : 'Added'
+  io.out(`${action} receiver ${Name} (${Format}, ${Address}).\n`)
   if (SigningKey !== undefined) {
     io.out(`\nSigning key: ${SigningKey}\n\n`)
     io.out('It is shown only now. The receiver needs it to verify messages.\n')

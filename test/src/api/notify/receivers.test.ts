@@ -86,6 +86,9 @@ test('the URL of a known service selects its format', () => {
     'https://prod-1.westeurope.logic.azure.com:443/workflows/a/triggers/manual': 'teams',
     'https://a.b.environment.api.powerplatform.com/powerautomate/automations/a': 'teams',
     'https://team.webhook.office.com/webhookb2/a': 'teams',
+    'https://prod-1.usgovvirginia.logic.azure.us/workflows/a': 'teams',
+    'https://chat.googleapis.com/v1/spaces/a/messages?key=b&token=c': 'slack',
+    [`https://chat.example.com/hooks/${'0a'.repeat(12)}/${'aB3'.repeat(16)}`]: 'slack',
     'http://ntfy:8080/topic': 'ntfy',
     'smtps://ntfy.example.com?to=a@example.com': 'email',
     'https://example.com/discord.com/a': 'json',
@@ -185,7 +188,29 @@ test('a certificate is verified, against the given CA if there is one', async ()
   await outputOf(api.notify('add', '--name', 'private', '--ca-file', file, `${webhook.url}2`))
   const { out, err } = await api.notify('test')
   assert.equal(out, 'private accepted the sample\n')
-  assert.match(err, /receiver public did not accept[^]*SELF_SIGNED/)
+  assert.match(err, /receiver public did not accept[^]*SELF_SIGNED.*the same URL with --ca-file/)
+})
+
+test('adding the same URL with another CA changes only the CA', async () => {
+  await using api = await startNotifyApi()
+  const pair = selfSigned(['localhost'])
+  using webhook = await startWebhook(pair)
+  const addWith = (pem: string, name = 'hook') => {
+    writeFileSync(`${api.socketPath}.pem`, pem)
+    return api.notify('add', '--name', name, '--ca-file', `${api.socketPath}.pem`, webhook.url)
+  }
+  const added = await outputOf(addWith(selfSigned(['localhost']).cert))
+  assert.equal((await api.notify('test')).code, 1)
+  assert.equal((await addWith(pair.cert, 'other')).code, 4)
+  assert.match(await outputOf(addWith(pair.cert)), /^Changed the CA of receiver hook/)
+  assert.equal(await outputOf(api.notify('test')), 'hook accepted the sample\n')
+  assertSigned(webhook.requests[0] ?? assert.fail(), added)
+})
+
+test('a port that does not suit the scheme of a mail server gets a warning', async () => {
+  await using api = await startNotifyApi()
+  assert.match((await api.notify('add', 'smtp://host:465?to=a@b.test')).err, /needs smtps:/)
+  assert.match((await api.notify('add', 'smtps://host:587?to=a@b.test')).err, /needs smtp:/)
 })
 
 test('a request ends at its timeout, and a closed port is an error', async () => {
