@@ -129,10 +129,12 @@ async function handleRequest(
   const { engine = null } = node
   if (engine === null) checkVersion(req.url ?? '/')
   else if (isEnginePath(path) || path === '/events') {
-    // A member that cannot read its catalog does not know which volumes are kept.
-    const isPrune = method === 'POST' && path === '/volumes/prune' && node.state() !== 'inactive'
-    if (isPrune && (await engine.prunesNamedVolumes(req.url ?? '/')))
-      throw stateErrors[node.state()]()
+    // A member that cannot read its catalog does not know which volumes are kept, and which services sleep.
+    if (method === 'POST' && node.state() !== 'inactive') {
+      const prunesVolumes =
+        path === '/volumes/prune' && (await engine.prunesNamedVolumes(req.url ?? '/'))
+      if (prunesVolumes || path === '/containers/prune') throw stateErrors[node.state()]()
+    }
     if (await serveMountRequest(engine, { req, res, path })) return
     const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
     if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)

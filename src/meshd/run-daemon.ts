@@ -322,6 +322,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     disk,
     tables,
     dockerd,
+    onSleeperLost: (serviceId) => waker.wake(serviceId, 'container-lost'),
   })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),

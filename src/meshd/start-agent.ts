@@ -58,6 +58,7 @@ export interface StartAgentOptions {
   readonly docker: DockerClient
   readonly dockerd: DockerdSettingsReader
   readonly pausedForBackup: ReadonlySet<string>
+  readonly onSleeperLost: (serviceId: string) => void
   readonly log: Log
 }
 
@@ -176,6 +177,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     storage,
     pulled,
     catalog: () => (hasCatalog ? catalog() : null),
+    onSleeperLost: options.onSleeperLost,
     onPressure: (pressure) => agent.setDiskPressure(pressure),
     clock,
     log: options.log.child('disk'),

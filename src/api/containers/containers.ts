@@ -18,13 +18,15 @@ import {
   resolveForJoin,
   type JoinableNetwork,
 } from './bridges.ts'
-import { parseLossless, toBody } from './lossless-json.ts'
+import { goStruct, parseLossless, toBody } from './lossless-json.ts'
+import { pruneContainers } from './prune-containers.ts'
 import { redirectSockets, sendContainers, serveMountRequest } from './socket-mounts.ts'
 
 type EngineRequest = Omit<RequestContext, 'reference'>
 
 /**
- * Serves a request for the engine that may name an overlay network or a mount, or that a role limits.
+ * Serves a request for the engine that may name an overlay network or a mount, that a role limits, or
+ * that prunes containers.
  *
  * @returns False if it is another request, which the caller must forward.
  * @throws ApiError if a container cannot join a network; see `resolveForJoin`.
@@ -38,6 +40,7 @@ export async function serveContainerRequest(
   const [, network = '', verb] =
     /^POST \/networks\/([^/%]+)\/(connect|disconnect)$/.exec(route) ?? []
   if (route === 'POST /containers/create') await createContainer(context, engine, request)
+  else if (route === 'POST /containers/prune') await pruneContainers(context, engine, request)
   else if (verb === 'connect') await connect(context, engine, request, network)
   else if (verb === 'disconnect') await disconnect(context, engine, request, network)
   else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route))
@@ -62,22 +65,20 @@ function top(
 }
 
 // Only the fields that matter here. A body that does not fit goes to the engine, which rejects it.
-const endpointSchema = z
-  .looseObject({ IPAMConfig: z.looseObject({ IPv4Address: z.string().nullish() }).nullish() })
-  .nullish()
-const createSchema = z.looseObject({
-  HostConfig: z
-    .looseObject({
-      NetworkMode: z.string().nullish(),
-      Dns: z.array(z.string()).nullish(),
-      DnsOptions: z.array(z.string()).nullish(),
-    })
-    .nullish(),
-  NetworkingConfig: z
-    .looseObject({ EndpointsConfig: z.record(z.string(), endpointSchema).nullish() })
-    .nullish(),
+const endpointSchema = goStruct({
+  IPAMConfig: goStruct({ IPv4Address: z.string().nullish() }).nullish(),
+}).nullish()
+const createSchema = goStruct({
+  HostConfig: goStruct({
+    NetworkMode: z.string().nullish(),
+    Dns: z.array(z.string()).nullish(),
+    DnsOptions: z.array(z.string()).nullish(),
+  }).nullish(),
+  NetworkingConfig: goStruct({
+    EndpointsConfig: z.record(z.string(), endpointSchema).nullish(),
+  }).nullish(),
 })
-const connectSchema = z.looseObject({ EndpointConfig: endpointSchema })
+const connectSchema = goStruct({ EndpointConfig: endpointSchema })
 
 type EndpointSettings = z.infer<typeof endpointSchema>
 

@@ -1,4 +1,6 @@
 // JSON that passes between a client and the engine, with a few fields changed.
+import * as z from 'zod'
+import { isJsonObject } from '#mesh/base/json.ts'
 
 /** Node has these, and TypeScript does not declare them yet. */
 const losslessJson = JSON as unknown as {
@@ -24,3 +26,14 @@ export function parseLossless(body: Buffer): unknown {
 
 /** Serialises what `parseLossless` has returned. */
 export const toBody = (value: object): Buffer => Buffer.from(JSON.stringify(value))
+
+/** The schema of an object that keeps unknown fields. As Go's `encoding/json` does, it reads a key in any case. */
+export function goStruct<Shape extends z.ZodRawShape>(shape: Shape) {
+  const names = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]))
+  const rename = ([key, value]: [string, unknown]) => [names.get(key.toLowerCase()) ?? key, value]
+  return z.preprocess(
+    (value) =>
+      isJsonObject(value) ? Object.fromEntries(Object.entries(value).map(rename)) : value,
+    z.looseObject(shape),
+  )
+}

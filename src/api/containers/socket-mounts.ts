@@ -7,14 +7,16 @@ import { badRequest, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { readBody } from '../server/request-body.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { parseLossless, toBody } from './lossless-json.ts'
+import { goStruct, parseLossless, toBody } from './lossless-json.ts'
 
 // Only the fields that matter here. A body that does not fit goes to the engine, which rejects it.
-const createSchema = z.looseObject({
+const createSchema = goStruct({
   Labels: z.record(z.string(), z.string()).nullish(),
-  HostConfig: z.looseObject({
+  HostConfig: goStruct({
     Binds: z.array(z.string()).nullish(),
-    Mounts: z.array(z.looseObject({ Source: z.string().nullish() })).nullish(),
+    Mounts: z
+      .array(goStruct({ Type: z.string().nullish(), Source: z.string().nullish() }))
+      .nullish(),
   }),
 })
 
@@ -67,7 +69,7 @@ export async function redirectSockets({ relay }: LocalEngine, original: Buffer):
     if (rest.length > 0) Binds?.splice(at, 1, [await redirect(source), ...rest].join(':'))
   }
   for (const mount of Mounts ?? []) {
-    if (mount['Type'] === 'bind' && mount.Source) mount.Source = await redirect(mount.Source)
+    if (mount.Type === 'bind' && mount.Source) mount.Source = await redirect(mount.Source)
   }
   return isChanged ? toBody(body) : original
 }

@@ -68,3 +68,11 @@ export function matchesLabelFilter(
     return Object.hasOwn(labels, name) && (value === undefined || labels[name] === value)
   })
 }
+
+/** Whether a prune's filters `label` and `label!` select an object with these labels. */
+export const matchesPruneLabels = (
+  filters: Filters,
+  labels: Readonly<Record<string, string>>,
+): boolean =>
+  matchesLabelFilter(filters, 'label', labels) &&
+  !(filters.has('label!') && matchesLabelFilter(filters, 'label!', labels))

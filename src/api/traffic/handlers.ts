@@ -69,6 +69,7 @@ export async function wakeService(context: ApiContext, request: RequestContext):
     context.deps,
     reference,
     caller.kind === 'peer' ? caller.node : context.deps.node.self,
+    request.query.get('cause') === 'container-lost' ? 'container-lost' : 'client',
   )
   sendJson<EmptyResult>(request, 200, {})
 }

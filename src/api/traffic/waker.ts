@@ -1,13 +1,16 @@
-// Wakes a sleeping service for a client that the ingress of any node holds.
+// Wakes a sleeping service for a client that the ingress of any node holds, or after the loss of its container.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { managersOf, nodeById } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
-import { planWake } from '#model/traffic/sleep.ts'
+import { planWake, planWakeAfterLoss } from '#model/traffic/sleep.ts'
 import { isAsleep, trafficStateOf } from '#model/traffic/state.ts'
 import type { ApiDeps } from '../server/deps.ts'
 
 type WakerDeps = Pick<ApiDeps, 'node' | 'view' | 'fanOut' | 'clock' | 'log'>
+
+/** `container-lost`: the last container of the sleeping service on the requesting node was removed. */
+type WakeCause = 'client' | 'container-lost'
 
 const timeoutMs = 2000
 
@@ -21,11 +24,16 @@ export async function storeWake(
   { node, view, clock }: WakerDeps,
   serviceId: string,
   origin: NodeId,
+  cause: WakeCause,
 ): Promise<void> {
   const { catalog } = view()
   const service = serviceById(catalog, serviceId)
+  if (service === undefined) return
   const reason = `for a client on ${nodeById(catalog, origin)?.name ?? origin}`
-  const changes = service === undefined ? [] : planWake(catalog, service, reason, clock.nowMs())
+  const changes =
+    cause === 'client'
+      ? planWake(catalog, service, reason, clock.nowMs())
+      : planWakeAfterLoss(catalog, service, origin, clock.nowMs())
   // A nearly full disk must not keep a service asleep.
   if (changes.length > 0) await node.propose(changes, { isEssential: true })
 }
@@ -42,13 +50,13 @@ export class Waker {
   }
 
   /** Wakes a service if it sleeps, so the id needs no trust. A failure is only logged. */
-  wake(serviceId: string): void {
+  wake(serviceId: string, cause: WakeCause = 'client'): void {
     const { catalog } = this.#deps.view()
     const service = serviceById(catalog, serviceId)
     if (service === undefined || this.#inFlight.has(serviceId)) return
     if (!isAsleep(trafficStateOf(catalog, serviceId), service)) return
     this.#inFlight.add(serviceId)
-    void this.#send(serviceId)
+    void this.#send(serviceId, cause)
       .catch((error: unknown) => {
         this.#failures += 1
         this.#deps.log.debug({ service: service.name, err: error }, 'cannot wake a service')
@@ -56,14 +64,14 @@ export class Waker {
       .finally(() => this.#inFlight.delete(serviceId))
   }
 
-  async #send(serviceId: string): Promise<void> {
+  async #send(serviceId: string, cause: WakeCause): Promise<void> {
     const { node, view, fanOut } = this.#deps
-    if (node.role === 'manager') return storeWake(this.#deps, serviceId, node.self)
+    if (node.role === 'manager') return storeWake(this.#deps, serviceId, node.self, cause)
     const { catalog, observed } = view()
     const managers = managersOf(catalog).filter(({ id }) => presenceOf(observed, id) === 'alive')
     const manager = managers[this.#failures % managers.length]
     if (manager === undefined) throw new Error('no manager responds')
-    const path = `/mesh/traffic/wake/${serviceId}` as const
+    const path = `/mesh/traffic/wake/${serviceId}?cause=${cause}` as const
     const { status, message } = await fanOut.call(manager.id, { method: 'POST', path, timeoutMs })
     if (status !== 200) throw new Error(message)
   }

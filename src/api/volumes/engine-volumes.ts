@@ -15,7 +15,7 @@ import { hasData } from '#node/volumes/volume-folder.ts'
 import { volumesOfSleepers } from '#model/traffic/sleep.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict, unavailable } from '../server/api-error.ts'
-import { formatFilters, matchesLabelFilter, parseFilters } from '../server/filters.ts'
+import { formatFilters, matchesPruneLabels, parseFilters } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 
@@ -188,8 +188,7 @@ export async function pruneVolumes(
     ({ Driver, Options, Labels }) =>
       Driver === 'local' &&
       Object.keys(Options ?? {}).length === 0 &&
-      matchesLabelFilter(filters, 'label', Labels ?? {}) &&
-      !(filters.has('label!') && matchesLabelFilter(filters, 'label!', Labels ?? {})),
+      matchesPruneLabels(filters, Labels ?? {}),
   )
   const sizes = unused.some(({ Name }) => !isKept(Name)) ? await readSizes(engine) : null
   const VolumesDeleted: string[] = []

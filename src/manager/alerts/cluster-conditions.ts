@@ -6,14 +6,17 @@ import { describeDiskFault, diskFaultOf, diskFaultRemedy } from '#model/cluster/
 import { checkBackup } from '#model/diagnosis/backup-rules.ts'
 import { checkCa, checkEdgeCertificates } from '#model/diagnosis/cluster-rules.ts'
 import { checkReceiver } from '#model/diagnosis/notify-rules.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { reportReceivers } from '#model/notify/report.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { tasksOfService } from '#model/task.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
-import { volumesOf } from '#model/volumes/volume.ts'
-import { findVolumeProblem } from '../homes/locate.ts'
+import { servicesOfVolume } from '#model/volumes/users.ts'
+import { findDataFault, volumesOf } from '#model/volumes/volume.ts'
+import { describeWait, findVolumeProblem } from '../homes/locate.ts'
 import { addressConditions } from './address-conditions.ts'
 import {
   detailOfError,
@@ -43,6 +46,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<AlertConditio
   yield backups(facts)
   yield certificates(facts)
   yield transfers(facts)
+  yield lostVolumes(view)
   yield receivers(facts)
   yield* decayConditions(facts)
   yield* serviceConditions(facts)
@@ -151,6 +155,35 @@ function transfers({ view, nowMs }: ClusterFacts): AlertCondition[] {
         }),
       ),
     )
+}
+
+/**
+ * Reports the loss of data before a task needs it, as that of a service that sleeps or is stopped, or of a job
+ * between its runs. A task that cannot be placed has its own alert.
+ */
+function lostVolumes(view: ClusterView): AlertCondition[] {
+  const { catalog, observed } = view
+  return volumesOf(catalog).flatMap((volume) => {
+    const { id, name, home, body } = volume
+    const services = servicesOfVolume(catalog, body)
+    if (home === null || services.length === 0) return []
+    const record = observed.volumes.get(home)?.get(name)
+    const fault = record && findDataFault(volume, record)
+    if (fault === null) return []
+    const tasks = services.flatMap((service) => tasksOfService(catalog, service.id))
+    const isAwaited = tasks.some(({ isRunnable, node }) => isRunnable && node === null)
+    const problem = fault === undefined || isAwaited ? null : findVolumeProblem(view, volume)
+    if (problem === null || problem.kind !== fault?.kind) return undecided('volume-lost', id)
+    return present(id, {
+      Kind: 'volume-lost',
+      Subject: name,
+      Severity: 'error',
+      Title: `Volume ${name} of ${listOf(services.map((it) => it.name))} does not have its data`,
+      Detail: describeWait(view, volume, problem),
+      Remedy: problem.hint,
+      holdMs: defaultHoldMs,
+    })
+  })
 }
 
 /** The other receivers learn of one that is dead. */

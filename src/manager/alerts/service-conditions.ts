@@ -83,6 +83,7 @@ export function* serviceConditions(facts: ServiceFacts): Generator<AlertConditio
       ? [
           ...failedUpdate(service),
           ...heldCanary(view, service),
+          ...lostContainer(facts, service),
           ...failing(context, service, tasks),
           ...unplaced(context, service, tasks),
         ]
@@ -90,7 +91,8 @@ export function* serviceConditions(facts: ServiceFacts): Generator<AlertConditio
   }
 }
 
-const listTasks = ({ name }: ServiceView): string => `\`meshctl service ps --no-trunc ${name}\``
+const listTasks = ({ name }: Pick<ServiceView, 'name'>): string =>
+  `\`meshctl service ps --no-trunc ${name}\``
 
 const isUp = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
 
@@ -154,6 +156,27 @@ function heldCanary({ catalog }: ClusterView, service: ServiceView): AlertCondit
     Detail: `step ${canary.Step + 1} stays at ${canary.Percent}% of the traffic, because ${canary.Hold}`,
     Remedy: `read \`meshctl service logs ${name}\`, then run \`meshctl service rollback ${name}\` or \`meshctl service promote ${name}\``,
     Occurrence: `${canary.Version}/${canary.Step}`,
+    holdMs: 0,
+  })
+  return [condition]
+}
+
+/** A loss stays a condition for this long, so that the next leader reports it if this one does not. */
+const lossConditionMs = 5 * 60_000
+
+/** The wake that follows has its own alert if the image or a volume with a home is missing. */
+function lostContainer({ view, nowMs }: ServiceFacts, { id, name }: ServiceView): AlertCondition[] {
+  const lost = trafficStateOf(view.catalog, id).LostContainer
+  if (!lost || Math.abs(nowMs - (parseRfc3339(lost.At) ?? 0)) >= lossConditionMs) return []
+  const condition = present(id, {
+    Kind: 'container-lost',
+    Subject: name,
+    Severity: 'warning',
+    Title: `The last container of the sleeping service ${name} was removed on ${lost.Node}`,
+    Detail:
+      'its logs are gone, and a prune can also have removed its image and its volumes; it was woken to see whether it starts',
+    Remedy: `check its data and ${listTasks({ name })}; give a prune on the engine's own socket \`--filter 'label!=mesh.task'\``,
+    Occurrence: lost.At,
     holdMs: 0,
   })
   return [condition]

@@ -24,7 +24,7 @@ export interface ImageUser {
   readonly name: string
   readonly imageId: string
   readonly isRunning: boolean
-  /** When its task ended. Null unless it belongs to an ended task of this node. */
+  /** When its task ended. Null unless it belongs to an ended task of this node, and may be removed. */
   readonly endedAtMs: number | null
 }
 

@@ -119,7 +119,7 @@ const rows = {
     description:
       'Requests that are not traffic: paths, where a final * matches any rest, and monitor:TEXT or crawler:TEXT for a User-Agent that contains the text. While the service sleeps, a crawler gets 503 and the others 200.',
     values:
-      'paths and user agents separated by commas, such as /health,/status/*,monitor:Uptime-Kuma,crawler:bot',
+      'paths and user agents separated by commas, such as /health,/status/*,monitor:Uptime-Kuma,crawler:Googlebot',
     parse: parseIgnored,
     parent: sleepLabel,
   },

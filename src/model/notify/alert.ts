@@ -16,6 +16,8 @@ export type AlertKind =
   | 'job-overdue'
   | 'backup-failed'
   | 'volume-stuck'
+  | 'volume-lost'
+  | 'container-lost'
   | 'address-moved'
   | 'address-failing'
   | 'certificate'

@@ -53,8 +53,8 @@ export function pendingEvents(state: AlertState, receiver: string): AlertEvent[]
     const firing = { ...alert.Fired, status: 'firing', alert } as const
     if (alert.Resolved === undefined) return [firing]
     if (alert.Resolved.Seq <= AddedSeq) return []
-    // A move has no end that is worth a message.
-    if (alert.Kind === 'address-moved') return [firing]
+    // These are events, and have no end that is worth a message.
+    if (alert.Kind === 'address-moved' || alert.Kind === 'container-lost') return [firing]
     return [firing, { ...alert.Resolved, status: 'resolved', alert }]
   })
     .filter((event) => event.Seq > Seq)

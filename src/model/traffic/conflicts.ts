@@ -42,7 +42,7 @@ export function trafficWarnings(service: ServiceView, before: ServiceView | unde
   return [
     canaryWarnings(service).filter((text) => !known.includes(text)),
     sleep !== null && !before?.mesh.traffic.sleep
-      ? 'while the service sleeps, its timers and queue workers do not run, and it keeps only the files in named volumes and bind mounts'
+      ? "while the service sleeps, its timers and queue workers do not run, and it keeps only the files in named volumes and bind mounts; a prune on the engine's own socket deletes those volumes, unless it has --filter 'label!=mesh.task'"
       : [],
     rebalances === true && hasStickySessions(service)
       ? `${rebalanceLabel} moves no task with sticky sessions; \`meshctl service rebalance\` does`

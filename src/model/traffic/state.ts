@@ -21,6 +21,8 @@ export interface TrafficState {
   /** The count that `mesh.scale` has chosen. Absent until it first differs from that of the spec. */
   readonly Replicas?: number | undefined
   readonly Sleep?: SleepState | undefined
+  /** When a node, given by its name, last reported that a container of the sleeping service was removed. */
+  readonly LostContainer?: { readonly Node: string; readonly At: string }
   readonly Rebalance?: RebalanceState | undefined
   /** The latest ones, oldest first. Workers do not get them. */
   readonly Decisions?: readonly TrafficDecision[]

@@ -15,6 +15,7 @@ import {
 import { neededImageKeys } from '#model/disk/needed-images.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'
 import { endedAtMs, taskById } from '#model/task.ts'
+import { lastTasksOfSleepers, sleepersWithoutContainer } from '#model/traffic/sleep.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineStorage, StoredContainer } from './engine-storage.ts'
 import type { PulledImages } from './pulled-images.ts'
@@ -27,6 +28,8 @@ export interface EngineCleanerDeps extends DriverDeps {
   readonly removeContainer: (id: string) => Promise<void>
   /** Null while the catalog may be incomplete, so that every image would look unused. */
   readonly catalog: () => CatalogReader | null
+  /** Each cleanup calls it for every sleeping service whose last container on this node is gone. */
+  readonly onSleeperLost: (serviceId: string) => void
 }
 
 /** What one cleanup is to do. */
@@ -86,6 +89,8 @@ export class EngineCleaner {
     const containers = await storage.containers()
     const catalog = this.#deps.catalog()
     if (catalog === null) return null
+    const existing = new Set(containers.map(({ taskId }) => taskId))
+    for (const id of sleepersWithoutContainer(catalog, node, existing)) this.#deps.onSleeperLost(id)
     const images = new Map(listed.map((image) => [image.id, image]))
     const running = new Set(containers.flatMap((one) => (one.isRunning ? one.imageId : [])))
     const needed = neededImageKeys(catalog, node)
@@ -103,7 +108,12 @@ export class EngineCleaner {
         unused.push({ ...image, unusedSinceMs })
       }
     }
-    const users = containers.map((container) => userOf(container, catalog, node))
+    const spared = new Set(lastTasksOfSleepers(catalog, node).map(({ id }) => id))
+    const users = containers.map((container) =>
+      spared.has(container.taskId)
+        ? { ...container, endedAtMs: null }
+        : userOf(container, catalog, node),
+    )
     return planCleanup(unused, users, limits, nowMs)
   }
 

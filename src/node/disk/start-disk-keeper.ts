@@ -7,7 +7,7 @@ import type { EngineStorage } from './engine-storage.ts'
 interface StartDiskKeeperOptions
   extends
     Omit<DiskKeeperDeps, 'engine' | 'measure'>,
-    Pick<EngineCleanerDeps, 'node' | 'pulled' | 'catalog'> {
+    Pick<EngineCleanerDeps, 'node' | 'pulled' | 'catalog' | 'onSleeperLost'> {
   readonly engine: Pick<ContainerEngine, 'kind' | 'remove'>
   readonly storage: EngineStorage
 }

@@ -40,6 +40,8 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
     const flags = '--network=inner --publish=18510:80 --mount=type=volume,source=data,target=/data'
     await create('site', `${flags} --label=mesh.sleep=4s`)
     await waitForSleep('site')
+    assert.doesNotMatch((await n1.daemon.meshctl('doctor')).stdout, /nothing serves/)
+    assert.equal((await serviceOf('site')).Traffic?.IsAsleep, true)
     assert.match((await n1.daemon.docker('service', 'ls')).stdout, /site +replicated +0\/0/)
     const sockets = await Promise.all(
       Array.from({ length: 8 }, () => fixture.connect(worker, 18_510)),
@@ -96,6 +98,9 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
 
     assert.match(await ok(n1, 'volume', 'ls'), /thumbnails .*in use/)
     await worker.daemon.docker('system', 'prune', '--force', '--volumes')
+    await ok(n1, 'node', 'prune')
+    await worker.engine?.docker('system', 'prune', '-f', '--volumes', '--filter=label!=mesh.task')
+    assert.match(await ok(n1, 'service', 'logs', '--raw', 'quiet'), /started/)
     const removal = await worker.daemon.docker('volume', 'rm', 'thumbnails')
     assert.match(removal.stderr, /mounted by quiet, which is asleep/)
     assert.equal(await ok(n1, 'exec', 'quiet', 'ls', '/cache'), 'kept')

@@ -48,7 +48,7 @@ export function addNodeCommands(program: Command, withSession: WithSession): voi
     .description(
       'Remove, on all nodes, the images that meshd pulled and no longer needs, and the containers ' +
         'of ended tasks with their logs. The current and the previous image of each service, your ' +
-        'own images and all named volumes stay.',
+        'own images, the last containers of sleeping services and all named volumes stay.',
     )
     .option('--dry-run', 'Only list what would be removed')
     .action(

@@ -74,6 +74,11 @@ test('only a bind mount of the Docker socket is redirected, and it reads as subm
 
   assert.deepEqual(await fixture.create(submitted), withSource(link))
   assert.equal(realpathSync.native(link), join(folder, 'relay.sock'))
+  const inLowerCase = { binds: [`${usual}:/a`], mounts: [{ type: 'bind', source: usual }] }
+  assert.deepEqual(await fixture.create(inLowerCase), {
+    Binds: [`${link}:/a`],
+    Mounts: [{ Type: 'bind', Source: link }],
+  })
   for (const path of ['/containers/mine/json', '/containers/json', '/system/df']) {
     engine.responses.set(`GET ${path}`, [withSource(link)])
     assert.deepEqual(JSON.parse((await server.call('GET', path)).text), [submitted], path)

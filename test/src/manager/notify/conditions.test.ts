@@ -208,6 +208,26 @@ test('a drain that leaves a service without any task is reported', async () => {
   await expectEvents(cluster, 'Service web cannot be placed')
 })
 
+test('the loss of a volume is reported although no task waits for it, and a silent node does not end that', async () => {
+  const Mounts = [{ Type: 'volume', Source: 'data', Target: '/data' }] as const
+  const cluster = new NotifiedCluster()
+  const id = idOf('data')
+  cluster.put('volume', id, { Name: 'data', Home: idOf('n2'), Epoch: 1, Services: ['db'] })
+  const records = cluster.volumes.getOrInsert(idOf('n2'), new Map())
+  records.set('data', { exists: false, hasData: false })
+  await expectEvents(cluster)
+  cluster.addService('db', {
+    ...replicas(0),
+    TaskTemplate: { ContainerSpec: { Image: 'db', Mounts } },
+  })
+  await expectEvents(cluster, 'Volume data of db does not have its data')
+  assert.equal(lastEvent(cluster)?.detail, 'volume data was deleted on n2; it has no backup')
+  records.clear()
+  await expectEvents(cluster)
+  records.set('data', { exists: true, hasData: true, marker: { id, epoch: 1 } })
+  await expectEvents(cluster, 'Resolved: Volume data of db does not have its data')
+})
+
 test('a task that waits for the backup of its volume is not reported', async () => {
   const Mounts = [{ Type: 'volume', Source: 'data', Target: '/data' }] as const
   const cluster = new NotifiedCluster()

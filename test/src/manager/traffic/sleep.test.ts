@@ -7,7 +7,13 @@ import { repositoryKind } from '#model/backup/repository.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { withReplicas } from '#model/service.ts'
-import { volumesOfSleepers, planWake } from '#model/traffic/sleep.ts'
+import {
+  lastTasksOfSleepers,
+  planWake,
+  planWakeAfterLoss,
+  sleepersWithoutContainer,
+  volumesOfSleepers,
+} from '#model/traffic/sleep.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
@@ -76,6 +82,52 @@ test('the volumes of a sleeping service are in use', () => {
   assert.partialDeepStrictEqual(reportVolumes(cluster.view, findVolumeProblem), [
     { Name: 'cache', State: 'in use' },
   ])
+})
+
+test('the last container of each slot is spared from falling asleep until its successor runs', () => {
+  const cluster = sleepy()
+  const spared = (): string[] =>
+    [...cluster.members.keys()]
+      .flatMap((node) => lastTasksOfSleepers(cluster.catalog, node).map(({ id }) => id))
+      .sort()
+  const running = (): string[] => cluster.running.map(({ id }) => id).sort()
+  const first = running()
+  cluster.run(30)
+  assert.deepEqual([running(), spared()], [[], first])
+  cluster.apply(planWake(cluster.catalog, cluster.service('web'), 'for a client', cluster.nowMs))
+  assert.deepEqual(spared(), first)
+  cluster.converge()
+  const second = running()
+  assert.deepEqual(spared(), second)
+  cluster.run(30)
+  assert.deepEqual(spared(), second)
+})
+
+test('the loss of a last container wakes its service and is notified, only on the word of its node', () => {
+  const cluster = new TrafficCluster({ 'mesh.sleep': '20s' }, 1)
+  const { id, node, serviceId } = cluster.running[0] ?? assert.fail()
+  assert.ok(node)
+  const lost = (...existing: string[]) =>
+    sleepersWithoutContainer(cluster.catalog, node, new Set(existing))
+  const report = (from = node) =>
+    planWakeAfterLoss(cluster.catalog, cluster.service('web'), from, cluster.nowMs)
+  const alerts = () =>
+    [...serviceConditions({ view: cluster.view, nowMs: cluster.nowMs, explanations: new Map() })]
+      .flat()
+      .flatMap(({ problem }) => problem?.Kind ?? [])
+  assert.deepEqual([lost(), report()], [[], []])
+  cluster.run(30)
+  assert.deepEqual([lost(id), lost(), alerts()], [[], [serviceId], []])
+  assert.deepEqual(report([...cluster.members.keys()].find((other) => other !== node)), [])
+
+  cluster.apply(report())
+  cluster.converge()
+  const successor = cluster.running[0] ?? assert.fail()
+  assert.match(cluster.decisions.at(-1) ?? '', /because its last container on n\d was removed/)
+  cluster.run(30)
+  assert.deepEqual([lost(successor.id), alerts()], [[], ['container-lost']])
+  cluster.run(300)
+  assert.deepEqual(alerts(), [])
 })
 
 test('a service that wakes before the next round stays awake for a whole period', () => {

@@ -8,6 +8,7 @@ import { DiskKeeper } from '#node/disk/disk-keeper.ts'
 import { EngineCleaner } from '#node/disk/engine-cleaner.ts'
 import type { EngineStorage, StoredContainer } from '#node/disk/engine-storage.ts'
 import { PulledImages } from '#node/disk/pulled-images.ts'
+import { TrafficCluster } from '#test/src/manager/traffic/traffic-cluster.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
@@ -51,23 +52,24 @@ class FakeStorage implements EngineStorage {
   }
 }
 
-async function startNode(t: TestContext, keepMs = 60 * minuteMs) {
-  const cluster = new FakeCluster()
+async function startNode(t: TestContext, keepMs = 60 * minuteMs, cluster = new FakeCluster()) {
   const storage = new FakeStorage()
   const clock = new FakeClock()
   const shared = {
-    node: cluster.addNode('n1'),
+    node: cluster.tasks[0]?.node ?? cluster.addNode('n1'),
     storage,
     clock,
     log: silentLog,
     disk: new MemoryDisk(),
   }
   const state = { hasCatalog: true, pressures: [] as (DiskPressure['level'] | null)[] }
+  const lost: string[] = []
   const pulled = await PulledImages.open(shared)
   const cleaner = new EngineCleaner({
     ...shared,
     pulled,
     catalog: () => (state.hasCatalog ? cluster.catalog : null),
+    onSleeperLost: (id) => lost.push(id),
     removeContainer: async (id) =>
       void (storage.stored = storage.stored.filter((one) => one.id !== id)),
   })
@@ -103,7 +105,7 @@ async function startNode(t: TestContext, keepMs = 60 * minuteMs) {
     }
   }
   const ids = (): string[] => [...storage.names.keys()]
-  return { ...shared, state, cluster, pulled, keeper, pull, deploy, ids }
+  return { ...shared, state, lost, cluster, pulled, keeper, pull, deploy, ids }
 }
 
 test('an unused image goes by age, and those of a service without tasks stay', async (t) => {
@@ -131,6 +133,20 @@ test("a user's images and tags stay, and the images that a tag has left go", asy
   await pull('c:1', 'c-new')
   await keeper.prune(false)
   assert.deepEqual(ids(), ['built', 'theirs', 'newest', 'tagged'])
+})
+
+test('the last container of a sleeping service stays, and its loss is noticed', async (t) => {
+  const cluster = new TrafficCluster({ 'mesh.sleep': '4s' }, 1)
+  const { id, serviceId } = cluster.running[0] ?? assert.fail()
+  const { storage, clock, keeper, lost } = await startNode(t, Infinity, cluster)
+  storage.stored = [{ id, name: 'web.1', taskId: id, imageId: 'v1', isRunning: false }]
+  cluster.run(30)
+  await keeper.prune(false)
+  await clock.run(6 * minuteMs)
+  assert.deepEqual([storage.stored.length, lost], [1, []])
+  storage.stored = []
+  await clock.run(5 * minuteMs)
+  assert.deepEqual(lost, [serviceId])
 })
 
 test('finds a pushed image by the reference in a spec', async (t) => {
