@@ -48,15 +48,19 @@ async function startMailpit(...flags: string[]) {
   }
 }
 
+const notify = (...args: string[]) => meshctl(api.socketPath, ['notify', ...args])
+
 /** Adds a receiver, sends a sample and removes it. Returns the output of the sample. */
 async function sendSample(url: string, ...flags: string[]): Promise<string> {
-  const notify = (...args: string[]) => meshctl(api.socketPath, ['notify', ...args])
   await outputOf(notify('add', ...flags, url))
   const { out, err } = await notify('test')
   assert.doesNotMatch(err + (await outputOf(notify('ls'))), /MARKER/)
   await outputOf(notify('rm', 'email'))
   return out + err
 }
+
+const sendVia = (host: string, port: number) =>
+  sendSample(`smtp://${host}:${port}?to=a@example.com`)
 
 const accepted = 'email accepted the sample\n'
 
@@ -92,13 +96,12 @@ test('smtps begins with TLS, and verifies the certificate', async () => {
 test('a password goes to no other machine in clear or unverified, but a relay needs no certificate', async () => {
   using plain = await startMailpit(...users, '--smtp-auth-allow-insecure')
   using relay = await startMailpit(...tls, '--smtp-require-starttls')
-  const send = (host: string, port: number) => sendSample(`smtp://${host}:${port}?to=a@example.com`)
-  assert.match(await send(`${login}@${remoteHost}`, plain.port), /refused STARTTLS/)
-  assert.match(await send(`${login}@${remoteHost}`, relay.port), /SELF_SIGNED/)
+  assert.match(await sendVia(`${login}@${remoteHost}`, plain.port), /refused STARTTLS/)
+  assert.match(await sendVia(`${login}@${remoteHost}`, relay.port), /SELF_SIGNED/)
   assert.deepEqual([await plain.count(), await relay.count()], [0, 0])
-  assert.equal(await send(`${login}@127.0.0.1`, plain.port), accepted)
-  assert.equal(await send(remoteHost, relay.port), accepted)
-  assert.match(await send('127.0.0.1', 1), /ECONNREFUSED/)
+  assert.equal(await sendVia(`${login}@127.0.0.1`, plain.port), accepted)
+  assert.equal(await sendVia(remoteHost, relay.port), accepted)
+  assert.match(await sendVia('127.0.0.1', 1), /ECONNREFUSED/)
 })
 
 test('a relay that fails at STARTTLS gets the message, unless there is a login', async () => {
@@ -123,10 +126,9 @@ test('a relay that fails at STARTTLS gets the message, unless there is a login',
   })
   const port = await freePort()
   relay.listen(port, '127.0.0.1')
-  const send = (host: string) => sendSample(`smtp://${host}:${port}?to=a@example.com`)
-  assert.match(await send(`${login}@${remoteHost}`), /refused STARTTLS/)
+  assert.match(await sendVia(`${login}@${remoteHost}`, port), /refused STARTTLS/)
   assert.deepEqual(commands, ['EHLO', 'STARTTLS'])
-  assert.match(await send(`${login}@127.0.0.1`), /refused the login \(503\)/)
-  assert.equal(await send(remoteHost), accepted)
+  assert.match(await sendVia(`${login}@127.0.0.1`, port), /refused the login \(503\)/)
+  assert.equal(await sendVia(remoteHost, port), accepted)
   assert.equal(commands.filter((command) => command === 'DATA').length, 1)
 })
