@@ -4,13 +4,14 @@ import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { FieldName } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
-import { decodePath, encodePath } from '../http/message/request-path.ts'
+import { decodePath, encodePath, segmentsOf } from '../http/message/request-path.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 import { compileReplacement } from './replacement.ts'
 
 const prefixName = new FieldName('X-Forwarded-Prefix')
 const replacedPathName = new FieldName('X-Replaced-Path')
 const dotSegment = { status: 400, reason: 'the rewritten path has a dot segment' }
+const parentSegment = /(?:^|\/)\.\.(?:\/|$)/
 
 /** Traefik's `stripprefix`. The first prefix that fits is removed, also within a segment. */
 export function stripPrefix(prefixes: readonly string[], forcesSlash = false): MiddlewareStep {
@@ -46,7 +47,7 @@ export function stripPrefixRegex(patterns: readonly string[]): MiddlewareStep {
 export function addPrefix(prefix: string): MiddlewareStep {
   const encoded = encodePath(prefix)
   return {
-    onRequest: (request) => setPath(request, encoded + (request.isPathEmpty ? '' : request.path)),
+    onRequest: (request) => setPath(request, request.isPathEmpty ? '' : request.path, encoded),
   }
 }
 
@@ -73,14 +74,39 @@ function strip(request: EdgeRequest, prefix: string, rest: string): DirectRespon
 
 function replace(request: EdgeRequest, path: string): DirectResponse | null {
   request.fields.set(replacedPathName, ascii(request.path))
-  return setPath(request, encodePath(path))
+  const encoded = encodePath(path)
+  // A replacement does not show which of its folders the client must stay in.
+  return parentSegment.test(encoded) ? dotSegment : setPath(request, encoded)
 }
 
-/** A cut within a segment can leave `..`, with which the task would leave the intended folder. */
-function setPath(request: EdgeRequest, path: string): DirectResponse | null {
-  const absolute = path.startsWith('/') ? path : `/${path}`
-  if (/\/\.\.?(?:\/|$)/.test(absolute)) return dotSegment
+/**
+ * A cut within a segment can leave `..`, with which the task would leave the intended folder. Only the
+ * dot segments that the path already had pass, which it has on a route that keeps paths.
+ *
+ * @param prefix - What precedes `path`, and what `path` must not lead out of.
+ */
+function setPath(request: EdgeRequest, path: string, prefix = ''): DirectResponse | null {
+  const whole = prefix + path
+  const absolute = whole.startsWith('/') ? whole : `/${whole}`
+  const dots = countDotSegments(absolute)
+  if (dots > 0 && dots > countDotSegments(request.path)) return dotSegment
+  if (dots > 0 && parentSegment.test(path) && leavesRoot(path)) return dotSegment
   request.setPath(absolute)
-  request.isPathEmpty = path === ''
+  request.isPathEmpty = whole === ''
   return null
+}
+
+const countDotSegments = (path: string): number => path.match(/\/\.\.?(?=\/|$)/g)?.length ?? 0
+
+/** Whether a path leads above its start for a task that reads as few folders from it as possible. */
+function leavesRoot(path: string): boolean {
+  let depth = 0
+  for (const segment of path.split('/')) {
+    const parts = segmentsOf(segment).split('/')
+    const parents = parts.filter((part) => part === '..').length
+    if (parents > 0) depth -= parents
+    else if (parts[0] !== '' && parts[0] !== '.') depth += 1
+    if (depth < 0) return true
+  }
+  return false
 }

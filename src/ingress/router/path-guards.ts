@@ -5,7 +5,7 @@ import { RE2JS } from 're2js'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
-import { encodePath } from '../http/message/request-path.ts'
+import { encodePath, segmentsOf } from '../http/message/request-path.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 
@@ -121,8 +121,8 @@ export class PathGuards<Route extends ReviewedRoute> {
 
   /**
    * Returns whether the task of `found` may get a path with empty or dot segments. The caller has
-   * checked that the path matches the same rule with and without them. That covers a task that keeps
-   * or removes all of them, and this covers one that does something between.
+   * checked that the path matches the same rule with and without them. A task may also remove only some
+   * of them, and ignore case or escapes besides. So no rule that decides on a guard may look that far.
    */
   admitsUnsanitised(request: EdgeRequest, found: Route): boolean {
     const { path } = request
@@ -131,10 +131,18 @@ export class PathGuards<Route extends ReviewedRoute> {
     if (kinds.includes('forward-auth')) return false
     const hasParent = segmentsOf(path).split('/').includes('..')
     if (hasParent && this.#withPath.has(found)) return false
-    const guards = this.#indexFor(found).findAll(request)
-    if (!guards.some((guard) => this.#protects(guard, found))) return true
+    const guards = this.#indexFor(found)
+      .findAll(request)
+      .filter((guard) => this.#protects(guard, found))
+    if (guards.length === 0) return true
     // A URL parser takes the segment after a leading `//` for a host, and a cut could leave one.
-    return !hasParent && !path.startsWith('//') && !kinds.some((kind) => cutsPath.has(kind))
+    if (hasParent || path.startsWith('//') || kinds.some((kind) => cutsPath.has(kind))) return false
+    const { matcher } = found.config
+    const others = guards.filter(({ route }) => route !== found)
+    if (others.length === 0 && !excludesPath(matcher)) return true
+    const folder = commonFolderOf(path)
+    const rules = [matcher, ...others.map(({ route }) => route.config.matcher)]
+    return !rules.some((rule) => looksInto(rule, folder))
   }
 
   #indexFor(found: Route | null): HostIndex<GuardedRoute<Route>> {
@@ -212,19 +220,32 @@ function withWholePrefix(path: string, { middlewares }: HttpRoute): string {
   return `${prefix}/${path.slice(prefix.length)}`
 }
 
-const decodeEscapes = (path: string): string =>
-  path.replaceAll(/(?:%[\dA-F]{2})+/gi, (escapes) =>
-    Buffer.from(escapes.replaceAll('%', ''), 'hex').toString(),
-  )
-
-/** Returns a path without escapes, backslashes and path parameters. */
-const segmentsOf = (path: string): string =>
-  decodeEscapes(decodeEscapes(path))
-    .replaceAll('\\', '/')
-    .replaceAll(/;[^/]*/g, '')
-
 /** The most that a task may make of a path: without escapes, path parameters and case. */
 const resolvePath = (path: string): string => posix.normalize(segmentsOf(path)).toLowerCase()
+
+/** Returns a path in lower case, up to the slash before its first empty or `.` segment. */
+const commonFolderOf = (path: string): string =>
+  segmentsOf(path)
+    .toLowerCase()
+    .replace(/\/(?:\.?\/.*|\.)$/s, '/')
+
+/** Whether a rule may tell apart two paths that are `folder` without its last slash, or begin with it. */
+function looksInto(matcher: Matcher, folder: string): boolean {
+  if ('operands' in matcher) return matcher.operands.some((one) => looksInto(one, folder))
+  if (matcher.kind === 'not') return looksInto(matcher.operand, folder)
+  if (matcher.kind === 'path-regexp') {
+    const start = literalStartOf(matcher.pattern).toLowerCase()
+    return start.startsWith(folder) || folder.startsWith(start)
+  }
+  if (!('path' in matcher) || !namesPath(matcher)) return false
+  const own = segmentsOf(matcher.path).toLowerCase()
+  if (matcher.kind === 'path-segments') return own.replace(/\/$/, '').startsWith(folder)
+  return (matcher.kind === 'path' ? `${own}/` : own).startsWith(folder)
+}
+
+/** Returns text with which every path that matches a pattern begins. It may be empty. */
+const literalStartOf = (pattern: string): string =>
+  pattern.includes('|') ? '' : (/^\^([\w/-]*)(?![*?{])/.exec(pattern)?.[1] ?? '')
 
 /** Returns the paths above `path` that may name a script, without the root. */
 const parentsOf = (path: string): string[] =>

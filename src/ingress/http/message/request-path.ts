@@ -106,3 +106,14 @@ export function decodePath(path: string): string {
     return isUtf8(bytes) ? bytes.toString() : escapes
   })
 }
+
+const decodeEscapes = (path: string): string =>
+  path.replaceAll(/(?:%[\dA-F]{2})+/gi, (escapes) =>
+    Buffer.from(escapes.replaceAll('%', ''), 'hex').toString(),
+  )
+
+/** Returns a path without escapes, backslashes and path parameters. */
+export const segmentsOf = (path: string): string =>
+  decodeEscapes(decodeEscapes(path))
+    .replaceAll('\\', '/')
+    .replaceAll(/;[^/]*/g, '')

@@ -170,6 +170,46 @@ test('no reading of a kept path leads past a guard', async () => {
   )
 })
 
+test('no rule that decides on a guard looks beyond the first empty or dot segment', async () => {
+  const open = route(hostA, keeps)
+  const beside = (rule: string): HttpRoute[] => [route(`${hostA} && ${rule}`, guard), open]
+  await check(beside('PathRegexp(`^/u/[^/]+/del`)'), {
+    '/U/x/del': 403,
+    '/U/./del': 400,
+    '/u//./del': 400,
+    '/%2555/./del': 400,
+    '/bucket//a': 200,
+  })
+  for (const pattern of ['/u/[^/]*/del', '^/x|/u/[^/]*/del', '^/x?u/[^/]*/del', '^/(u)/[^/]*/del'])
+    await check(beside(`PathRegexp(\`${pattern}\`)`), { '/U//del': 400, '/U/x/get': 200 })
+  await check(beside('PathPrefix(`/admin/`)'), { '/ADMIN/.': 400, '/a/.': 200 })
+  await check(beside('Path(`/admin/`)'), { '/ADMIN/.': 403, '/a//': 200 })
+  await check(beside('PathPrefix(`/a`) && !PathPrefix(`/a/open`)'), {
+    '/A/./open': 400,
+    '/a/open/b//c': 200,
+  })
+  const pattern = `${hostA} && PathRegexp(\`^/f/([^/]+|/[.]/[^/]+)$\`)`
+  await check([route(pattern, keeps), route(hostA, guard)], { '/f//./a': 400, '/f/a': 200 })
+  const admit = { middlewares: [{ ...deny, ranges: ['127.0.0.0/8'] }], ...keeps }
+  await check([route(`${hostA} && PathRegexp(\`^/b/\`)`, admit)], { '/b/a//c': 200 })
+})
+
+test('a kept path keeps its dot segments through a rewrite, unless they leave the prefix', async () => {
+  const use = (middleware: Middleware): HttpRoute[] => [
+    route(hostA, { ...keeps, middlewares: [middleware] }),
+  ]
+  const leaving = ['/../b', '/a//../../b', '/./../b', '/;a/../b', '/a/..;/../b']
+  const refused = Object.fromEntries(leaving.map((path) => [path, 400]))
+  await check(use({ kind: 'add-prefix', path: '/bucket' }), refused)
+  for (const path of ['/a/./b', '/a/../b', '/.'])
+    assert.equal((await edge.seen(path)).url, `/bucket${path}`)
+  await check(use({ kind: 'strip-prefix', prefixes: ['/s'] }), { '/s/../b': 400, '/s./b': 400 })
+  assert.equal((await edge.seen('/s/./a/../b')).url, '/./a/../b')
+  const regex = { kind: 'replace-path-regex', pattern: '^/(.*)', replacement: '/n/$1' } as const
+  await check(use(regex), { '/../b': 400 })
+  assert.equal((await edge.seen('/a/./b')).url, '/n/a/./b')
+})
+
 test('a kept path cannot leave the prefix of its rule', () =>
   check([route(under('/public'), keeps)], {
     '/public//a': 200,
