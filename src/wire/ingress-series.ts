@@ -95,6 +95,8 @@ export const refusalReasons = [
   'path-share',
   'header-memory',
   'tcp-memory',
+  'spool-space',
+  'spool-disk',
   'idle-closed',
   'peer',
   'max-connections',

@@ -6,6 +6,7 @@ import { EdgeRouter } from '../router/edge-router.ts'
 import { HttpContext, type HttpDeps } from './exchange/http-context.ts'
 import { sendToUpstream } from './exchange/upstream-subrequest.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
+import { sendOnSocket } from './h1/socket-client.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { Http2DownstreamConnection } from './h2/downstream-connection.ts'
 import { defaultHttp2Limits, type Http2Limits } from './h2/limits.ts'
@@ -37,7 +38,11 @@ export class HttpConnectionManager {
           owner,
         ).openStream(),
     }
-    const edge = new EdgeRouter(deps, (key, request) => sendToUpstream(this.context, key, request))
+    const edge = new EdgeRouter(
+      deps,
+      (key, request) => sendToUpstream(this.context, key, request),
+      sendOnSocket,
+    )
     this.context = new HttpContext(deps, codec, edge)
   }
 

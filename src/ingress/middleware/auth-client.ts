@@ -1,10 +1,11 @@
-import { Agent, request as httpRequest, type ClientRequest } from 'node:http'
-import { Agent as HttpsAgent, request as httpsRequest } from 'node:https'
+import { connect, isIP, type Socket } from 'node:net'
+import { connect as connectTls } from 'node:tls'
 import type { Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { socketLookup } from '#platform/runtime/name-lookup.ts'
 import { listsConnectionAuth, type ClientAffinity } from '../http/message/client-affinity.ts'
 import type { TextFields } from '../http/message/message.ts'
+import { SocketPool, type SocketSender } from '../upstream/server-sockets.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {
@@ -63,90 +64,76 @@ export function startSubrequest(
   return { response, cancel: () => abort.abort() }
 }
 
-const agentOptions = {
-  keepAlive: true,
-  maxSockets: 256,
-  maxFreeSockets: 16,
-  timeout: 30_000,
-  lookup: socketLookup,
-}
-
-/** Connection pools for both schemes. */
-class Agents {
-  readonly http = new Agent(agentOptions)
-  readonly https = new HttpsAgent(agentOptions)
-
-  destroy(): void {
-    this.http.destroy()
-    this.https.destroy()
-  }
-}
+/** By the server's origin, and whether its certificate is verified. */
+type Pools = Map<string, SocketPool>
 
 /** Sends subrequests to servers outside the cluster. Redirects are not followed. */
 export class AuthClient {
-  readonly #shared = new Agents()
+  readonly #send: SocketSender
+  readonly #shared: Pools = new Map()
   /** Those of the clients that use connection-based authentication. */
-  readonly #private = new Map<ClientAffinity, Agents>()
+  readonly #private = new Map<ClientAffinity, Pools>()
 
-  send(subrequest: Subrequest, skipsVerification: boolean): Promise<SubrequestResponse> {
-    return new Promise((resolve, reject) => {
-      const outgoing = this.#open(subrequest, skipsVerification)
-      let hasResponse = false
-      outgoing.on('error', (error: NodeJS.ErrnoException) => {
-        // The server had closed an idle connection. Each such attempt uses up one of those.
-        const isStale = outgoing.reusedSocket && !hasResponse && error.code === 'ECONNRESET'
-        if (isStale) resolve(this.send(subrequest, skipsVerification))
-        else reject(error)
+  constructor(send: SocketSender) {
+    this.#send = send
+  }
+
+  async send(subrequest: Subrequest, skipsVerification: boolean): Promise<SubrequestResponse> {
+    const { url, fields, affinity, signal } = subrequest
+    const pool = this.#poolOf(subrequest, skipsVerification)
+    const socket = await pool.acquire(signal)
+    const readBefore = socket.bytesRead
+    try {
+      const response = await this.#send(socket, {
+        method: 'GET',
+        target: url.pathname + url.search,
+        fields: [['Host', url.host], ...fields],
+        maxHeadBytes: maxSubrequestHeadBytes,
+        maxBodyBytes: maxSubrequestBodyBytes,
+        signal,
       })
-      outgoing.on('response', (response) => {
-        hasResponse = true
-        const { statusCode: status = 0, rawHeaders } = response
-        const fields = rawHeaders.flatMap((name, at): TextFields => {
-          return at % 2 === 0 ? [[name, rawHeaders[at + 1] ?? '']] : []
-        })
-        this.#noteConnectionAuth(subrequest.affinity, fields)
-        let body = ''
-        response.setEncoding('latin1').on('data', (text: string) => {
-          body += text
-          if (body.length > maxSubrequestBodyBytes) {
-            response.destroy(new Error('the response is too large'))
-          }
-        })
-        response.on('error', reject).on('end', () => resolve({ status, fields, body }))
-      })
-      outgoing.on('close', () => {
-        if (!hasResponse) reject(new Error('the connection closed without a response'))
-      })
-      outgoing.end()
-    })
+      this.#noteConnectionAuth(affinity, response.fields)
+      if (response.isReusable) pool.release(socket)
+      else socket.destroy()
+      return response
+    } catch (error) {
+      // The server had closed an idle connection. Each such attempt uses up one of those.
+      const isStale = readBefore > 0 && socket.bytesRead === readBefore && !signal.aborted
+      socket.destroy()
+      if (!isStale) throw error
+      return this.send(subrequest, skipsVerification)
+    }
   }
 
   stop(): void {
-    this.#shared.destroy()
+    for (const pool of this.#shared.values()) pool.destroy()
   }
 
   /** Gives the client private connections, if the fields ask for that. They end with the client's. */
   #noteConnectionAuth(affinity: ClientAffinity, fields: TextFields): void {
     if (affinity.isClosed || this.#private.has(affinity) || !listsConnectionAuth(fields)) return
-    const agents = new Agents()
-    this.#private.set(affinity, agents)
+    const pools: Pools = new Map()
+    this.#private.set(affinity, pools)
     affinity.onClosed(() => {
       this.#private.delete(affinity)
-      agents.destroy()
+      for (const pool of pools.values()) pool.destroy()
     })
   }
 
-  #open({ url, fields, affinity, signal }: Subrequest, skipsVerification: boolean): ClientRequest {
+  #poolOf({ url, fields, affinity }: Subrequest, skipsVerification: boolean): SocketPool {
     if (affinity.isClosed) throw new Error('the client has left')
     this.#noteConnectionAuth(affinity, fields)
-    const agents = this.#private.get(affinity) ?? this.#shared
-    const options = {
-      signal,
-      headers: ['Host', url.host, ...fields.flat()],
-      maxHeaderSize: maxSubrequestHeadBytes,
-    }
-    if (url.protocol === 'http:') return httpRequest(url, { ...options, agent: agents.http })
-    const rejectUnauthorized = !skipsVerification
-    return httpsRequest(url, { ...options, agent: agents.https, rejectUnauthorized })
+    const pools = this.#private.get(affinity) ?? this.#shared
+    const key = `${url.origin} ${skipsVerification}`
+    const open = (): Socket => connectTo(url, skipsVerification)
+    return pools.getOrInsertComputed(key, () => new SocketPool(open, () => pools.delete(key)))
   }
+}
+
+function connectTo({ protocol, hostname, port }: URL, skipsVerification: boolean): Socket {
+  const host = hostname.replace(/^\[(.*)\]$/, '$1')
+  const options = { host, lookup: socketLookup }
+  if (protocol === 'http:') return connect({ ...options, port: Number(port || 80) })
+  const tls = { servername: isIP(host) === 0 ? host : '', rejectUnauthorized: !skipsVerification }
+  return connectTls({ ...options, ...tls, port: Number(port || 443) })
 }

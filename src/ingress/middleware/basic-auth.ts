@@ -24,7 +24,8 @@ export function basicAuth(
   const users = new Map(
     config.users.map(([name, hash]) => [name, { hash, name: fieldValue(name) }]),
   )
-  const userField = config.userHeader ? new FieldName(config.userHeader) : null
+  // This is the one configured name whose spelling Traefik keeps.
+  const userField = config.userHeader ? new FieldName(config.userHeader, 'as-given') : null
   if (userField?.isReserved) throw new Error(`${userField.text} cannot hold the user's name`)
   const realm = Buffer.from(fieldValue(config.realm.replaceAll(/["\\]/g, '\\$&'))).toString(
     'latin1',

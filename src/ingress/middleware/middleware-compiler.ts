@@ -5,6 +5,7 @@ import type {
   ForwardAuthMiddleware,
   Middleware,
 } from '#model/edge/middleware.ts'
+import type { SocketSender } from '../upstream/server-sockets.ts'
 import { AuthClient, type Subrequest, type SubrequestResponse } from './auth-client.ts'
 import { basicAuth } from './basic-auth.ts'
 import { passClientCertificate } from './client-certificate.ts'
@@ -40,12 +41,13 @@ export class MiddlewareCompiler {
   readonly #deps: MiddlewareDeps
   readonly #sendToUpstream: UpstreamClient
   readonly #passwords: PasswordVerifier
-  readonly #authClient = new AuthClient()
+  readonly #authClient: AuthClient
 
-  constructor(deps: MiddlewareDeps, sendToUpstream: UpstreamClient) {
+  constructor(deps: MiddlewareDeps, sendToUpstream: UpstreamClient, sendOnSocket: SocketSender) {
     this.#deps = deps
     this.#sendToUpstream = sendToUpstream
     this.#passwords = new PasswordVerifier(deps.clock)
+    this.#authClient = new AuthClient(sendOnSocket)
   }
 
   /**

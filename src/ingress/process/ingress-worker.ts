@@ -21,6 +21,7 @@ import type { SpoolOptions } from '../http/buffering/spool.ts'
 import { AccessLog } from '../http/exchange/access-log.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { GatewayError } from '../http/exchange/http-context.ts'
+import { sendOnSocket } from '../http/h1/socket-client.ts'
 import type { IngressCapacity } from '../limits/capacity.ts'
 import { NodeLoad } from '../limits/node-load.ts'
 import type { SharedCounts } from '../limits/shared-counts.ts'
@@ -201,6 +202,7 @@ export class IngressWorker {
     this.#listeners = this.#createListenerManager(dialer)
     this.#health = new HealthChecker({
       clock,
+      send: sendOnSocket,
       onChanged: (server, failure) => this.#onServerHealth(server, failure),
     })
     this.#drains = new DrainTracker({

@@ -19,6 +19,7 @@ import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
 import { HttpCounters } from '../stats/counters.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
+import type { SocketSender } from '../upstream/server-sockets.ts'
 import { ConnectionCheck } from './connection-check.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
@@ -166,9 +167,9 @@ export class EdgeRouter {
   readonly #checks = new Map<string, ConnectionCheck | null>()
   readonly #createCheck = (name: string) => ConnectionCheck.of(this.#edge, name)
 
-  constructor(deps: EdgeRouterDeps, sendToUpstream: UpstreamClient) {
+  constructor(deps: EdgeRouterDeps, sendToUpstream: UpstreamClient, sendOnSocket: SocketSender) {
     this.#deps = deps
-    this.middlewares = new MiddlewareCompiler(deps, sendToUpstream)
+    this.middlewares = new MiddlewareCompiler(deps, sendToUpstream, sendOnSocket)
   }
 
   /** Call this when the route table changes. It does nothing unless the edge's routes have. */

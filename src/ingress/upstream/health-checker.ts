@@ -1,7 +1,6 @@
 import { once } from 'node:events'
-import { request as httpRequest, type IncomingMessage } from 'node:http'
-import { request as httpsRequest } from 'node:https'
 import { connect, isIP } from 'node:net'
+import { connect as connectTls } from 'node:tls'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { formatServer } from '#model/edge/declarations.ts'
@@ -9,9 +8,11 @@ import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { socketLookup as lookup } from '#platform/runtime/name-lookup.ts'
 import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
+import type { ServerRequest, ServerResponse, SocketSender } from './server-sockets.ts'
 
 export interface HealthCheckerDeps {
   readonly clock: Clock
+  readonly send: SocketSender
   /** Called when a server begins to fail, with the reason, and with null when that ends. */
   onChanged(server: string, failure: string | null): void
 }
@@ -66,7 +67,7 @@ export class HealthChecker {
 
   /** Returns a function that stops the checks. */
   #start(id: string, target: CheckTarget): () => void {
-    const { clock } = this.#deps
+    const { clock, send } = this.#deps
     const { timeoutMs, intervalMs, unhealthyIntervalMs } = target.check
     let isStopped = false
     let abort = new AbortController()
@@ -74,7 +75,7 @@ export class HealthChecker {
     const run = async (): Promise<void> => {
       abort = new AbortController()
       cancelTimer = afterRunning(clock, timeoutMs, () => abort.abort())
-      const failure = await probe(target, abort.signal).catch((error: unknown) =>
+      const failure = await probe(target, send, abort.signal).catch((error: unknown) =>
         abort.signal.aborted
           ? `no response within ${timeoutMs} ms`
           : errorMessage(error) || 'no connection',
@@ -106,6 +107,7 @@ export class HealthChecker {
 /** Returns null if the server is healthy. It rejects if the server does not respond. */
 async function probe(
   target: CheckTarget,
+  send: SocketSender,
   signal: AbortSignal,
   redirects = 0,
 ): Promise<string | null> {
@@ -116,8 +118,7 @@ async function probe(
     socket.destroy()
     return null
   }
-  const { isTls, status: expected, followsRedirects, ...request } = check.request
-  const options = { ...request, host, port, signal, lookup, agent: false } as const
+  const { isTls, status: expected, followsRedirects } = check.request
   const name = verification?.serverName ?? target.serverName ?? host
   const tls = {
     rejectUnauthorized: verification !== undefined,
@@ -125,22 +126,39 @@ async function probe(
     // An address is never sent as SNI, and the Host field must not take its place.
     servername: isIP(name) === 0 ? name : '',
   }
-  const outgoing = isTls ? httpsRequest({ ...options, ...tls }) : httpRequest(options)
-  const [response] = (await once(outgoing.end(), 'response', { signal }).finally(() =>
-    outgoing.on('error', () => {}).destroy(),
-  )) as [IncomingMessage]
-  const { statusCode: status = 0 } = response.on('error', () => {})
+  const request = { ...requestOf(target, check.request), maxHeadBytes, maxBodyBytes: null, signal }
+  const options = { host, port, lookup }
+  const socket = isTls ? connectTls({ ...options, ...tls }) : connect(options)
+  socket.on('error', () => {})
+  const response = await send(socket, request).finally(() => socket.destroy())
+  const { status } = response
   const next = followsRedirects === true ? redirectedPath(target, response) : null
   if (next !== null) {
     if (redirects === maxRedirects) return `more than ${maxRedirects} redirects`
     const followed = { ...check, request: { ...check.request, path: next } }
-    return probe({ ...target, check: followed }, signal, redirects + 1)
+    return probe({ ...target, check: followed }, send, signal, redirects + 1)
   }
   const isHealthy = expected === 0 ? status >= 200 && status < 400 : status === expected
   return isHealthy ? null : `status ${status}`
 }
 
 const maxRedirects = 10
+const maxHeadBytes = 1024 * 1024
+
+function requestOf(
+  { host, port }: CheckTarget,
+  { isTls, path, headers, ...request }: NonNullable<ServerHealthCheck['request']>,
+): Pick<ServerRequest, 'method' | 'target' | 'fields'> {
+  const method = request.method.toUpperCase()
+  const defaults = {
+    Host: formatServer({ host, port }).replace(isTls ? /:443$/ : /:80$/, ''),
+    Connection: 'close',
+    ...(['POST', 'PUT', 'PATCH'].includes(method) && { 'Content-Length': '0' }),
+  }
+  const names = Object.keys(headers).map((name) => name.toLowerCase())
+  const missing = Object.entries(defaults).filter(([name]) => !names.includes(name.toLowerCase()))
+  return { method, target: path || '/', fields: [...missing, ...Object.entries(headers)] }
+}
 
 /**
  * Returns where a response redirects to on the same server, or null. Another address may lead back
@@ -148,12 +166,13 @@ const maxRedirects = 10
  */
 function redirectedPath(
   { host, port, check }: CheckTarget,
-  { statusCode = 0, headers }: IncomingMessage,
+  { status, fields }: ServerResponse,
 ): string | null {
   const { request } = check
-  if (!request || !headers.location || ![301, 302, 303, 307, 308].includes(statusCode)) return null
+  const location = fields.find(([name]) => name.toLowerCase() === 'location')?.[1]
+  if (!request || !location || ![301, 302, 303, 307, 308].includes(status)) return null
   const authority = request.headers['Host'] ?? formatServer({ host, port })
   const current = URL.parse(`${request.isTls ? 'https' : 'http'}://${authority}${request.path}`)
-  const next = current && URL.parse(headers.location, current.href)
+  const next = current && URL.parse(location, current.href)
   return next && next.origin === current?.origin ? next.pathname + next.search : null
 }

@@ -42,6 +42,16 @@ function describe(reason: string, bound: LoadObservation['bound']): [string, str
         'ended stalled downloads for lack of TCP memory',
         'if the traffic is wanted, add memory or raise `net.ipv4.tcp_mem`, also on the nodes of the tasks',
       ]
+    case 'spool-space':
+      return [
+        'failed requests with `buffering` for lack of disk space',
+        "free space on the disk of the node's data directory, or set `buffering.maxRequestBodyBytes`",
+      ]
+    case 'spool-disk':
+      return [
+        'could not write or read the files of `buffering`',
+        "check the disk of the node's data directory, and restart meshd if its folder ingress-spool is missing",
+      ]
     default:
       return null
   }

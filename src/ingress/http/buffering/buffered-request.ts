@@ -8,7 +8,7 @@ import { localReplies, type LocalReply } from '../message/local-reply.ts'
 import type { BodyData } from '../message/message.ts'
 import type { DownstreamStream, UpstreamStream } from '../message/streams.ts'
 import type { Spool } from './spool.ts'
-import { SpooledBody } from './spooled-body.ts'
+import { SpooledBody, type SpoolFault } from './spooled-body.ts'
 
 /** What both directions of a buffered exchange need. */
 export interface BufferingDeps {
@@ -20,6 +20,7 @@ export interface BufferingDeps {
   readonly sourceKey: number
   /** Must end the request, and close its buffers. `detail` is for the log. */
   onFailed(reply: LocalReply, detail: string): void
+  readonly onFault: (fault: SpoolFault) => void
 }
 
 const contentTypeName = new FieldName('Content-Type')
@@ -29,10 +30,9 @@ continueHead.fields.write(ascii(' Continue'), 0, ' Continue'.length)
 continueHead.reasonTo = continueHead.fields.length
 
 /** Whether a request has a body to buffer. That of a gRPC call may last until its response has ended. */
-export const hasBufferedBody = ({ framing, upgrade, fields }: EdgeRequest): boolean =>
+export const hasBufferedBody = ({ framing, fields }: EdgeRequest): boolean =>
   framing !== 'none' &&
   framing !== 0 &&
-  upgrade === '' &&
   !/^application\/grpc(?!-web)/i.test(fields.get(contentTypeName))
 
 /** Reads a request body before a task gets the request, and then sends it to each task that is tried. */
@@ -52,7 +52,9 @@ export class BufferedRequest {
     this.#deps = deps
     this.#onCollected = onCollected
     const memoryBytes = deps.policy.requestMemoryBytes
-    this.#body = new SpooledBody({ ...deps, memoryBytes, onChanged: () => this.#advance() })
+    const isStreamable = request.framing !== 'chunked'
+    const onChanged = (): void => this.#advance()
+    this.#body = new SpooledBody({ ...deps, memoryBytes, isStreamable, onChanged })
   }
 
   /** The task has been sent all that was collected. */

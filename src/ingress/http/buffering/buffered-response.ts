@@ -31,7 +31,8 @@ export interface BufferedResponseHandler extends ResponseHandler {
 
 /**
  * Takes a response as fast as the task sends it, and passes it on as fast as the client reads. The
- * head of a response without a length is held until the body has ended or has found no more room.
+ * head of a response without a length is held until the body has ended or has found no more room, or
+ * the client has sent FIN.
  */
 export class BufferedResponse implements ResponseHandler {
   readonly #deps: BufferingDeps
@@ -68,6 +69,16 @@ export class BufferedResponse implements ResponseHandler {
     else this.#advance()
   }
 
+  /** Only sending to such a client shows whether it has left, so the head is held no longer. */
+  onHalfClosed(): void {
+    this.#advance()
+  }
+
+  /** The task has sent a valid head, which the client has not got. */
+  get isHolding(): boolean {
+    return this.#heldHead !== null
+  }
+
   close(): void {
     this.#body?.close()
     this.#body = null
@@ -102,8 +113,8 @@ export class BufferedResponse implements ResponseHandler {
     // A section of two bytes is only the empty line.
     if (data.trailer !== null && data.trailer.length > 2) this.#trailer = data.trailer
     loop.release(slab)
-    // The task's progress says nothing about a client that has stalled, or that may have left.
-    if (this.#heldHead !== null && !downstream.isHalfClosed) downstream.restartTimeout()
+    // The task's progress says nothing about a client that has stalled.
+    if (this.#heldHead !== null) downstream.restartTimeout()
     if (!data.isDone) this.#advance()
   }
 
@@ -137,7 +148,8 @@ export class BufferedResponse implements ResponseHandler {
 
   #createBody(): SpooledBody {
     const memoryBytes = this.#deps.policy.responseMemoryBytes
-    return new SpooledBody({ ...this.#deps, memoryBytes, onChanged: () => this.#advance() })
+    const onChanged = (): void => this.#advance()
+    return new SpooledBody({ ...this.#deps, memoryBytes, isStreamable: true, onChanged })
   }
 
   /** Sends what the client takes, and lets the task continue if there is room. */
@@ -159,7 +171,7 @@ export class BufferedResponse implements ResponseHandler {
   #offerHead(head: EdgeResponse, body: SpooledBody): void {
     if (this.#stream === null) {
       if (this.#trailer === null) head.framing = body.length
-    } else if (typeof head.framing !== 'number') {
+    } else if (typeof head.framing !== 'number' && !this.#deps.downstream.isHalfClosed) {
       body.spill()
       if (body.fullReason === null) return
     }

@@ -78,13 +78,16 @@ export class Spool {
    * of the client's own files counts twice, so that a single client leaves room for others.
    *
    * @param sourceKey - See `Permit`.
+   * @param isStreamable - The body can pass without a file. It gets room only while the files hold less
+   *   than half of their limit, so that stalled downloads cannot make an upload fail.
    * @returns Whether there was room. The promise rejects if the disk cannot be measured.
    */
-  async takeSpace(sourceKey: number, mibs: number): Promise<boolean> {
+  async takeSpace(sourceKey: number, mibs: number, isStreamable: boolean): Promise<boolean> {
     const space = await this.#measure()
     const counts = this.#counts
-    const held =
-      counts.total(totalCells.spooledMib) + counts.count(countTables.spooled, sourceKey) / 4
+    // The free space is without the files, so a weight of 3 stops them at a quarter of the whole.
+    const all = counts.total(totalCells.spooledMib) * (isStreamable ? 3 : 1)
+    const held = all + counts.count(countTables.spooled, sourceKey) / 4
     if ((held + 2 * mibs) * mib > space.freeBytes - reserveOf(space)) return false
     this.#addSpace(sourceKey, mibs)
     return true

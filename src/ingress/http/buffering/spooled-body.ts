@@ -1,5 +1,6 @@
 import type { FileHandle } from 'node:fs/promises'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
+import type { RefusalReason } from '#wire/ingress-series.ts'
 import type { Spool } from './spool.ts'
 
 /** A body of up to this size never goes to a file. */
@@ -9,6 +10,10 @@ const writeBytes = 256 * 1024
 /** The most that `next` returns. */
 const partBytes = 128 * 1024
 const noBytes = Buffer.alloc(0)
+const noSpace = 'too little space is free'
+
+/** A body that needs its file has no room, or a file operation has failed or hangs. */
+export type SpoolFault = Extract<RefusalReason, 'spool-space' | 'spool-disk'>
 
 /** What a `SpooledBody` is created with. */
 export interface SpooledBodyOptions {
@@ -17,6 +22,10 @@ export interface SpooledBodyOptions {
   readonly sourceKey: number
   /** A larger body goes to a file. */
   readonly memoryBytes: number
+  /** Its request does not fail if there is no room for it. */
+  readonly isStreamable: boolean
+  /** Counts a fault for `doctor` and the metrics. */
+  readonly onFault: (fault: SpoolFault) => void
   /** A write or a read has ended, or the file is lost. It is never called by a method of the body. */
   readonly onChanged: () => void
 }
@@ -69,13 +78,13 @@ export class SpooledBody {
 
   /** Starts to move the bytes in memory to the file, if they are too many. */
   spill(): void {
-    const { spool, memoryBytes } = this.#options
+    const { spool, memoryBytes, isStreamable, onFault } = this.#options
     if (this.isWriting || this.fullReason !== null || this.#tailBytes <= smallBytes) return
     const maxBytes = this.#file === null ? memoryBytes : writeBytes
     if (this.#tailBytes <= maxBytes && !spool.isMemoryShort) return
     if (spool.isHanging) {
       this.fullReason = 'the disk hangs'
-      return
+      return onFault('spool-disk')
     }
     this.isWriting = true
     void spool
@@ -84,6 +93,8 @@ export class SpooledBody {
       .then((fullReason) => {
         this.isWriting = false
         this.fullReason = fullReason
+        if (fullReason !== null && fullReason !== noSpace) onFault('spool-disk')
+        else if (fullReason === noSpace && !isStreamable) onFault('spool-space')
         this.#notify()
       })
   }
@@ -123,17 +134,19 @@ export class SpooledBody {
   /** Returns why there is no room, or null. */
   async #write(): Promise<string | null> {
     if (this.#isClosed) return null
-    const { spool, sourceKey } = this.#options
+    const { spool, sourceKey, isStreamable } = this.#options
     const bytes = this.#tail.subarray(0, this.#tailBytes)
     const missingMib = Math.ceil(this.length / 2 ** 20) - this.#spaceMib
     if (missingMib > 0) {
-      if (!(await spool.takeSpace(sourceKey, missingMib))) return 'too little space is free'
+      if (!(await spool.takeSpace(sourceKey, missingMib, isStreamable))) return noSpace
       this.#spaceMib += missingMib
     }
     this.#file ??= await spool.openFile()
     const { bytesWritten } = await this.#file.write(bytes, 0, bytes.length, this.#fileBytes)
     if (this.#isClosed) return null
-    this.#cancelWatch ??= spool.watchSpace(() => this.#lose('the disk is nearly full'))
+    this.#cancelWatch ??= spool.watchSpace(() =>
+      this.#lose('the disk is nearly full', 'spool-space'),
+    )
     this.#fileBytes += bytesWritten
     this.#moveTail(bytesWritten, this.#tailBytes - bytesWritten)
     return bytesWritten === bytes.length ? null : 'a write was incomplete'
@@ -166,7 +179,8 @@ export class SpooledBody {
     this.#tail = tail
   }
 
-  #lose(reason: string): void {
+  #lose(reason: string, fault: SpoolFault = 'spool-disk'): void {
+    if (!this.#isClosed) this.#options.onFault(fault)
     this.lostReason = reason
     this.#notify()
   }

@@ -24,6 +24,7 @@ import {
   type BufferingDeps,
 } from '../buffering/buffered-request.ts'
 import { BufferedResponse, type BufferedResponseHandler } from '../buffering/buffered-response.ts'
+import type { SpoolFault } from '../buffering/spooled-body.ts'
 import { hasConnectionAuth } from '../message/client-affinity.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
 import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
@@ -187,8 +188,10 @@ export class Exchange
       this.#logGatewayError(reply, detail)
       this.fail(reply)
     }
+    const client = this.#clientAddress
+    const onFault = (fault: SpoolFault): void => deps.load.recordRefusal(fault, client)
     const downstream = this.#downstream
-    this.#buffering = { policy, loop: deps.loop, spool, downstream, sourceKey, onFailed }
+    this.#buffering = { policy, loop: deps.loop, spool, downstream, sourceKey, onFailed, onFault }
     if (!hasBufferedBody(request)) return this.#send(request)
     this.#upload = new BufferedRequest(request, this.#buffering, () => this.#send(request))
     this.#upload.start()
@@ -240,6 +243,7 @@ export class Exchange
   /** The client has sent FIN, which is how one of HTTP/1.1 gives up. */
   onHalfClosed(): void {
     this.#connector.attempt?.onHalfClosed()
+    this.#download?.onHalfClosed()
   }
 
   /** Call this once when the downstream stream has ended, after `abort` if that was a failure. */
@@ -253,7 +257,7 @@ export class Exchange
   fail(reply: LocalReply): void {
     this.abort(reply.kind)
     if (this.#hasResponded) this.#downstream.reset()
-    else this.#sendLocalReply(reply, reply.status >= 500)
+    else this.#sendLocalReply(reply, reply.kind !== 'client-gone')
   }
 
   /** Cancels the upstream side of a request in flight, and counts the failure. */
@@ -460,6 +464,13 @@ export class Exchange
 
   /** The request counts as in flight until `onDownstreamClosed`. */
   onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
+    if (this.#upload?.isSent === false) {
+      // The client's next bytes would overtake the rest of the buffered body.
+      if (rest !== null) this.#context.deps.loop.release(rest.slab)
+      this.#logGatewayError(localReplies.malformedResponse, 'status 101 before the end of the body')
+      return this.fail(localReplies.malformedResponse)
+    }
+    this.#closeBuffers()
     this.#outcome?.onHead(head)
     this.#recordResponse(head.status)
     this.#stream = null
@@ -491,8 +502,10 @@ export class Exchange
       this.abort('broken-answer')
       this.#downstream.resetAfterFlush()
     } else {
-      const reply =
-        reason === 'malformed' ? localReplies.malformedResponse : localReplies.upstreamReset
+      const isCut = this.#download?.isHolding === true
+      if (isCut && reason === 'closed') this.#resetDetail = resetDetails.closedInBody
+      const closed = isCut ? localReplies.incompleteResponse : localReplies.upstreamReset
+      const reply = reason === 'malformed' ? localReplies.malformedResponse : closed
       this.#logGatewayError(reply, this.#resetDetail)
       // The client gets an error, even if the connection had been idle.
       this.#connector.attempt?.fail()
@@ -662,7 +675,8 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
-    if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) return
+    if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true)
+      return this.#downstream.restartTimeout()
     this.#record.recordStatus(reply.status)
     if (this.#record.isCaptured)
       this.#record.recordLocalBody(renderLocalReply(reply, this.#requestId).body)

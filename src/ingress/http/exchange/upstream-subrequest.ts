@@ -9,10 +9,15 @@ import {
 } from '../../middleware/auth-client.ts'
 import type { Listener, Route } from '../../upstream/route-index.ts'
 import { EdgeRequest } from '../message/edge-request.ts'
-import { EdgeResponse } from '../message/edge-response.ts'
 import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import type { DirectResponse } from '../message/local-reply.ts'
-import type { BodyData, BodyFormat, TextFields, ResponseHead } from '../message/message.ts'
+import {
+  listFields,
+  type BodyData,
+  type BodyFormat,
+  type TextFields,
+  type ResponseHead,
+} from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
 import { Exchange } from './exchange.ts'
 import type { HttpContext } from './http-context.ts'
@@ -21,9 +26,8 @@ const noAddress = { host: '0.0.0.0', port: 0 }
 const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }
 const peer = describePeer({ ...connection, scheme: 'http' }, { has: () => false })
 const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true }
-/** Scratch space. Both are copied before the call that fills them returns. */
+/** Scratch space. It is copied before the call that fills it returns. */
 const requestHead = new EdgeRequest()
-const responseHead = new EdgeResponse()
 
 /**
  * Sends a subrequest to a service of the cluster. It runs through an `Exchange`, so it is balanced,
@@ -84,9 +88,8 @@ class SubrequestStream implements DownstreamStream {
   }
 
   sendHead(head: ResponseHead): BodyFormat {
-    responseHead.load(head)
     this.#status = head.status
-    this.#fields = responseHead.fields.toList()
+    this.#fields = listFields(head)
     return { keepsChunks: false, keepsTrailers: false }
   }
 

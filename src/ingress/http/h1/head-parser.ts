@@ -26,6 +26,8 @@ const offsetsPerField = 4
  * Some clients send an extra CRLF after a request, which a server should ignore (RFC 9112 §2.2).
  */
 const maxLeadingEmptyLines = 2
+/** Where the reason phrase begins at the earliest. */
+const minReasonOffset = 'HTTP/1.1 200 '.length
 
 /**
  * Splits an HTTP/1.1 head or trailer section into lines and fields. It is strict: lines end in
@@ -34,8 +36,9 @@ const maxLeadingEmptyLines = 2
  * calls. It is reused for each message and does not allocate.
  *
  * A tolerant parser also takes a bare LF as a line end (RFC 9112 §2.2), ignores whitespace before a
- * colon (§5.1), joins folded lines in place (§5.2), and skips a field whose name has a space. That is
- * safe because the head is encoded anew. In a request it would allow smuggling.
+ * colon (§5.1), joins folded lines in place (§5.2), and skips a field whose name has a space and control
+ * characters in the reason phrase. That is safe because the head is encoded anew. In a request it would
+ * allow smuggling.
  */
 export class HeadParser implements HeaderFields {
   /** The buffer and the head's position in it, as of the last call of `parse`. */
@@ -50,6 +53,8 @@ export class HeadParser implements HeaderFields {
   length = 0
   /** A line with Content-Length or Transfer-Encoding was malformed, and has been repaired. */
   hasRepairedFraming = false
+  /** The reason phrase has a control character, so it must not be forwarded. */
+  hasInvalidReason = false
   #codes = new Uint8Array(usualMaxFields)
   #offsets = new Int32Array(usualMaxFields * offsetsPerField)
   readonly #isTolerant: boolean
@@ -79,6 +84,7 @@ export class HeadParser implements HeaderFields {
     this.isCanonical = true
     this.length = 0
     this.hasRepairedFraming = false
+    this.hasInvalidReason = false
     this.#skippedAt = -1
     this.#codeBits = 0
   }
@@ -100,10 +106,15 @@ export class HeadParser implements HeaderFields {
       this.#scanned = at - from
       const isBareLf = at < end && bytes[at] !== cr
       if (isBareLf) {
+        if (bytes[at] !== lf && this.#skipReasonByte()) continue
         if (bytes[at] !== lf || !this.#isTolerant) return 'invalid'
         this.isCanonical = false
       } else if (at + 1 >= end) return end - from < this.#maxBytes ? 'incomplete' : 'too-large'
-      else if (bytes[at + 1] !== lf) return 'invalid'
+      else if (bytes[at + 1] !== lf) {
+        // Text after a bare CR could be meant as a field.
+        if (bytes[at + 1] === cr && this.#skipReasonByte()) continue
+        return 'invalid'
+      }
       const progress = this.#parseLine(this.#lineFrom, this.#scanned)
       this.#scanned += isBareLf ? 1 : 2
       this.#lineFrom = this.#scanned
@@ -150,6 +161,15 @@ export class HeadParser implements HeaderFields {
   /** Compares the value of a field with lower-case ASCII, ignoring case. */
   valueEquals(index: number, lowerCase: Uint8Array): boolean {
     return this.equalsIgnoreCase(this.valueFrom(index), this.valueTo(index), lowerCase)
+  }
+
+  /** Skips the control character at which the scan has stopped, if it is in a reason phrase. */
+  #skipReasonByte(): boolean {
+    if (!this.#isTolerant || this.#isInFields) return false
+    if (this.#scanned - this.#lineFrom < minReasonOffset) return false
+    this.#scanned += 1
+    this.hasInvalidReason = true
+    return true
   }
 
   #parseLine(from: number, to: number): HeadProgress {

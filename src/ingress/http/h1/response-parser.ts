@@ -80,7 +80,7 @@ export class ResponseParser implements ResponseHead {
       this.status = this.status * 10 + digit
     }
     this.reasonFrom = digitsFrom + 3
-    this.reasonTo = to
+    this.reasonTo = fields.hasInvalidReason ? this.reasonFrom : to
     const hasSpace = fields.bytes[this.reasonFrom] === space
     return (this.reasonFrom === to || hasSpace) && this.status >= 100
   }
@@ -115,6 +115,7 @@ export class ResponseParser implements ResponseHead {
       this.framing !== 'until-close' &&
       !(this.#declared.isDoubtful || announcesBody || this.connection.hasInvalidElement) &&
       this.#isKnownVersion &&
+      !this.fields.hasInvalidReason &&
       !this.connection.hasClose &&
       (this.minorVersion === 1 || this.connection.hasKeepAlive)
     return true

@@ -116,7 +116,7 @@ export class EdgeRequest implements RequestHead {
     this.isIdempotent = true
     this.setHost(ascii(host))
     this.setPath(pathname, search)
-    for (const [name, value] of list) fields.add(new FieldName(name), ascii(value))
+    for (const [name, value] of list) fields.add(new FieldName(name, 'as-given'), ascii(value))
   }
 
   isHopByHop(index: number): boolean {

@@ -17,14 +17,14 @@ import type { EncodedFields, TextFields, HeaderFields } from './message.ts'
 /** A validated field name, encoded once. */
 export class FieldName {
   readonly text: string
-  /** In the edge's spelling. */
+  /** In the edge's spelling, unless it was created `as-given`. */
   readonly bytes: Uint8Array
   readonly lowerCase: Uint8Array
   /** It is Host, or describes the framing or the connection, so only a codec may write it. */
   readonly isReserved: boolean
 
   /** @throws Error if `name` is not a token (RFC 9110 §5.1). */
-  constructor(name: string) {
+  constructor(name: string, spelling: 'capitalised' | 'as-given' = 'capitalised') {
     this.text = name
     this.bytes = new Uint8Array(Buffer.from(name))
     this.lowerCase = ascii(name.toLowerCase())
@@ -32,7 +32,7 @@ export class FieldName {
     if (length === 0 || skipWhile(isTokenByte, this.bytes, 0, length) < length) {
       throw new Error(`${JSON.stringify(name)} is not a valid header name`)
     }
-    capitaliseName(this.bytes, 0, length)
+    if (spelling === 'capitalised') capitaliseName(this.bytes, 0, length)
     const code = fieldCode(this.bytes, 0, length) & 0x7f
     this.isReserved = code >= field.host && code <= field.http2Settings
   }

@@ -59,6 +59,7 @@ export const localReplies = {
   noBufferSpace: reply(507, 'exhausted', 'this node has no space to buffer the body'),
   responseTooLarge: reply(500, 'broken-answer', 'the response exceeds the limit of this route'),
   upstreamReset: reply(502, 'broken-answer', 'the task closed the connection without a response'),
+  incompleteResponse: reply(502, 'broken-answer', 'the response of the task is incomplete'),
   malformedResponse: reply(502, 'broken-answer', 'the task sent an invalid response'),
 }
 
@@ -99,6 +100,7 @@ export const lateResponseOf = (timeoutMs: number | null): readonly [LocalReply, 
 /** What the log says about an upstream stream that ended without a response. */
 export const resetDetails = {
   closed: 'the task closed the connection before the response head was complete',
+  closedInBody: 'the task closed the connection before the response body was complete',
   reset: 'the connection to the task was reset or lost',
   refused: 'the task refused the HTTP/2 stream',
 } as const

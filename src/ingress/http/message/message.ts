@@ -121,3 +121,16 @@ export interface BodyData {
 export function clearList(list: unknown[]): void {
   while (list.length > 0) list.pop()
 }
+
+/** Returns the fields of a response as text, without those that it lists in `Connection`. */
+export function listFields(head: ResponseHead): TextFields {
+  const { fields } = head
+  const text = (from: number, to: number): string =>
+    Buffer.from(fields.bytes.subarray(from, to)).toString('latin1')
+  return Array.from({ length: fields.fieldCount }, (_, index) => index)
+    .filter((index) => !head.isHopByHop(index))
+    .map((index) => [
+      text(fields.nameFrom(index), fields.nameTo(index)),
+      text(fields.valueFrom(index), fields.valueTo(index)),
+    ])
+}

@@ -55,6 +55,8 @@ export const unusualResponses: Readonly<Record<string, string>> = {
   'a status of four digits': withStatus('HTTP/1.1 2000 OK'),
   'no reason': withStatus('HTTP/1.1 200'),
   'an empty reason': withStatus('HTTP/1.1 200 '),
+  'a control character in the reason': withStatus('HTTP/1.1 200 O\x01K'),
+  'a CR after the reason': withStatus('HTTP/1.1 200 OK\r'),
   'spaces before the status': withStatus('HTTP/1.1  200 OK'),
   'HTTP/1.2': withStatus('HTTP/1.2 200 OK'),
   'HTTP/2.0': withStatus('HTTP/2.0 200 OK'),

@@ -1,13 +1,15 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
-import { connect } from 'node:net'
+import { createServer as createHttpsServer } from 'node:https'
+import { connect, type AddressInfo, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { hashSync } from 'bcryptjs'
 import type { BasicAuthMiddleware, ForwardAuthMiddleware } from '#model/edge/middleware.ts'
 import { PasswordVerifier } from '#ingress/middleware/password-verifier.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { testCertificate } from '../entry-point/test-certificate.ts'
 import { httpRoute } from '../router/edge-table.ts'
 import { TestEdge, type RequestSpec } from '../router/test-edge.ts'
 
@@ -112,11 +114,16 @@ const authServer = await edge.serve((request, response) => {
   authRequests.push(request)
   const { cookie } = request.headers
   if (cookie === 'stall') return
+  if (cookie?.startsWith('raw ')) return void request.socket.write(atob(cookie.slice(4)), 'latin1')
   if (cookie === 'close') return void request.socket.destroy()
   if (cookie === 'user') response.setHeader('x-user', 'ann').setHeader('x-auth-role', ['a', 'b'])
   if (cookie === undefined) response.statusCode = 302
   response.setHeader('location', 'https://login.test/').setHeader('set-cookie', ['s=1', 't=2'])
   response.end('from auth')
+})
+
+const respondWith = (text: string): RequestSpec => ({
+  headers: { cookie: `raw ${btoa(text)}` },
 })
 
 for (const [where, target] of Object.entries({
@@ -180,6 +187,36 @@ for (const [where, target] of Object.entries({
     assert.equal(await edge.statusOf('/', { headers: { cookie: 'user' } }), 500)
   })
 
+  test(`forwardauth takes from ${where} the responses that it takes from a task`, async () => {
+    use({ responseHeaders: ['X-Forwarded-User'] })
+    const sloppy =
+      'HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 200 O\x01K\nX-Forwarded-User : ann\r\n lee\r\n' +
+      'Content-Length: 0\r\nContent-Length: 0\r\n\r\n'
+    const sockets = new Set<Socket | undefined>()
+    for (let at = 0; at < 2; at++) {
+      const { headers } = await edge.seen('/', respondWith(sloppy))
+      assert.equal(headers['x-forwarded-user'], 'ann lee')
+      sockets.add(authRequests.at(-1)?.socket)
+    }
+    assert.equal(sockets.size, 2)
+    const chunked = 'HTTP/1.1 403 No\r\nTransfer-Encoding: chunked\r\n\r\n2 \r\nno\r\n0\r\n\r\n'
+    assert.equal(String((await edge.send('/', respondWith(chunked))).body), 'no')
+    const ambiguous = 'HTTP/1.1 200 OK\r\nContent-Length: 0\r\nContent-Length: 1\r\n\r\n'
+    assert.equal(await edge.statusOf('/', respondWith(ambiguous)), 500)
+  })
+
+  test(`forwardauth reuses its connection to ${where}, and asks again if that was closed`, async () => {
+    use()
+    const user = { headers: { cookie: 'user' } }
+    await edge.seen('/', user)
+    await edge.seen('/', user)
+    const [first, second] = authRequests.slice(-2).map(({ socket }) => socket)
+    assert.ok(first === second)
+    second?.prependOnceListener('data', () => second.destroy())
+    await edge.seen('/', user)
+    assert.ok(second?.destroyed)
+  })
+
   test(`forwardauth stops waiting for ${where} when the client leaves`, async () => {
     use()
     const socket = connect(edge.port, edge.node.address)
@@ -190,3 +227,18 @@ for (const [where, target] of Object.entries({
     assert.equal((await edge.seen('/next', { headers: { cookie: 'user' } })).url, '/next')
   })
 }
+
+test('forwardauth verifies an HTTPS server, also after another route has skipped that', async (t) => {
+  const { chainPem: cert, keyPem: key } = testCertificate('auth', 'localhost')
+  const server = createHttpsServer({ cert, key }, (_, response) => response.end())
+  t.after(() => server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `https://localhost:${(server.address() as AddressInfo).port}/`
+  const lists = { requestHeaders: [], responseHeaders: [], responseCookies: [] }
+  for (const skipsVerification of [true, false]) {
+    const switches = { trustsForwardHeaders: false, skipsVerification }
+    edge.use([{ kind: 'forward-auth', url, ...lists, ...switches }])
+    assert.equal(await edge.statusOf('/'), skipsVerification ? 200 : 500)
+  }
+  assert.match(JSON.stringify(edge.node.messages), /forwardauth to localhost[^"]*certificate/)
+})

@@ -2,18 +2,22 @@ import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readlinkSync, rmSync } from 'node:fs'
+import fs from 'node:fs/promises'
 import { request, type ClientRequest, type IncomingMessage } from 'node:http'
 import { connect as connectHttp2, type IncomingHttpHeaders } from 'node:http2'
-import { connect } from 'node:net'
+import { syncBuiltinESMExports } from 'node:module'
+import { connect, createServer as createTcpServer, type AddressInfo, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
-import { after, afterEach, test } from 'node:test'
+import { after, afterEach, test, type TestContext } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { totalCells } from '#ingress/limits/shared-counts.ts'
 import type { BufferingPolicy, Middleware } from '#model/edge/middleware.ts'
+import { unnamedFileFlags } from '#platform/kernel/confinement.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { readToEnd } from '../http/raw-task.ts'
 import { readUntil } from '../http/test-listener.ts'
 import { httpRoute } from '../router/edge-table.ts'
 import { TestEdge } from '../router/test-edge.ts'
@@ -50,6 +54,9 @@ const buffering = (policy: Partial<BufferingPolicy> = {}, maxRequestBytes = 0): 
 })
 const data = randomBytes(24 * mib)
 const summaryOf = (bytes: Buffer): string => `${bytes.length} ${hash('sha1', bytes)}`
+
+const faultsOf = (reason: string): number =>
+  edge.node.worker.load.report().refusals.find((one) => one.reason === reason)?.count ?? 0
 
 let requests = 0
 /** Reports the declared length and the body. */
@@ -151,6 +158,7 @@ test('a buffered upload of any size is sent again after a task has closed the co
 test('without room, only an upload of unknown length fails', async () => {
   edge.use([buffering()], store)
   freeBytes = reserveBytes + 8 * mib
+  const before = faultsOf('spool-space')
   assert.equal(await upload(2 * mib), expected(2 * mib))
   assert.equal(await upload(5 * mib), '507')
   assert.equal(await upload(9 * mib, false), expected(9 * mib))
@@ -159,6 +167,7 @@ test('without room, only an upload of unknown length fails', async () => {
   const { headers, body } = await edge.send(`/${9 * mib}`)
   assert.equal(headers['transfer-encoding'], 'chunked')
   assert.equal(summaryOf(body), summaryOf(data.subarray(0, 9 * mib)))
+  assert.equal(faultsOf('spool-space'), before + 1)
 })
 
 test('a stalled upload gives up its file when something else fills the disk', async () => {
@@ -166,8 +175,10 @@ test('a stalled upload gives up its file when something else fills the disk', as
   const outgoing = beginUpload()
   outgoing.write(data.subarray(0, 2 * mib))
   await eventually(() => assert.equal(spooledMib(), 2))
+  const before = faultsOf('spool-space')
   freeBytes = reserveBytes / 4
   assert.equal(await replyOf(outgoing), '507')
+  assert.equal(faultsOf('spool-space'), before + 1)
 })
 
 test('a chunked response reaches the client with its length, and may be compressed', async () => {
@@ -209,7 +220,7 @@ test('a response above its limit becomes a 500, and one that breaks off a 502', 
   )
   const broken = await edge.serve((_, response) => response.write('a', () => response.destroy()))
   edge.use([buffering()], broken)
-  assert.equal(await edge.statusOf('/'), 502)
+  assert.match(String((await edge.send('/')).body), /^502 .*response of the task is incomplete/)
 })
 
 test('server-sent events are not held back', async () => {
@@ -220,4 +231,134 @@ test('server-sent events are not held back', async () => {
   const response = await edge.begin('/')
   assert.equal(String((await once(response, 'data'))[0]), 'data: 1\n\n')
   response.destroy()
+})
+
+function openHttp2(t: TestContext): ReturnType<typeof connectHttp2> {
+  const session = connectHttp2(`http://${edge.node.address}:${edge.port}`)
+  t.after(() => session.destroy())
+  return session
+}
+
+test('stalled bodies that could be streamed leave room for an upload of unknown length', async (t) => {
+  const http = Object.entries({ 'a.test': 'store', 'b.test': 'source' }).map(([host, upstream]) =>
+    httpRoute(host, upstream, { middlewares: [buffering()] }),
+  )
+  edge.route({ http, upstreams: { store: { tasks: { store } }, source: { tasks: { source } } } })
+  freeBytes = reserveBytes + 32 * mib
+  const stalled = await edge.begin(`/${data.length}`, { host: 'b.test' })
+  const stream = openHttp2(t).request({ ':path': `/${data.length}`, ':authority': 'b.test' })
+  // Each head is held until its body has found no more room.
+  await once(stream, 'response')
+  const before = requests
+  const withLength = beginUpload({ 'content-length': data.length })
+  withLength.write(data.subarray(1))
+  await eventually(() => assert.equal(requests, before + 1))
+  assert.equal(await upload(5 * mib), expected(5 * mib))
+  withLength.destroy()
+  stalled.destroy()
+  stream.destroy()
+})
+
+test('a held response ends when its client leaves, and reaches one that has only half-closed', async (t) => {
+  const open = new Set<object>()
+  const endless = await edge.serve((_, response) => {
+    const timer = setInterval(() => response.write('{}\n'), 5)
+    response.write('{}\n', () => open.add(response))
+    response.on('close', () => {
+      clearInterval(timer)
+      open.delete(response)
+    })
+  })
+  edge.use([buffering()], endless)
+  const socket = connect(edge.port, edge.node.address)
+  socket.write('GET / HTTP/1.1\r\nHost: a.test\r\n\r\n')
+  const stream = openHttp2(t).request({ ':authority': 'a.test' })
+  await eventually(() => assert.equal(open.size, 2))
+  socket.destroy()
+  stream.destroy()
+  await eventually(() => assert.equal(open.size, 0))
+
+  edge.use([buffering()], source)
+  const halfClosed = connect(edge.port, edge.node.address)
+  const received = await buffer(halfClosed.end(`GET /${mib} HTTP/1.0\r\nHost: a.test\r\n\r\n`))
+  assert.ok(received.subarray(received.indexOf('\r\n\r\n') + 4).equals(data.subarray(0, mib)))
+})
+
+const upgradeFields = { connection: 'Upgrade', upgrade: 'tcp', 'transfer-encoding': 'chunked' }
+
+test('an upload that offers an upgrade gets its length too, and may be upgraded', async () => {
+  edge.use([buffering()], store)
+  assert.equal(await replyOf(beginUpload(upgradeFields).end(data.subarray(0, 50))), expected(50))
+  const switching = createTcpServer((socket) => {
+    let received = ''
+    socket.on('error', () => {})
+    socket.on('data', (bytes) => {
+      if (received === '')
+        socket.write('HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n')
+      received += String(bytes)
+      if (received.endsWith('after')) socket.end(received)
+    })
+  })
+  await once(switching.listen(0, '127.0.0.1').unref(), 'listening')
+  edge.use([buffering()], `127.0.0.1:${(switching.address() as AddressInfo).port}`)
+  const [, socket] = (await once(beginUpload(upgradeFields).end('body'), 'upgrade')) as Socket[]
+  socket?.write('after')
+  assert.match(await readToEnd(socket ?? assert.fail()), /Length: 4\r\n.*\r\n\r\nbodyafter$/s)
+  assert.equal(await replyOf(beginUpload(upgradeFields).end(data)), '502')
+})
+
+test('errors replaces the 413 and the 408 of an upload of unknown length', async (t) => {
+  const pages = await edge.serve(({ url }, response) => response.end(`page ${url}`))
+  const page = { upstream: 'pages', target: '/{status}', rewrites: [] }
+  const errors: Middleware = { kind: 'error-page', statuses: [[400, 499]], ...page }
+  edge.route({
+    http: [httpRoute('a.test', 'app', { middlewares: [errors, buffering({}, 1000)] })],
+    upstreams: { pages: { tasks: { pages } } },
+    options: { bodyTimeoutMs: 300 },
+  })
+  const session = openHttp2(t)
+  for (const [status, size] of [
+    [413, 5000],
+    [408, 1],
+  ]) {
+    const outgoing = beginUpload()
+    outgoing.write(data.subarray(0, size))
+    const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
+    assert.deepEqual([response.statusCode, await text(response)], [status, `page /${status}`])
+    const stream = session.request({ ':method': 'PUT', ':authority': 'a.test' })
+    stream.write(data.subarray(0, size))
+    assert.equal(String((await once(stream, 'data'))[0]), `page /${status}`)
+  }
+})
+
+/** Makes the creation of unnamed files fail with an errno name, until the test ends. */
+function failUnnamedFiles(t: TestContext, code: string): void {
+  const { open } = fs
+  const failing = t.mock.method(fs, 'open', (...[path, flags, mode]: Parameters<typeof open>) =>
+    flags === unnamedFileFlags
+      ? Promise.reject(Object.assign(new Error(code), { code }))
+      : open(path, flags, mode),
+  )
+  syncBuiltinESMExports()
+  t.after(() => {
+    failing.mock.restore()
+    syncBuiltinESMExports()
+  })
+}
+
+test('without O_TMPFILE, a file loses its name once it is open', async (t) => {
+  failUnnamedFiles(t, 'ENOTSUP')
+  edge.use([buffering()], store)
+  const outgoing = beginUpload()
+  outgoing.write(data.subarray(0, 3 * mib))
+  await eventually(() => assert.deepEqual([spooledMib(), readdirSync(directory)], [3, []]))
+  assert.equal(await replyOf(outgoing.end()), expected(3 * mib))
+})
+
+test('a disk that fails is counted, also if the body is streamed instead', async (t) => {
+  failUnnamedFiles(t, 'EROFS')
+  edge.use([buffering()], store)
+  assert.equal(await upload(3 * mib, false), expected(3 * mib))
+  assert.equal(await upload(3 * mib), '507')
+  assert.equal(faultsOf('spool-disk'), 2)
 })

@@ -1,5 +1,6 @@
 // What tasks and clients see at the edge. The long tier compares the same with Traefik itself.
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2'
 import { connect, type AddressInfo } from 'node:net'
@@ -46,6 +47,22 @@ test('a task gets those names from an HTTP/2 client too', async (t) => {
   const headers = { authorization: 'a', 'x-api-key': 'a', cookie: 'a=1', te: 'trailers' }
   await buffer(client.request({ ':authority': 'a.test', ...headers }))
   assertSeen('Authorization', 'X-Api-Key', 'Cookie', 'Te')
+})
+
+test('the field with the user of basicauth keeps its configured spelling', async (t) => {
+  const users = [['u', `{SHA}${hash('sha1', 'p', 'base64')}`]] as const
+  const login = { kind: 'basic-auth', realm: 'r', removesHeader: true, users } as const
+  edge.use([{ ...login, userHeader: 'X-WebAuth-User' }], task)
+  const headers = { authorization: `Basic ${btoa('u:p')}`, 'x-webauth-user': 'root' }
+  const client = connectHttp2(`http://${edge.node.address}:${edge.port}`)
+  t.after(() => client.destroy())
+  const overHttp2 = () => buffer(client.request({ ':authority': 'a.test', ...headers }))
+  for (const send of [() => edge.send('/', { headers }), overHttp2]) {
+    seen = []
+    await send()
+    assertSeen('X-WebAuth-User', 'u')
+    assert.ok(!seen.includes('root'))
+  }
 })
 
 test('an HTTP/1.1 client gets those names and a reason from an HTTP/2 task', async (t) => {

@@ -194,19 +194,23 @@ test('no rule that decides on a guard looks beyond the first empty or dot segmen
   await check([route(`${hostA} && PathRegexp(\`^/b/\`)`, admit)], { '/b/a//c': 200 })
 })
 
+const keptThrough = (middleware: Middleware): HttpRoute[] => [
+  route(hostA, { ...keeps, middlewares: [middleware] }),
+]
+
 test('a kept path keeps its dot segments through a rewrite, unless they leave the prefix', async () => {
-  const use = (middleware: Middleware): HttpRoute[] => [
-    route(hostA, { ...keeps, middlewares: [middleware] }),
-  ]
   const leaving = ['/../b', '/a//../../b', '/./../b', '/;a/../b', '/a/..;/../b']
   const refused = Object.fromEntries(leaving.map((path) => [path, 400]))
-  await check(use({ kind: 'add-prefix', path: '/bucket' }), refused)
+  await check(keptThrough({ kind: 'add-prefix', path: '/bucket' }), refused)
   for (const path of ['/a/./b', '/a/../b', '/.'])
     assert.equal((await edge.seen(path)).url, `/bucket${path}`)
-  await check(use({ kind: 'strip-prefix', prefixes: ['/s'] }), { '/s/../b': 400, '/s./b': 400 })
+  await check(keptThrough({ kind: 'strip-prefix', prefixes: ['/s'] }), {
+    '/s/../b': 400,
+    '/s./b': 400,
+  })
   assert.equal((await edge.seen('/s/./a/../b')).url, '/./a/../b')
   const regex = { kind: 'replace-path-regex', pattern: '^/(.*)', replacement: '/n/$1' } as const
-  await check(use(regex), { '/../b': 400 })
+  await check(keptThrough(regex), { '/../b': 400 })
   assert.equal((await edge.seen('/a/./b')).url, '/n/a/./b')
 })
 

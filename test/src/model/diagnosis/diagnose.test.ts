@@ -500,6 +500,11 @@ test('warns of a full ingress and of its own recent refusals, but not of fixed l
   assert.equal(loadFindings(0, 'max-requests', 0), '')
 })
 
+test('warns of a disk that has lately failed buffered bodies', () => {
+  assert.match(loadFindings(0, 'spool-space', 0), /`buffering` for lack of disk space/)
+  assert.match(loadFindings(0, 'spool-disk', 0), /could not write or read the files of `buffering`/)
+})
+
 function findingsWith(...nodes: { name: string; isDown: boolean }[]): string {
   const selection = { constraints: ['node.labels.edge==true'], nodes }
   const routes = { count: 1, broken: [], failingServers: [], labelledContainers: [], selection }

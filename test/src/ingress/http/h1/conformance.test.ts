@@ -372,6 +372,7 @@ for (const [name, response] of [
   ['an unknown coding', 'HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n'],
   ['a folded status line', 'HTTP/1.1 200 OK\r\n A: b\r\n\r\n'],
   ['NUL in a field', 'HTTP/1.1 200 OK\r\nA: b\0\r\n\r\n'],
+  ['a field after a bare CR in the reason', 'HTTP/1.1 200 OK\r\rContent-Length: 2\r\n\r\nok'],
   ['a bare CR', 'HTTP/1.1 200 OK\r\nA: b\rContent-Length: 2\r\n\r\nok'],
   [
     'two lengths separated by a bare LF',
@@ -398,6 +399,15 @@ test('19: accepts bare LF in a response head, and sends CRLF to the client', asy
       await forwardResponse(`${head}\nok`),
       'HTTP/1.1 200 OK\r\nA: b\r\nC: d\r\nContent-Length: 3\r\nConnection: close\r\n\r\n\nok',
     )
+  }
+})
+
+test('19: replaces a reason with a control character, and does not reuse its connection', async () => {
+  for (const reason of ['Fine\0', 'Fine\r', 'Fi\x01ne', '\x7f']) {
+    const task = await RawTask.serve(proxy, ok.replace('OK', reason))
+    for (let at = 0; at < 2; at++)
+      assert.match(await sendRaw(proxy, get()), /^HTTP\/1.1 200 OK\r\nContent-Length: 2\r\n.*ok$/s)
+    assert.equal(task.received.length, 2)
   }
 })
 

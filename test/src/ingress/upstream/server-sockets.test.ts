@@ -1,0 +1,59 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, Socket, type AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { sendOnSocket } from '#ingress/http/h1/socket-client.ts'
+import { HealthChecker } from '#ingress/upstream/health-checker.ts'
+import { SocketPool } from '#ingress/upstream/server-sockets.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import type { EdgeUpstreamConfig } from '#wire/tables/route-table.ts'
+import { eventually } from '#test/support/eventually.ts'
+
+test('a full pool serves those that still wait, in order', async (t) => {
+  const pool = new SocketPool(
+    () => new Socket(),
+    () => {},
+  )
+  t.after(() => pool.destroy())
+  const { signal } = new AbortController()
+  const acquire = (): Promise<Socket> => pool.acquire(AbortSignal.any([signal]))
+  const sockets = await Promise.all(Array.from({ length: 256 }, acquire))
+  const leaving = new AbortController()
+  const left = pool.acquire(leaving.signal)
+  const first = acquire()
+  const second = acquire()
+  const last = acquire()
+  leaving.abort()
+  await assert.rejects(left)
+  pool.release(sockets[0] ?? assert.fail())
+  assert.ok((await first) === sockets[0])
+  sockets[1]?.destroy()
+  assert.ok(!sockets.includes(await second))
+  pool.destroy()
+  await assert.rejects(last)
+})
+
+test('a health check takes the responses that a request takes', async (t) => {
+  let lengths = [0, 1]
+  const server = createServer((socket) => {
+    const fields = lengths.map((length) => `Content-Length: ${length}\r\n`).join('')
+    socket.on('error', () => {}).resume()
+    socket.end(`HTTP/1.1 200 OK\nX-A : b\r\n c\r\n${fields}\r\n`)
+  })
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening')
+  const changes: (string | null)[] = []
+  const checker = new HealthChecker({
+    clock: systemClock,
+    send: sendOnSocket,
+    onChanged: (_, failure) => changes.push(failure),
+  })
+  t.after(() => checker.stop())
+  const request = { isTls: false, method: 'GET', path: '/', headers: {}, status: 0 }
+  const healthCheck = { intervalMs: 20, unhealthyIntervalMs: 20, timeoutMs: 60_000, request }
+  const { port: targetPort } = server.address() as AddressInfo
+  const endpoints = [{ task: 'nas', server: { host: '127.0.0.1' }, targetPort }]
+  checker.setUpstreams([{ healthCheck, endpoints } as unknown as EdgeUpstreamConfig])
+  await eventually(() => assert.match(changes.join(), /invalid Content-Length/))
+  lengths = [0, 0]
+  await eventually(() => assert.equal(changes[1], null))
+})
