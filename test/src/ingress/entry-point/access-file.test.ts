@@ -89,8 +89,8 @@ test("logs a trusted proxy's client, a client that has left, and any route as NA
 
 test('logs the user that the headerField of forwardauth names', async (t) => {
   const edge = await startEdge(t)
-  const answer = 'HTTP/1.1 403 Forbidden\r\nx-user: ann\r\nContent-Length: 0\r\n\r\n'
-  const auth = await edge.tasks.serve((socket) => socket.once('data', () => socket.end(answer)))
+  const refusal = 'HTTP/1.1 403 Forbidden\r\nx-user: ann\r\nContent-Length: 0\r\n\r\n'
+  const auth = await edge.tasks.serve((socket) => socket.once('data', () => socket.end(refusal)))
   const { definition } = readMiddleware('http', 'sso@file', [
     ['forwardauth.address', `http://${auth}/`],
     ['forwardauth.headerfield', 'X-User'],

@@ -535,7 +535,7 @@ test('the names and the order of the checks stay, because scripts rely on them',
     reportOf({})
       .Checks.map(({ Name }) => Name)
       .join(' '),
-    'nodes engine kernel confinement processes cluster-ports clocks disk raft certificates services published-ports routes networks volumes images jobs traffic backups notifications',
+    'nodes engine kernel confinement processes cluster-ports clocks disk raft certificates services published-ports addresses routes networks volumes images jobs traffic backups notifications',
   )
 })
 
