@@ -19,14 +19,22 @@ export interface MailUrlProblem {
   readonly hint: string
 }
 
+/** The parts of a parsed `URL`. */
+type UrlParts = Readonly<
+  Record<
+    'protocol' | 'username' | 'password' | 'hostname' | 'port' | 'pathname' | 'search' | 'hash',
+    string
+  >
+>
+
 const form = 'write it as smtp://USER:PASSWORD@HOST:PORT?to=ADDRESS'
 const address = /^[\w.!#$%&'*+/=?^`{|}~-]+@[\w.-]+$/
 
 /** Whether the scheme is `smtp` or `smtps`. */
-export const isMailUrl = ({ protocol }: URL): boolean => /^smtps?:$/.test(protocol)
+export const isMailUrl = ({ protocol }: UrlParts): boolean => /^smtps?:$/.test(protocol)
 
 /** Reads a URL for which `isMailUrl` holds. Its user and password must be valid percent-encoding. */
-export function parseMailUrl(url: URL): MailTarget | MailUrlProblem {
+export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
   const query = orNull(() => parseQuery(url.search))
   const names = query?.map(([name]) => name) ?? []
   const hasRest = url.pathname.length > 1 || url.hash !== ''
