@@ -83,6 +83,27 @@ export function captureRequest(
   }
 }
 
+/**
+ * Copies a request line that Traefik takes and logs, but the parser refuses: one with CONNECT, with a
+ * method in lower case, or with an absolute target. The target loses its user and password.
+ *
+ * @returns Null for any other line, and for a trusted proxy, which would be banned for its client.
+ */
+export function captureRefusedLine(
+  format: AccessLogFormat,
+  startLine: string,
+  peer: DownstreamPeer,
+  entryPoint: string,
+): CapturedRequest | null {
+  const [, method = '', target = '', protocol = ''] =
+    /^([\w-]{1,32}) ([^ ]+) (HTTP\/1\.[01])$/.exec(startLine) ?? []
+  const isLogged = /^CONNECT$|[a-z]/.test(method) || /^https?:\/\//i.test(target)
+  if (!isLogged || peer.isTrusted) return null
+  const shown = target.replace(/^(\w+:\/\/)?[^/]*@/, '$1').slice(0, maxBytes.target)
+  const unread = { authority: '', referer: '', userAgent: '' }
+  return { format, peer, entryPoint, method, target: shown, protocol, ...unread }
+}
+
 function indexOfField(fields: HeaderFields, name: Uint8Array): number {
   for (let index = 0; index < fields.fieldCount; index++) {
     if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) return index

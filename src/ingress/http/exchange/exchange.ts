@@ -215,8 +215,11 @@ export class Exchange
   }
 
   /** Responds to a request whose head was invalid or did not arrive in time. */
-  onInvalidRequest(reply: LocalReply, listener: Listener): void {
+  onInvalidRequest(reply: LocalReply, listener: Listener, startLine = ''): void {
     this.#begin(null, listener)
+    this.#edge = null
+    if (listener.entryPoint !== null)
+      this.#record.captureRefused(startLine, this.#downstream.peer, listener.entryPoint)
     this.#record.sample(null, listener.options.accessLogEvery)
     this.#reject(reply)
   }

@@ -6,6 +6,7 @@ import type { DownstreamPeer } from '../message/forwarding.ts'
 import type { RequestHead } from '../message/message.ts'
 import { describeRequest, type AccessLine } from './access-log.ts'
 import {
+  captureRefusedLine,
   captureRequest,
   formatLine,
   type CapturedRequest,
@@ -91,6 +92,12 @@ export class RequestRecord {
   capture(head: RequestHead, peer: DownstreamPeer, entryPoint: EntryPoint): void {
     const format = this.#context.deps.routes.table?.edge?.accessLog
     if (format !== undefined) this.#captured = captureRequest(format, head, peer, entryPoint.name)
+  }
+
+  /** Like `capture`, for a request that the parser has refused. */
+  captureRefused(startLine: string, peer: DownstreamPeer, { name }: EntryPoint): void {
+    const format = this.#context.deps.routes.table?.edge?.accessLog
+    if (format !== undefined) this.#captured = captureRefusedLine(format, startLine, peer, name)
   }
 
   /** The request has passed the middlewares of its route. */

@@ -361,9 +361,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     const to = offset + length
     const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), offset, to)
     if (progress !== 'complete') {
+      const startLine = progress === 'invalid' ? parser.startLine : ''
       this.#loop.release(slab)
       if (progress === 'incomplete') return this.#reserveHead()
-      return this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400])
+      return this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400], startLine)
     }
     this.#headPermit?.release()
     const { endsAt } = this.#headBuffer
@@ -401,12 +402,12 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#exchange.onRequestHead(head, this.#listener)
   }
 
-  #rejectHead(reply: LocalReply): void {
+  #rejectHead(reply: LocalReply, startLine = ''): void {
     this.#isHeadRequest = this.#parser?.isHead === true
     this.#isKeepAlive = false
     this.requestBody.begin('none')
     this.#releaseParser()
-    this.#exchange.onInvalidRequest(reply, this.#listener)
+    this.#exchange.onInvalidRequest(reply, this.#listener, startLine)
   }
 
   #readBody({ slab, offset, length }: BufferSlice): void {

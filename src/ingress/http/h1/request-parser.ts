@@ -82,6 +82,12 @@ export class RequestParser implements RequestHead {
     return fieldsStatus === 0 ? progress : this.#fail(fieldsStatus)
   }
 
+  /** The request line of an invalid head, for the access log. Empty if it is incomplete. */
+  get startLine(): string {
+    const { bytes, base, startFrom, startTo } = this.fields
+    return Buffer.from(bytes.subarray(base + startFrom, base + startTo)).toString('latin1')
+  }
+
   isHopByHop(index: number): boolean {
     return this.connection.listsField(this.fields, index)
   }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { LineQueue } from '#ingress/process/line-queue.ts'
 import { readMiddleware } from '#model/edge/traefik/middlewares.ts'
@@ -101,6 +102,21 @@ test('logs the user that the headerField of forwardauth names', async (t) => {
   edge.plain().write('GET / HTTP/1.0\r\nHost: a.test\r\n\r\n')
   const [line = ''] = await accessLinesOf(edge, 1)
   assert.match(line, / - ann .*" 403 /)
+})
+
+test('logs the refused requests that Traefik logs, without the password of a target', async (t) => {
+  const edge = await startEdge(t, dynamicFile(), 'common')
+  for (const start of ['GET nothing', 'CONNECT a.test:443', 'get /', 'GET http://u:p@a.test/x']) {
+    const socket = edge.plain()
+    socket.write(`${start} HTTP/1.1\r\nHost: a.test\r\n\r\n`)
+    await once(socket, 'data')
+  }
+  assert.deepEqual(
+    (await accessLinesOf(edge, 3)).map((line) =>
+      /"(.*) HTTP\/1.1" (\d+)/.exec(line)?.slice(1).join(),
+    ),
+    ['CONNECT a.test:443,501', 'get /,400', 'GET http://a.test/x,400'],
+  )
 })
 
 test('serves requests while no line is taken', async (t) => {
