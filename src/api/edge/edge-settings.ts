@@ -15,7 +15,7 @@ import {
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
-import { edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
@@ -102,11 +102,13 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   context.requireManager()
   const change = decode(changeSchema, await readJson(request.req), 'edge settings')
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
+  let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     if (change.Dynamic !== undefined) checkClientAuth(catalog, settings)
+    liftWarnings = checkLiftedRequirements(storedEdgeSettings(catalog), change.Dynamic)
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
@@ -123,6 +125,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
   const Warnings = [
     ...older.map((text) => `node ${text}, and writes no access log file until it is upgraded`),
     ...fileWarnings,
+    ...liftWarnings,
     ...constraintWarnings,
     ...routeWarnings,
     ...trustWarningsOf(context, change.Trust),
@@ -196,6 +199,34 @@ function checkDynamicFile(document: JsonObject): readonly string[] {
   }
   if (errors.length === 0) return file.warnings
   throw badRequest('the file was not applied', errors.slice(0, 10).join('; '))
+}
+
+/**
+ * Returns a warning for the TLS options that no longer require a client certificate. Routers whose options
+ * are missing are closed, but no router names `default`.
+ *
+ * @throws ApiError 409 if the file leaves out `default` options that require one.
+ */
+function checkLiftedRequirements(current: EdgeSettings, document?: JsonObject): string[] {
+  const required = clientAuthOptionsOf(current).filter(({ clientAuth }) => clientAuth?.isRequired)
+  if (document === undefined || required.length === 0) return []
+  const { tlsOptions } = readDynamicFile(document)
+  return required.flatMap(({ name, clientAuth }) => {
+    const next = tlsOptions.get(name)
+    if (next === undefined && name === 'default') {
+      throw conflict(
+        'the file was not applied',
+        'it replaces the whole earlier file, and lacks tls.options.default, which requires client certificates',
+        'add those options to it; to open the sites, give them clientAuthType: NoClientCert',
+      )
+    }
+    if (next === undefined) return []
+    if (!next.clientAuth?.isRequired)
+      return `tls.options.${name} no longer requires a client certificate`
+    return clientAuth?.isVerified && !next.clientAuth.isVerified
+      ? `tls.options.${name} no longer verifies client certificates`
+      : []
+  })
 }
 
 const hasDamagedCertificate = (pem: string): boolean =>

@@ -15,12 +15,14 @@ import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
+  clientAuthOptionsOf,
   compiledEdgeOf,
   compileServices,
   edgeServiceOf,
   edgeSettingsOf,
 } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
+import { nodesIgnoringClientAuth } from '#model/cluster/node-versions.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination } from '#model/diagnosis/observations.ts'
 import { nodeById } from '#model/node.ts'
@@ -122,6 +124,10 @@ export function examineRoutes(
     trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     labelledContainers: labelledContainers(view),
+    withoutClientAuth: {
+      managers: nodesIgnoringClientAuth(view.catalog, 'manager'),
+      workers: nodesIgnoringClientAuth(view.catalog, 'worker'),
+    },
   }
 }
 
@@ -173,7 +179,7 @@ function renderRouter(
     Rule: router.rule,
     Priority: router.priority,
     EntryPoints: entryPoints,
-    TLS: linked.needsCertificate
+    TLS: linked.requiredCertificate
       ? 'mutual'
       : router.tls === 'none' && isTlsDefault
         ? 'default'
@@ -207,7 +213,9 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   const hasRoutes = Object.keys(service.labels).some(
     (key) => key === routeLabel || isTraefikLabel(key),
   )
-  if (!hasRoutes && !settings.ExposedByDefault) return []
+  // A router of the dynamic file may require a certificate for a port that the service publishes.
+  const mayBeProtected = service.ports.length > 0 && clientAuthOptionsOf(settings).length > 0
+  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault) return []
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
   const before = compiledEdgeOf(catalog)
@@ -222,7 +230,7 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   ])
 }
 
-/** Lists the problems that the change of a service causes outside its stack. */
+/** Lists the problems that the change of a service causes outside its stack, and conflicts within it. */
 function effectsOnOtherStacks(
   before: CompiledEdge,
   after: CompiledEdge,
@@ -230,7 +238,8 @@ function effectsOnOtherStacks(
 ): string[] {
   const problemsIn = ({ routers }: CompiledEdge): string[] =>
     routers
-      .filter(({ service, problems }) => problems.length > 0 && !isSameStack(service, changed))
+      .filter(({ service, problems }) => problems.length > 0 && service.id !== changed.id)
+      .filter(({ service, conflict }) => conflict !== undefined || !isSameStack(service, changed))
       .flatMap((linked) => describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`))
   const known = new Set([...problemsIn(before), ...before.exposures])
   const exposures = after.exposures.filter((text) => !text.startsWith(`service ${changed.name}:`))

@@ -10,8 +10,8 @@ const pemName = new FieldName('X-Forwarded-Tls-Client-Cert')
 const infoName = new FieldName('X-Forwarded-Tls-Client-Cert-Info')
 
 /**
- * Traefik's `passtlsclientcert`. Without a certificate it changes nothing: the fields of an untrusted
- * client have already been removed, and those of a trusted proxy stay.
+ * Traefik's `passtlsclientcert`. The task takes both fields for the edge's own, so those of a trusted
+ * proxy are removed too: a tunnel passes on whatever its visitors send.
  */
 export function passClientCertificate(config: ClientCertificateMiddleware): MiddlewareStep {
   const hasInfo = config.subject.length + config.issuer.length + config.details.length > 0
@@ -26,9 +26,11 @@ export function passClientCertificate(config: ClientCertificateMiddleware): Midd
   const byConnection = new WeakMap<ClientTls, ReturnType<typeof encode>>()
   return {
     onRequest({ tls, fields }) {
+      fields.remove(pemName)
+      fields.remove(infoName)
       if (tls === null || tls.certificates.length === 0) return null
       for (const [name, value] of byConnection.getOrInsertComputed(tls, encode))
-        fields.set(name, value)
+        fields.add(name, value)
       return null
     },
   }

@@ -138,5 +138,5 @@ const portOf = ({ host, hostname, isForwardedHttps, isTls }: EdgeRequest): strin
 
 const cookieNameOf = (cookie: string): string => (cookie.split('=')[0] ?? '').trim()
 
-/** Some servers treat `_` in a field name as `-`. */
-const fold = (name: string): string => name.toLowerCase().replaceAll('_', '-')
+/** Some servers treat all punctuation in a field name as `-`. */
+const fold = (name: string): string => name.toLowerCase().replaceAll(/[^a-z\d]/g, '-')

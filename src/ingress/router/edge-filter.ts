@@ -66,6 +66,8 @@ export class EdgeFilter {
   /** How many of `#steps` have let the request pass. */
   #passed = 0
   #maxEditedBytes = 0
+  /** The middlewares may still redirect the request, but it reaches no task. */
+  #lacksCertificate = false
   #pending: PendingStep | null = null
   #action: ForwardAction | null = null
   #stickyTask: string | null = null
@@ -89,6 +91,7 @@ export class EdgeFilter {
     const route = this.#resolved instanceof CompiledRoute ? this.#resolved : null
     this.#steps = route?.steps ?? noSteps
     this.#maxEditedBytes = request.fields.length + maxAddedBytes
+    this.#lacksCertificate = route !== null && this.#context.edge.lacksCertificate(request)
     this.#passed = 0
     this.#action = null
     this.userName = ''
@@ -239,9 +242,12 @@ export class EdgeFilter {
     if (action.kind === 'ping') return handler.onDirectResponse(this.#context.edge.pingReply)
     if (action.kind === 'respond') {
       const { status } = action
+      if (status === edgeReplies.needsTls.status)
+        return handler.onDirectResponse(edgeReplies.needsTls)
       const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
       return handler.onDirectResponse({ status, reason })
     }
+    if (this.#lacksCertificate) return handler.onDirectResponse(edgeReplies.needsTls)
     const route = this.#context.deps.routes.routeTo(action.upstream)
     if (route === undefined) return handler.onDirectResponse(localReplies.noTask)
     const { endpoints, port, hasServers } = route.upstream

@@ -18,6 +18,7 @@ import {
 import type { MiddlewareStep } from '../middleware/middleware-step.ts'
 import { redirectToScheme } from '../middleware/redirect.ts'
 import { HttpCounters } from '../stats/counters.ts'
+import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requirements.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
 import type { SocketSender } from '../upstream/server-sockets.ts'
 import { ConnectionCheck } from './connection-check.ts'
@@ -47,6 +48,7 @@ export const edgeReplies = {
     reason: `the path has empty or dot segments that could lead past a rule or a guard, so ${sanitizePathLabel}=false does not pass it`,
   },
   noRoute: { status: 404, reason: 'no route matches this request' },
+  needsTls: { status: 403, reason: 'this host needs HTTPS with a client certificate' },
   pong: { status: 200, reason: '', body: 'OK' },
   draining: { status: 503, reason: 'this node is draining' },
   headTooLarge: { status: 431, reason: 'the request head is too large after the middlewares' },
@@ -162,6 +164,7 @@ export class EdgeRouter {
   readonly counters = new Map<string, HttpCounters>()
   readonly #deps: EdgeRouterDeps
   #edge: EdgeRoutes | undefined
+  #requiresCertificates = false
   /** By the name of the entry point. */
   #indexes = new Map<string, RouteIndexes>()
   readonly #checks = new Map<string, ConnectionCheck | null>()
@@ -177,6 +180,7 @@ export class EdgeRouter {
     const edge = this.#deps.routes.table?.edge
     if (edge === this.#edge) return
     this.#edge = edge
+    this.#requiresCertificates = requiresCertificates(edge)
     this.#indexes = new Map()
     this.#checks.clear()
     const routes = edge?.http ?? []
@@ -229,6 +233,13 @@ export class EdgeRouter {
     const secure = this.#indexes.get(httpsEntryPoint)?.tls.find(request, head)
     if (isPing(request) && !secure) return this.pingReply
     return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
+  }
+
+  /** Whether a request has no TLS although its host requires a certificate. A trusted proxy's word is none. */
+  lacksCertificate({ isTls, fields, hostFrom, domainTo }: EdgeRequest): boolean {
+    if (isTls || !this.#requiresCertificates || this.#edge === undefined) return false
+    const name = fields.text(hostFrom, domainTo).toLowerCase()
+    return requiredCertificateOfHost(this.#edge, name) !== undefined
   }
 
   /** Tells a load balancer in front of the cluster whether to use this node. */

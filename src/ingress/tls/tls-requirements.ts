@@ -1,12 +1,8 @@
 // Finds the TLS options for a server name. The handshake and each later request use the same rule.
 import { hash } from 'node:crypto'
 import { RE2JS } from 're2js'
-import {
-  closedHandshake,
-  type EdgeRoutes,
-  type HandshakeOptions,
-  type Matcher,
-} from '#model/edge/route-model.ts'
+import { closedHandshake, type EdgeRoutes, type HandshakeOptions } from '#model/edge/route-model.ts'
+import { coversClientAuth, hostMatchersOf, type ClientAuth } from '#model/edge/tls-requirement.ts'
 import { wildcardOf } from './credential-store.ts'
 
 /** Options with an id that is the same for all equal ones. */
@@ -27,11 +23,7 @@ function requirementOf({ isTls13Only, clientAuth }: HandshakeOptions): TlsRequir
 /** Whether every handshake that meets `given` also meets `needed`. */
 export function covers(given: HandshakeOptions, needed: HandshakeOptions): boolean {
   if (needed.isTls13Only && !given.isTls13Only) return false
-  const has = given.clientAuth
-  const wants = needed.clientAuth
-  if (wants === undefined) return true
-  if (has === undefined || (wants.isRequired && !has.isRequired)) return false
-  return !wants.isVerified || (has.isVerified && has.caPem === wants.caPem)
+  return coversClientAuth(given.clientAuth, needed.clientAuth)
 }
 
 /** Returns the stricter part of each. If both verify, the CAs are those of `first`. */
@@ -50,20 +42,21 @@ function combine(first: TlsRequirement | undefined, second: TlsRequirement): Tls
 const closed = requirementOf(closedHandshake)
 
 /**
- * The TLS options of one entry point. A name has the strictest options of its HTTPS routes. Those are
- * the routes that name it exactly, or else by a wildcard, or else by a pattern, or else those for any host.
+ * The options of some HTTPS routes, by host. A name has the strictest options of the routes that name it
+ * exactly, or else by a wildcard, or else by a pattern.
  */
-export class TlsRequirements {
+class HostOptions {
   readonly #named = new Map<string, TlsRequirement>()
   /** By exact name or wildcard. The key `*` has the routes for any host. */
   readonly #byHost = new Map<string, TlsRequirement>()
   readonly #byPattern: (readonly [RE2JS, TlsRequirement])[] = []
 
-  constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+  /** @param entryPoint - Null for the routes of all. */
+  constructor(edge: EdgeRoutes | undefined, entryPoint: string | null) {
     if (edge === undefined || !hasTlsOptions(edge)) return
     for (const one of edge.tlsOptions ?? []) this.#named.set(one.name, requirementOf(one))
     for (const route of edge.http) {
-      if (!route.isTls || !route.entryPoints.includes(entryPoint)) continue
+      if (!route.isTls || (entryPoint !== null && !route.entryPoints.includes(entryPoint))) continue
       const own = this.ofRoute(route)
       for (const one of hostMatchersOf(route.matcher)) {
         if (one.kind === 'host')
@@ -73,38 +66,69 @@ export class TlsRequirements {
     }
   }
 
-  /** Options that a route names, but that do not exist, admit no client. */
-  ofRoute({ tlsOptions }: { readonly tlsOptions?: string }): TlsRequirement {
+  get ofAnyHost(): TlsRequirement {
+    return this.#byHost.get('*') ?? this.ofRoute({})
+  }
+
+  ofRoute({ tlsOptions }: RouteOptions): TlsRequirement {
     if (tlsOptions === undefined) return this.#named.get('default') ?? noRequirement
     return this.#named.get(tlsOptions) ?? closed
   }
 
-  /** @param name - In lower case, without a trailing dot. Empty for a client that has sent none. */
-  ofHost(name: string): TlsRequirement {
+  ofName(name: string): TlsRequirement | undefined {
     let found = this.#byHost.get(name) ?? this.#byHost.get(wildcardOf(name))
     if (found !== undefined) return found
     for (const [pattern, own] of this.#byPattern)
       if (pattern.test(name)) found = combine(found, own)
-    return found ?? this.#byHost.get('*') ?? this.ofRoute({})
+    return found
+  }
+}
+
+type RouteOptions = { readonly tlsOptions?: string }
+
+const ofAllEntryPoints = new WeakMap<EdgeRoutes, HostOptions>()
+const indexAllEntryPoints = (edge: EdgeRoutes): HostOptions => new HostOptions(edge, null)
+
+/**
+ * Returns the certificate that a host requires on any entry point, and therefore on all of them.
+ *
+ * @param name - In lower case, without a trailing dot.
+ */
+export function requiredCertificateOfHost(edge: EdgeRoutes, name: string): ClientAuth | undefined {
+  const { clientAuth } =
+    ofAllEntryPoints.getOrInsertComputed(edge, indexAllEntryPoints).ofName(name) ?? noRequirement
+  return clientAuth?.isRequired ? clientAuth : undefined
+}
+
+/** Whether a host may require a certificate. */
+export const requiresCertificates = (edge: EdgeRoutes | undefined): boolean =>
+  edge?.tlsOptions?.some(({ clientAuth }) => clientAuth?.isRequired) === true
+
+/** The TLS options of one entry point. A name without routes has those of the routes for any host. */
+export class TlsRequirements {
+  readonly #own: HostOptions
+  /** Undefined unless a host may require a certificate. */
+  readonly #edge: EdgeRoutes | undefined
+
+  constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+    this.#own = new HostOptions(edge, entryPoint)
+    this.#edge = requiresCertificates(edge) ? edge : undefined
+  }
+
+  /** Options that a route names, but that do not exist, admit no client. */
+  ofRoute(route: RouteOptions): TlsRequirement {
+    return this.#own.ofRoute(route)
+  }
+
+  /** @param name - In lower case, without a trailing dot. Empty for a client that has sent none. */
+  ofHost(name: string): TlsRequirement {
+    const own = this.#own.ofName(name) ?? this.#own.ofAnyHost
+    const clientAuth = this.#edge && requiredCertificateOfHost(this.#edge, name)
+    if (clientAuth === undefined || coversClientAuth(own.clientAuth, clientAuth)) return own
+    return combine(own, requirementOf({ isTls13Only: false, clientAuth }))
   }
 }
 
 /** False if every name and every route has `noRequirement`. */
 export const hasTlsOptions = ({ tlsOptions, http }: EdgeRoutes): boolean =>
   tlsOptions !== undefined || http.some((route) => route.tlsOptions !== undefined)
-
-type HostMatcher =
-  | { readonly kind: 'host'; readonly name: string }
-  | { readonly kind: 'host-regexp'; readonly pattern: string }
-
-const anyHost: HostMatcher = { kind: 'host', name: '*' }
-
-/** Returns conditions of which the host of each matching request meets at least one. */
-function hostMatchersOf(matcher: Matcher): HostMatcher[] {
-  if (matcher.kind === 'host') return [matcher.name === '*' ? anyHost : matcher]
-  if (matcher.kind === 'host-regexp') return [{ kind: 'host-regexp', pattern: matcher.pattern }]
-  if (!('operands' in matcher)) return [anyHost]
-  const lists = matcher.operands.map(hostMatchersOf)
-  if (matcher.kind === 'or') return lists.flat()
-  return lists.find((list) => !list.includes(anyHost)) ?? [anyHost, ...lists.flat()]
-}

@@ -138,6 +138,7 @@ function readService(service: ServiceView): EdgeService {
     aliases: template.networks.flatMap(({ Aliases = [] }) => Aliases),
     mesh: routes === null ? { ...noDeclarations, problems } : declareMeshRoutes(name, routes),
     isOnHostNetwork: template.networks.some(({ Target }) => Target === 'host'),
+    publishedTargets: service.ports.flatMap((it) => (it.protocol === 'tcp' ? it.targetPort : [])),
     isEnabled,
     hasTraefikLabels: Object.keys(labels).some((key) => /^traefik\.(?:http|tcp|udp)\./i.test(key)),
     traefik: declarations,

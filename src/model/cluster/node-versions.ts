@@ -60,17 +60,23 @@ export function explainMissingDetours(
 export const clientAuthSince = '0.7'
 
 /**
- * Whether a node would serve every site without the client certificates that the `default` TLS options
- * ask for. Version 0.6 ignores those options, while it closes the routes that name any others.
+ * Whether a node would serve requests without the client certificates that TLS options ask for. Version
+ * 0.6 closes the routes that name options, but serves the other routes of their hosts, and ignores `default`.
  */
 export function ignoresClientAuth(catalog: CatalogReader, nodeId: string): boolean {
   const node = catalog.get('node', nodeId)
   return (
     node !== undefined &&
     isOlderRelease(meshVersionOf(typedBody('node', node)), clientAuthSince) &&
-    clientAuthOptionsOf(storedEdgeSettings(catalog)).some(({ name }) => name === 'default')
+    clientAuthOptionsOf(storedEdgeSettings(catalog)).length > 0
   )
 }
+
+/** Names the nodes that cannot check the client certificates of the edge, with their versions. */
+export const nodesIgnoringClientAuth = (catalog: CatalogReader, role: NodeRole): string[] =>
+  clientAuthOptionsOf(storedEdgeSettings(catalog)).length > 0
+    ? nodesOlderThan(catalog, clientAuthSince, role)
+    : []
 
 /** Returns why the version of a joining node does not fit the nodes that are up, or null. */
 export function explainJoinSkew(

@@ -15,6 +15,7 @@ import type {
   UdpRoute,
 } from './route-model.ts'
 import { httpEntryPoint, httpsEntryPoint, httpsPortOf, type EdgeSettings } from './settings.ts'
+import type { ClientAuth } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
 
 /** A router whose references are resolved. */
@@ -34,8 +35,8 @@ export interface LinkedRouter {
   readonly problems: readonly string[]
   /** The TLS options that the router names, if they exist. */
   readonly tlsOptions?: NamedTlsOptions
-  /** Only clients with a certificate reach it. */
-  readonly needsCertificate?: true
+  /** Only clients with such a certificate reach it. */
+  readonly requiredCertificate?: ClientAuth
   /** An older service declares the same router, and that one is served. */
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
@@ -155,6 +156,8 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
   }))
 }
 
+const forbidden: RespondAction = { kind: 'respond', status: 403 }
+
 function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettings): HttpRoute[] {
   const { router, name, entryPoints, middlewares } = linked
   const route = {
@@ -170,25 +173,27 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
     ...(linked.service.keepsPath && { keepsPath: true }),
   }
   const secure = { ...route, entryPoints: [httpsEntryPoint] }
+  // A request passes the redirect if a trusted proxy has received it over HTTPS.
+  const isRefused = linked.requiredCertificate !== undefined && route.action.kind === 'forward'
+  const cleartext = { ...route, ...(isRefused && { action: forbidden }), isTls: false }
   if (router.tls === 'redirect') {
     const redirect = {
-      ...route,
+      ...cleartext,
       name: `${name}-redirect`,
       entryPoints: [httpEntryPoint],
       middlewares: [redirectToHttps(httpsPortOf(settings))],
-      isTls: false,
     }
     return [secure, redirect]
   }
   if (router.tls !== 'none') return [route]
   if (!settings.TlsDefault || !entryPoints.includes(httpsEntryPoint)) {
-    return [{ ...route, isTls: false }]
+    return [cleartext]
   }
   const others = entryPoints.filter((entryPoint) => entryPoint !== httpsEntryPoint)
   if (others.length === 0) return [secure]
   return [
     { ...secure, name: `${name}@${httpsEntryPoint}` },
-    { ...route, entryPoints: others, isTls: false },
+    { ...cleartext, entryPoints: others },
   ]
 }
 

@@ -1,6 +1,7 @@
 // Links the declarations of all services into the routes of the edge.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { buildRoutes, type LinkedRouter } from './build-routes.ts'
+import { findCertificateGaps } from './certificate-gaps.ts'
 import {
   fileOwner,
   isSameDeclaration,
@@ -23,7 +24,7 @@ import {
 } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
 import { resolveTakeovers } from './takeover.ts'
-import { needsCertificate, resolveTlsHosts } from './tls-hosts.ts'
+import { requiredCertificateOf, TlsHosts } from './tls-hosts.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
@@ -86,7 +87,8 @@ export function compileEdge(
   for (const backend of file.backends) upstreams.addFromFile(backend)
   const sharing = new BackendSharing(
     declared,
-    (one) => needsCertificate(one[1], file) || middlewares.isGuarded(...one),
+    (one) =>
+      requiredCertificateOf(one[1], file, settings) !== undefined || middlewares.isGuarded(...one),
   )
   const exposures: string[] = []
   for (const [service, backend] of backends) {
@@ -96,7 +98,11 @@ export function compileEdge(
     if (isExposing && rejection === null) exposures.push(`service ${service.name}: ${problem}`)
   }
   const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
-  const routers = resolveTlsHosts(settings, resolveTakeovers(settings, services, linked))
+  const { routers, services: open } = resolveConflicts(settings, services, linked)
+  for (const [service, problem] of open) {
+    report(service, problem)
+    exposures.push(`service ${service.name}: ${problem}`)
+  }
   const { routes, certificateNames } = buildRoutes(settings, routers)
   return {
     routes: {
@@ -111,6 +117,21 @@ export function compileEdge(
     problems,
     exposures,
   }
+}
+
+/** Applies the rules between stacks, and then those between the routers that are still served. */
+function resolveConflicts(
+  settings: EdgeSettings,
+  services: readonly EdgeService[],
+  linked: readonly LinkedRouter[],
+): ReturnType<typeof findCertificateGaps> {
+  const locks = new TlsHosts(settings, services, linked).findLocks()
+  const hosts = new TlsHosts(
+    settings,
+    services,
+    resolveTakeovers(settings, services, linked, locks),
+  )
+  return findCertificateGaps(settings, services, hosts.review(), hosts)
 }
 
 /** A service that has only `mesh.route` does not get Traefik's default router. */
@@ -151,7 +172,7 @@ function linkRouter(
   const steps = middlewares.resolve(service, router)
   const tlsOptions =
     router.tlsOptions === undefined ? undefined : file.tlsOptions.get(router.tlsOptions)
-  const isRestricted = needsCertificate(router, file)
+  const requiredCertificate = requiredCertificateOf(router, file, settings)
   const link = (used: readonly Middleware[], target: LinkedRouter['target']): LinkedRouter => ({
     service,
     router,
@@ -161,9 +182,10 @@ function linkRouter(
     middlewares: used,
     target,
     ...(tlsOptions && { tlsOptions }),
-    ...(isRestricted && { needsCertificate: true }),
+    ...(requiredCertificate && { requiredCertificate }),
   })
-  const isGuarded = isRestricted || typeof steps === 'string' || steps.some(isGuard)
+  const isGuarded =
+    requiredCertificate !== undefined || typeof steps === 'string' || steps.some(isGuard)
   // A router that restricts access keeps its place, or a lower router would get its requests.
   const fail = (problem: string): LinkedRouter => {
     problems.push(problem)

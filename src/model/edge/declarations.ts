@@ -137,6 +137,8 @@ export interface EdgeService {
   readonly aliases: readonly string[]
   /** Its tasks share their ports with the ingress. */
   readonly isOnHostNetwork: boolean
+  /** The TCP ports of its tasks that it publishes. */
+  readonly publishedTargets: readonly number[]
   /** `traefik.enable`, or null without that label. */
   readonly isEnabled: boolean | null
   /** It has labels of Traefik v2 or v3 that declare something. */
@@ -165,6 +167,7 @@ export const fileOwner: EdgeService = {
   networks: [],
   aliases: [],
   isOnHostNetwork: false,
+  publishedTargets: [],
   isEnabled: true,
   hasTraefikLabels: false,
   order: 0,

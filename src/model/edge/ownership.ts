@@ -21,6 +21,24 @@ export const stackKeyOf = ({ stack, id }: EdgeService): string => (stack === '' 
 export const isSameStack = (left: EdgeService, right: EdgeService): boolean =>
   left.stack === right.stack && (left.stack !== '' || left.id === right.id)
 
+/** Whether `left` is the older service, or its stack is the older one. The file is the oldest. */
+export type AgeOrder = (left: EdgeService, right: EdgeService) => boolean
+
+/** @param services - Oldest first. */
+export function ageOrderOf(services: readonly EdgeService[]): AgeOrder {
+  let ages: ReadonlyMap<EdgeService | string, number> | undefined
+  const ageOf = (key: EdgeService | string): number => {
+    ages ??= new Map<EdgeService | string, number>(
+      services
+        .flatMap((service, age) => [[service, age] as const, [stackKeyOf(service), age] as const])
+        .toReversed(),
+    )
+    return ages.get(key) ?? -1
+  }
+  return (left, right) =>
+    ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
+}
+
 /** Names a service, or the dynamic file, for operators. */
 export const describeOwner = (service: EdgeService): string =>
   service === fileOwner ? 'the dynamic file' : `service ${service.name}`

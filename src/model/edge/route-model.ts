@@ -91,7 +91,7 @@ export interface ForwardAction {
   readonly waitMs?: number
 }
 
-/** Answers after the middlewares, without a task: 503 for a route that could not be built. */
+/** Answers after the middlewares, without a task: 503 for a route that could not be built, 403 for lack of TLS. */
 export interface RespondAction {
   readonly kind: 'respond'
   readonly status: number

@@ -42,7 +42,8 @@ export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReac
     shapeOf(matcher),
   )
   const isClosed = target.kind === 'respond' && target.status === 503
-  const isGuarded = isClosed || linked.needsCertificate === true || middlewares.some(isGuard)
+  const isGuarded =
+    isClosed || linked.requiredCertificate !== undefined || middlewares.some(isGuard)
   const inputs = inputsOf(linked, settings)
   return {
     linked,

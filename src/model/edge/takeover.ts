@@ -1,17 +1,20 @@
 // Keeps one stack from taking the requests of another, or from reaching its tasks past their guard.
 import type { LinkedRouter } from './build-routes.ts'
 import { fileOwner, type EdgeService } from './declarations.ts'
+import { isGuard } from './middleware.ts'
 import {
+  ageOrderOf,
   describeOwner,
   isKept,
   isSameStack,
   isSharedWith,
   shareLabelFor,
-  stackKeyOf,
+  type AgeOrder,
 } from './ownership.ts'
 import { RivalIndex } from './rival-index.ts'
 import { reachOf, takenBy, type RouteReach } from './route-reach.ts'
 import type { EdgeSettings } from './settings.ts'
+import { coversClientAuth } from './tls-requirement.ts'
 
 /** Comparisons that can only lead to a warning: each route gets these, and all share a reserve. */
 const comparisonsPerRoute = 16
@@ -23,14 +26,16 @@ const maxConflicts = 3
  * Returns the routers with the conflicts between stacks resolved or reported.
  *
  * @param services - Oldest first.
+ * @param locks - The routers whose TLS options would close another stack's site, with their problems.
  */
 export function resolveTakeovers(
   settings: EdgeSettings,
   services: readonly EdgeService[],
   routers: readonly LinkedRouter[],
+  locks: ReadonlyMap<LinkedRouter, string>,
 ): readonly LinkedRouter[] {
   const routes = routers.flatMap((linked) => reachOf(linked, settings) ?? [])
-  const changed = new TakeoverCheck(services, routes).run()
+  const changed = new TakeoverCheck(services, routes).run(locks)
   return changed.size === 0 ? routers : routers.map((linked) => changed.get(linked) ?? linked)
 }
 
@@ -62,6 +67,18 @@ const isRedirect = ({ linked: { middlewares }, inputs }: RouteReach): boolean =>
   middlewares[0].scheme === 'https' &&
   !inputs.some((input) => input.endsWith(' tls'))
 
+/**
+ * Whether `rival` may lead to the tasks of the guarded `route`. Only the same CAs stand for a required
+ * certificate. One that is not verified is no guard, because a client can sign its own.
+ */
+function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
+  const { requiredCertificate: has, middlewares } = linked
+  const wanted = route.linked.requiredCertificate
+  if (!coversClientAuth(has, wanted)) return false
+  if (has?.isVerified === true || middlewares.some(isGuard)) return true
+  return wanted !== undefined && !route.linked.middlewares.some(isGuard)
+}
+
 class TakeoverCheck {
   readonly #services: readonly EdgeService[]
   /** Those of the dynamic file first, and then by the age of their services. */
@@ -69,21 +86,26 @@ class TakeoverCheck {
   readonly #index: RivalIndex
   readonly #changed = new Map<LinkedRouter, LinkedRouter>()
   readonly #inactive = new Set<RouteReach>()
-  #ages: ReadonlyMap<EdgeService | string, number> | undefined
+  readonly #ageOrder: AgeOrder
   #byId: ReadonlyMap<string, EdgeService> | undefined
   #withTls: ReadonlySet<EdgeService> | undefined
 
   constructor(services: readonly EdgeService[], routes: readonly RouteReach[]) {
     this.#services = services
+    this.#ageOrder = ageOrderOf(services)
     this.#routes = routes
     this.#index = new RivalIndex(routes)
   }
 
   /** @returns The replacements of the routers that have a conflict. */
-  run(): ReadonlyMap<LinkedRouter, LinkedRouter> {
+  run(locks: ReadonlyMap<LinkedRouter, string>): ReadonlyMap<LinkedRouter, LinkedRouter> {
     const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
     for (const route of guarded) this.#protectRequests(route)
     this.#protectTasks(guarded)
+    for (const route of guarded) {
+      const problem = locks.get(route.linked)
+      if (problem !== undefined) this.#deactivate(route, problem)
+    }
     for (const route of guarded) if (route.isClosed) this.#confine(route)
     let comparisons = 0
     for (const route of new Set([...guarded, ...this.#routes])) {
@@ -119,17 +141,8 @@ class TakeoverCheck {
     return this.#withTls.has(service)
   }
 
-  /** Whether the service of `route` is the older one, or its stack is. The file is the oldest. */
   #isOlder(route: RouteReach, rival: RouteReach): boolean {
-    this.#ages ??= new Map<EdgeService | string, number>(
-      this.#services
-        .flatMap((service, age) => [[service, age] as const, [stackKeyOf(service), age] as const])
-        .toReversed(),
-    )
-    const ageOf = (key: EdgeService | string): number => this.#ages?.get(key) ?? -1
-    const left = serviceOf(route)
-    const right = serviceOf(rival)
-    return ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
+    return this.#ageOrder(serviceOf(route), serviceOf(rival))
   }
 
   #mustYield(rival: RouteReach, route: RouteReach): boolean {
@@ -149,16 +162,18 @@ class TakeoverCheck {
     const guards = new Map<string, RouteReach>()
     for (const route of guarded) {
       const { target } = route.linked
-      if (target.kind === 'forward' && this.#ownsTarget(route)) {
-        guards.getOrInsert(target.upstream.key, route)
-      }
+      if (target.kind !== 'forward' || !this.#ownsTarget(route)) continue
+      const { linked } = guards.getOrInsert(target.upstream.key, route)
+      if (!linked.requiredCertificate && route.linked.requiredCertificate)
+        guards.set(target.upstream.key, route)
     }
     for (const rival of guards.size === 0 ? [] : this.#routes) {
       const { target, service } = rival.linked
       const route = target.kind === 'forward' ? guards.get(target.upstream.key) : undefined
-      if (route === undefined || rival.isGuarded || isRedirect(rival)) continue
+      if (route === undefined || hasGuardFor(rival, route) || isRedirect(rival)) continue
       if (this.#ownsTarget(rival) || isSharedWith(serviceOf(route), service)) continue
-      const tasks = `the tasks of the guarded route ${describe(route)} without a guard${remedy(route, rival)}`
+      const guard = route.linked.requiredCertificate ? 'its client certificate' : 'a guard'
+      const tasks = `the tasks of the guarded route ${describe(route)} without ${guard}${remedy(route, rival)}`
       if (serviceOf(route) !== fileOwner && this.#mustYield(rival, route)) {
         this.#deactivate(rival, `it would reach ${tasks}`)
       } else this.#warn(rival, `it reaches ${tasks}`, true)

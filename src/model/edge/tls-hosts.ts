@@ -1,93 +1,233 @@
 // A handshake precedes all requests, so the TLS options of a router apply to its whole host. This
 // reports what follows from that for the host's other routers. The ingress enforces it.
-import { hostsOf, type LinkedRouter } from './build-routes.ts'
-import type { FileDeclarations, RouterDeclaration } from './declarations.ts'
-import { isSameStack } from './ownership.ts'
-import { httpsEntryPoint, type EdgeSettings } from './settings.ts'
+import type { LinkedRouter } from './build-routes.ts'
+import {
+  fileOwner,
+  type EdgeService,
+  type FileDeclarations,
+  type RouterDeclaration,
+} from './declarations.ts'
+import {
+  ageOrderOf,
+  describeOwner,
+  isKept,
+  isSameStack,
+  isSharedWith,
+  shareLabelFor,
+  type AgeOrder,
+} from './ownership.ts'
+import { closedHandshake } from './route-model.ts'
+import { matchesName, type PatternMatcher } from './rule-overlap.ts'
+import { canonicalEntryPoint, httpsEntryPoint, type EdgeSettings } from './settings.ts'
+import {
+  coversClientAuth,
+  hostMatchersOf,
+  type ClientAuth,
+  type HostMatcher,
+} from './tls-requirement.ts'
 
-/** Whether only clients with a certificate reach a router. Missing options may be meant to do that. */
-export function needsCertificate(
-  { tls, tlsOptions }: RouterDeclaration,
+/** Returns what a router requires of every client. Missing options may be meant to require that. */
+export function requiredCertificateOf(
+  router: RouterDeclaration,
   file: FileDeclarations,
+  settings: EdgeSettings,
+): ClientAuth | undefined {
+  const options = file.tlsOptions.get(router.tlsOptions ?? 'default')
+  if (options === undefined)
+    return router.tlsOptions === undefined ? undefined : closedHandshake.clientAuth
+  const { clientAuth } = options
+  return clientAuth?.isRequired && terminatesTls(router, settings) ? clientAuth : undefined
+}
+
+function terminatesTls(
+  { tls, protocol, entryPoints }: RouterDeclaration,
+  { TlsDefault }: EdgeSettings,
 ): boolean {
-  const options = file.tlsOptions.get(tlsOptions ?? 'default')
-  if (options === undefined) return tlsOptions !== undefined
-  return (tls === 'terminate' || tls === 'redirect') && options.clientAuth?.isRequired === true
+  if (tls !== 'none') return tls !== 'passthrough'
+  if (!TlsDefault || protocol !== 'http') return false
+  return entryPoints.length === 0 || entryPoints.map(canonicalEntryPoint).includes(httpsEntryPoint)
 }
 
 /**
- * Returns the routers, with those closed or warned that share a host with one that names TLS options.
- *
- * @param routers - Oldest first.
+ * The hosts of the HTTPS routers on all entry points. The leaders of a host are those of its routers
+ * that name TLS options or require a certificate.
  */
-export function resolveTlsHosts(
-  settings: EdgeSettings,
-  routers: readonly LinkedRouter[],
-): readonly LinkedRouter[] {
-  const leadersByHost = new Map<string, LinkedRouter[]>()
-  for (const linked of routers) {
-    if (linked.router.tlsOptions === undefined) continue
-    for (const host of servedHostsOf(linked)) leadersByHost.getOrInsert(host, []).push(linked)
+export class TlsHosts {
+  readonly #settings: EdgeSettings
+  readonly #routers: readonly LinkedRouter[]
+  readonly #isOlder: AgeOrder
+  readonly #hasLeaders: boolean
+  /** By exact name or wildcard. A host without leaders has an empty list. */
+  readonly #byName = new Map<string, LinkedRouter[]>()
+  readonly #byPattern = new Map<string, readonly [PatternMatcher, LinkedRouter[]]>()
+
+  /** Both lists have the oldest first. */
+  constructor(
+    settings: EdgeSettings,
+    services: readonly EdgeService[],
+    routers: readonly LinkedRouter[],
+  ) {
+    this.#settings = settings
+    this.#routers = routers
+    this.#isOlder = ageOrderOf(services)
+    this.#hasLeaders = routers.some(isLeader)
+    for (const linked of this.#hasLeaders ? routers : []) {
+      if (!terminatesTls(linked.router, settings)) continue
+      for (const host of servedHostsOf(linked)) {
+        if (host.kind === 'host' && host.name === '*') continue
+        const leaders =
+          host.kind === 'host'
+            ? this.#byName.getOrInsert(host.name, [])
+            : this.#byPattern.getOrInsert(host.pattern, [host, []])[1]
+        if (isLeader(linked)) leaders.push(linked)
+      }
+    }
   }
-  if (leadersByHost.size === 0) return routers
-  return routers.map((linked) => {
-    if (linked.target.kind !== 'forward') return linked
-    const leaders = servedHostsOf(linked).flatMap((host) => leadersByHost.get(host) ?? [])
-    if (linked.router.tls !== 'none') return review(linked, leaders)
-    const secure = linked.entryPoints.filter(
-      (name) => settings.TlsDefault && name === httpsEntryPoint,
+
+  /** Returns the routers that would lock clients out of an older stack's site, each with its problem. */
+  findLocks(): ReadonlyMap<LinkedRouter, string> {
+    const locks = new Map<LinkedRouter, string>()
+    for (const site of this.#hasLeaders ? this.#routers : []) {
+      if (site.target.kind !== 'forward' || this.#isRedirect(site)) continue
+      for (const leaders of servedHostsOf(site).map((host) => this.#leadersOfHost(host))) {
+        const permitted = [site, ...leaders.filter((one) => this.#mayRestrict(one, site))]
+        for (const leader of leaders) {
+          const wanted = leader.requiredCertificate
+          if (locks.has(leader) || lacksOptions(leader)) continue
+          if (permitted.some((one) => coversClientAuth(one.requiredCertificate, wanted))) continue
+          locks.set(leader, describeLock(leader, site))
+        }
+      }
+    }
+    return locks
+  }
+
+  /** Returns the routers, with those closed or warned that share a host with a leader. */
+  review(): readonly LinkedRouter[] {
+    if (!this.#hasLeaders) return this.#routers
+    return this.#routers.map((one) => (one.target.kind === 'forward' ? this.#review(one) : one))
+  }
+
+  /** Whether every host of a router requires a certificate. */
+  hasOnlyProtectedHosts(linked: LinkedRouter): boolean {
+    const hosts = servedHostsOf(linked)
+    return hosts.length > 0 && hosts.every((host) => this.#leadersOfHost(host).some(isStrict))
+  }
+
+  #review(linked: LinkedRouter): LinkedRouter {
+    const leaders = servedHostsOf(linked).flatMap((host) => this.#leadersOfHost(host))
+    const broken = leaders.find((one) => lacksOptions(one) && this.#mayRestrict(one, linked))
+    if (broken !== undefined) {
+      const cause = `router ${broken.name}, whose TLS options ${broken.router.tlsOptions} are missing`
+      return close(linked, `it shares its host with ${cause} and may require a client certificate`)
+    }
+    const caPem = linked.tlsOptions && verifyingCaOf(linked)
+    const first = leaders.find((one) => verifyingCaOf(one) && mustAgree(one, linked))
+    if (caPem !== undefined && first !== undefined && verifyingCaOf(first) !== caPem) {
+      const cause = `router ${first.name} verifies the clients of its host with other CAs`
+      return close(linked, `${cause}; give both the same TLS options, or use another host`)
+    }
+    if (linked.requiredCertificate !== undefined) return linked
+    const strict = leaders.find(isStrict)
+    if (strict === undefined) return this.#reviewExemption(linked)
+    if (this.#isRedirect(linked)) return linked
+    const effect = terminatesTls(linked.router, this.#settings)
+      ? 'its clients need a certificate too'
+      : 'its requests have no TLS and get 403'
+    const problem = `${effect}, because router ${strict.name} requires a client certificate for the host; to keep it open, use another host`
+    return warn(linked, problem, !isSameStack(strict.service, linked.service))
+  }
+
+  /** A router for a name takes that name out of a wildcard or a pattern. */
+  #reviewExemption(linked: LinkedRouter): LinkedRouter {
+    if (!terminatesTls(linked.router, this.#settings)) return linked
+    for (const host of servedHostsOf(linked)) {
+      if (host.kind !== 'host' || host.name === '*') continue
+      const strict = this.#widerLeadersOf(host.name).find(isStrict)
+      if (strict === undefined) continue
+      if (linked.tlsOptions !== undefined && isSameStack(strict.service, linked.service)) continue
+      const problem = `its host ${host.name} needs no client certificate, although router ${strict.name} matches it and requires one; name the TLS options that it should have`
+      return warn(linked, problem, true)
+    }
+    return linked
+  }
+
+  #leadersOfHost(host: HostMatcher): readonly LinkedRouter[] {
+    if (host.kind !== 'host') return this.#byPattern.get(host.pattern)?.[1] ?? []
+    return host.name === '*' ? [] : (this.#byName.get(host.name) ?? this.#widerLeadersOf(host.name))
+  }
+
+  #widerLeadersOf(name: string): readonly LinkedRouter[] {
+    const wildcard = name.replace(/^[^.]+/, '*')
+    return (
+      (wildcard === name ? undefined : this.#byName.get(wildcard)) ??
+      [...this.#byPattern.values()].flatMap(([pattern, leaders]) =>
+        leaders.length > 0 && matchesName(pattern, name) ? leaders : [],
+      )
     )
-    const reviewed = secure.length > 0 ? review(linked, leaders) : linked
-    return secure.length < linked.entryPoints.length ? reviewCleartext(reviewed, leaders) : reviewed
-  })
-}
-
-const servedHostsOf = ({ router: { protocol, matcher }, target }: LinkedRouter): string[] =>
-  protocol === 'http' && matcher !== null && target.kind !== 'none' ? hostsOf(matcher) : []
-
-function verifyingCaOf({ tlsOptions }: LinkedRouter): string | undefined {
-  return tlsOptions?.clientAuth?.isVerified ? tlsOptions.clientAuth.caPem : undefined
-}
-
-function review(linked: LinkedRouter, all: readonly LinkedRouter[]): LinkedRouter {
-  const { entryPoints, service } = linked
-  const leaders = all.filter((one) => one.entryPoints.some((name) => entryPoints.includes(name)))
-  // The mistake of one stack must not close the site of another.
-  const broken = leaders.find((one) => !one.tlsOptions && isSameStack(one.service, service))
-  if (broken !== undefined) {
-    const cause = `router ${broken.name}, whose TLS options ${broken.router.tlsOptions} are missing`
-    return close(linked, `it shares its host with ${cause} and may require a client certificate`)
   }
-  const caPem = verifyingCaOf(linked)
-  const first = leaders.find((one) => verifyingCaOf(one) !== undefined)
-  if (caPem !== undefined && first !== undefined && verifyingCaOf(first) !== caPem) {
-    const cause = `router ${first.name} verifies the clients of its host with other CAs`
-    return close(linked, `${cause}; give both the same TLS options, or use another host`)
+
+  #isRedirect({ router, middlewares }: LinkedRouter): boolean {
+    const redirects = middlewares.some(({ kind }) => kind === 'redirect-scheme')
+    return redirects && !terminatesTls(router, this.#settings)
   }
-  const strict = leaders.find((one) => one.tlsOptions?.clientAuth?.isRequired)
-  if (strict === undefined || linked.needsCertificate) return linked
-  const problem = `its clients need a certificate too, because router ${strict.name} requires one for the host; to keep it open, use another host`
-  return {
-    ...warn(linked, problem),
-    ...(!isSameStack(strict.service, service) && { conflict: problem }),
+
+  /** Neither the options nor the mistake of one stack may close the site of an older one. */
+  #mayRestrict({ service, router }: LinkedRouter, site: LinkedRouter): boolean {
+    return (
+      isSameStack(service, site.service) ||
+      this.#isOlder(service, site.service) ||
+      isSharedWith(site.service, service) ||
+      isKept(service, router)
+    )
   }
 }
 
-function reviewCleartext(linked: LinkedRouter, leaders: readonly LinkedRouter[]): LinkedRouter {
-  const isRedirect = linked.middlewares.some(({ kind }) => kind.startsWith('redirect-'))
-  const strict = leaders.find((one) => one.needsCertificate)
-  if (strict === undefined || isRedirect) return linked
-  const cause = `router ${strict.name} requires a client certificate for its host`
-  return warn(linked, `${cause}, but requests without TLS need none unless they are redirected`)
+const servedHostsOf = ({ router, target, entryPoints, isDuplicate }: LinkedRouter): HostMatcher[] =>
+  router.protocol !== 'http' ||
+  router.matcher === null ||
+  target.kind === 'none' ||
+  entryPoints.length === 0 ||
+  isDuplicate
+    ? []
+    : hostMatchersOf(router.matcher)
+
+const isLeader = ({ router, requiredCertificate }: LinkedRouter): boolean =>
+  router.tlsOptions !== undefined || requiredCertificate !== undefined
+
+const lacksOptions = ({ router, tlsOptions }: LinkedRouter): boolean =>
+  router.tlsOptions !== undefined && tlsOptions === undefined
+
+const isStrict = (linked: LinkedRouter): boolean =>
+  linked.requiredCertificate !== undefined && !lacksOptions(linked)
+
+function verifyingCaOf({ tlsOptions, requiredCertificate }: LinkedRouter): string | undefined {
+  const clientAuth = tlsOptions?.clientAuth ?? requiredCertificate
+  return clientAuth?.isVerified ? clientAuth.caPem : undefined
 }
 
-const warn = (linked: LinkedRouter, problem: string): LinkedRouter => ({
+/** One stack may verify a host with other CAs on another entry point. */
+const mustAgree = (left: LinkedRouter, right: LinkedRouter): boolean =>
+  !isSameStack(left.service, right.service) ||
+  left.entryPoints.some((name) => right.entryPoints.includes(name))
+
+function describeLock(leader: LinkedRouter, { router, service }: LinkedRouter): string {
+  const remedy =
+    service === fileOwner
+      ? 'give that route the same TLS options'
+      : `give ${service.name} the label ${shareLabelFor(leader.service)}`
+  return `the clients of route ${router.name} of ${describeOwner(service)} would need its certificate too; if that is intended, ${remedy}`
+}
+
+/** Adds a problem to a router. `doctor` reports its first conflict. */
+export const warn = (linked: LinkedRouter, problem: string, isConflict: boolean): LinkedRouter => ({
+  ...(isConflict && { conflict: problem }),
   ...linked,
   problems: [...linked.problems, problem],
 })
 
 /** Without its options, the router no longer takes part in the handshake of its host. */
 function close(linked: LinkedRouter, problem: string): LinkedRouter {
-  const { tlsOptions: _, ...rest } = warn(linked, problem)
+  const { tlsOptions: _, ...rest } = warn(linked, problem, false)
   return { ...rest, middlewares: [], target: { kind: 'respond', status: 503 } }
 }

@@ -79,7 +79,7 @@ function isForwarded(head: RequestHead, peer: DownstreamPeer, index: number): bo
     case field.maxForwards:
       return head.maxForwards === null
     default:
-      // The field is regenerated, is hop-by-hop, or imitates a known name with underscores.
+      // The field is regenerated, is hop-by-hop, or imitates a known name with other punctuation.
       return false
   }
 }

@@ -24,14 +24,19 @@ export const isQueryByte: Uint8Array = tableOf(/[!-~\x80-\xff]/)
 /** RFC 3986 `reg-name` without percent-encoding, and without the comma that separates list items. */
 export const isRegNameByte: Uint8Array = tableOf(/[A-Za-z0-9._~!$&'()*+;=-]/)
 
-/**
- * Normalises a byte of a field name: lower case, and `_` becomes `-`, because CGI treats them
- * alike.
- */
+/** Each byte in lower case, with `-` for `_`. */
 export const foldedByte: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) => {
   if (byte >= 0x41 && byte <= 0x5a) return byte + 0x20
   return byte === 0x5f ? 0x2d : byte
 })
+
+/**
+ * Normalises a byte of a field name: lower case, and `-` for all punctuation. A variable of CGI
+ * (RFC 3875 §4.1.18) has only letters, digits and `_`, so different names may end in the same one.
+ */
+export const foldedNameByte: Uint8Array = foldedByte.map((folded, byte) =>
+  isTokenByte[byte] === 1 && !/[a-z\d]/.test(String.fromCharCode(folded)) ? 0x2d : folded,
+)
 
 /** The value of a hexadecimal digit, 255 for every other byte. */
 export const hexValue: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) => {

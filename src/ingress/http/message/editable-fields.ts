@@ -3,7 +3,7 @@ import {
   ascii,
   colon,
   cr,
-  foldedByte,
+  foldedNameByte,
   isTextByte,
   isTokenByte,
   lf,
@@ -183,7 +183,7 @@ export class EditableFields implements HeaderFields {
     return this.indexOf(name) >= 0
   }
 
-  /** Also removes names with `_` for `-`, which some servers would take for this field. */
+  /** Also removes names with other punctuation for `-`, which some servers would take for this field. */
   remove({ bytes: name }: FieldName): void {
     for (let index = 0; index < this.fieldCount; index++) {
       const from = this.nameFrom(index)
@@ -308,4 +308,5 @@ export class EditableFields implements HeaderFields {
   }
 }
 
-const isSameFolded = (left = 0, right = 0): boolean => foldedByte[left] === foldedByte[right]
+const isSameFolded = (left = 0, right = 0): boolean =>
+  foldedNameByte[left] === foldedNameByte[right]

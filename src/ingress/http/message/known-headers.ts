@@ -1,4 +1,4 @@
-import { ascii, foldedByte } from './char-classes.ts'
+import { ascii, foldedNameByte } from './char-classes.ts'
 
 /**
  * Codes for the header fields that the proxy interprets. All others are forwarded unchanged. The
@@ -38,12 +38,19 @@ export const field = {
   xForwardedOther: 28,
 } as const
 
-/** Set in a code if the name has `_` for `-`. Some servers treat such a name as the real one. */
+/** Set in a code if the name has other punctuation for `-`. Some servers treat such a name as the real one. */
 const confusableFlag = 0x80
+const hyphen = 0x2d
+/** They are listed so that not even a trusted proxy passes on an imitation of them. */
+const certificateNames = ['x-forwarded-tls-client-cert', 'x-forwarded-tls-client-cert-info']
 
 const knownHeaders = Object.entries(field)
   .filter(([, code]) => code !== field.other && code !== field.xForwardedOther)
-  .map(([key, code]) => ({ code, name: ascii(key.replaceAll(/[A-Z]/g, '-$&').toLowerCase()) }))
+  .map(([key, code]): { code: number; name: Uint8Array } => ({
+    code,
+    name: ascii(key.replaceAll(/[A-Z]/g, '-$&').toLowerCase()),
+  }))
+  .concat(certificateNames.map((name) => ({ code: field.xForwardedOther, name: ascii(name) })))
 const maxNameLength = Math.max(...knownHeaders.map(({ name }) => name.length))
 const knownByLength = Array.from({ length: maxNameLength + 1 }, (_, length) =>
   knownHeaders.filter(({ name }) => name.length === length),
@@ -67,8 +74,8 @@ function matchFolded(bytes: Uint8Array, from: number, name: Uint8Array): number 
   // Compare from the end, because names of equal length often share a prefix.
   for (let at = name.length - 1; at >= 0; at--) {
     const byte = bytes[from + at] ?? 0
-    if (foldedByte[byte] !== name[at]) return null
-    if (byte === 0x5f) flag = confusableFlag
+    if (foldedNameByte[byte] !== name[at]) return null
+    if (name[at] === hyphen && byte !== hyphen) flag = confusableFlag
   }
   return flag
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { examineRoutes } from '#api/edge/route-list.ts'
 import { isTooFarApart } from '#mesh/base/version-skew.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
@@ -178,7 +179,7 @@ test('unsanitised paths are refused while any node runs 0.6', async () => {
 test('no node of 0.6 serves an edge that asks for client certificates', async () => {
   await using server = await startApi()
   const clientAuth = { clientAuthType: 'RequireAnyClientCert' }
-  const change = { Enabled: true, Dynamic: { tls: { options: { default: { clientAuth } } } } }
+  const change = { Enabled: true, Dynamic: { tls: { options: { staff: { clientAuth } } } } }
   const isEnabledOnWorker = (): boolean => {
     const { catalog } = server.mesh.view()
     const viewer = { catalog, worker: server.mesh.nodeIds[2] ?? assert.fail(), isGranted: false }
@@ -197,4 +198,10 @@ test('no node of 0.6 serves an edge that asks for client certificates', async ()
   assert.match(refusal ?? '', /cannot check the edge's client certificates/)
   setVersions(server, '0.7.0', '0.7.0', '0.6.0')
   assert.equal(isEnabledOnWorker(), false)
+  const routes = examineRoutes(
+    server.mesh.view(),
+    new Map(),
+    server.mesh.nodeIds[0] ?? assert.fail(),
+  )
+  assert.match(JSON.stringify(routes?.withoutClientAuth), /n3 runs 0.6.0/)
 })

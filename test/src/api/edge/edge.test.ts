@@ -346,6 +346,36 @@ test('edge apply reads the certificates of caFiles, and no key beside them', asy
   assert.partialDeepStrictEqual(expiriesOf(api.mesh.view().catalog), [{ key: 'client-ca/mtls' }])
 })
 
+const requiring = (name: string, type = 'RequireAnyClientCert'): string =>
+  `tls: { options: { ${name}: { clientAuth: { clientAuthType: ${type} } } } }`
+
+test('edge apply lifts the default requirement of a certificate only if the file says so', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge apply -', requiring('default')))
+  const partial = await run(api, 'edge apply -', 'http: {}')
+  assert.match(partial.err, /lacks tls.options.default/)
+  assert.equal(partial.code, 4)
+  const opened = await run(api, 'edge apply -', requiring('default', 'NoClientCert'))
+  assert.match(opened.err, /default no longer requires a client certificate/)
+  await succeeded(run(api, 'edge apply -', 'http: {}'))
+})
+
+test('the deploy and doctor name the ways past a client certificate', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  await succeeded(run(api, 'edge apply -', requiring('staff')))
+  await create(api, 'web', {
+    'r.web.rule': 'Host(`a.test`)',
+    'r.web.tls.options': 'staff@file',
+    's.web.loadbalancer.server.port': '80',
+  })
+  const change = '--publish-add 8080:80 --label-add mesh.route=b.test:80'
+  const { err } = await run(api, `service update --detach ${change} web`)
+  const routes = examineRoutes(api.mesh.view(), new Map(), api.mesh.nodeIds[0] ?? assert.fail())
+  for (const text of [err, routes?.conflicts.join() ?? ''])
+    assert.match(text, /port 80 is published.*reaches the tasks of router web without/s)
+})
+
 test("the access log goes either to its file or to the node's log", async () => {
   await using api = await startApi()
   const after = async (flags: string): Promise<unknown[]> => {

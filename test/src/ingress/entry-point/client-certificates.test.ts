@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
+import { redirectToHttps } from '#model/edge/middleware-registry.ts'
 import {
   addressOf,
   admittedBy,
@@ -17,6 +19,7 @@ import {
   startEdge,
   TlsClient,
 } from './client-certificate-cases.ts'
+import type { EntryFixture } from './entry-fixture.ts'
 import { hostRoute } from './entry-table.ts'
 
 const strict = { clientAuth: { caFiles: [root.pem] } }
@@ -165,4 +168,64 @@ test("passtlsclientcert sends the chain and its summary, and never a client's ow
       'SerialNumber="18446744073709551616";NB="1577836800";NA;SAN="x.test,a@b.test,10.0.0.1,fd00::a,spiffe://a/b,c",' +
       'Subject="CN=Team";Issuer="DC=org,C=DE,O=Org, Inc,SN=77,CN=Root";SerialNumber="18446744073709551616";NB="1577836800";NA',
   )
+})
+
+const clientAuth = { isRequired: true, isVerified: true, caPem: root.pem }
+const tlsOptions = [{ name: 'strict', isTls13Only: false, clientAuth }]
+const trusting = { trust: ['127.0.0.0/8'] }
+
+/** Starts a task that responds with the head of the request. */
+const echoTask = (edge: EntryFixture): Promise<string> =>
+  edge.tasks.serve((socket) =>
+    socket.once('data', (head) => socket.end(`HTTP/1.0 200 OK\r\n\r\n${String(head)}`)),
+  )
+
+test('a certificate that a host requires on one entry point holds on another, also without TLS', async (t) => {
+  const edge = await startEdge(t)
+  const anyHost = { kind: 'host', name: '*' } as const
+  const http = [
+    { ...hostRoute('a.test', 'app'), name: 'own', entryPoints: ['other'], tlsOptions: 'strict' },
+    hostRoute('a.test', 'app'),
+    hostRoute('b.test', 'app'),
+    { ...hostRoute('rest', 'app', false), matcher: anyHost, middlewares: [redirectToHttps(443)] },
+  ]
+  await edge.route({ http, tlsOptions, tasks: { app: await echoTask(edge) }, options: trusting })
+  assert.deepEqual(await admittedBy(addressOf(edge), 'a.test', {}), ['bob', 'ann'])
+  assert.equal((await getOnce(addressOf(edge), 'b.test')).status, 200)
+  const statusOf = async (host: string, proto: string): Promise<string> => {
+    const socket = edge.plain()
+    socket.write(`GET / HTTP/1.0\r\nHost: ${host}\r\nX-Forwarded-Proto: ${proto}\r\n\r\n`)
+    return (await text(socket)).slice(9, 12)
+  }
+  assert.equal(await statusOf('b.test', 'https'), '200')
+  for (const host of ['a.test', 'A.test.:443']) assert.equal(await statusOf(host, 'https'), '403')
+  assert.match(await statusOf('a.test', 'http'), /^30/)
+})
+
+test('no spelling of the certificate fields reaches a task, except from a proxy that states them', async (t) => {
+  const edge = await startEdge(t)
+  const parts = { hasPem: true, subject: [], issuer: [], details: [] }
+  const http = [
+    hostRoute('a.test', 'app'),
+    {
+      ...hostRoute('b.test', 'app'),
+      middlewares: [{ kind: 'client-certificate', ...parts } as const],
+    },
+  ]
+  const name = 'X-Forwarded-Tls-Client-Cert-Info'
+  const imitations = ['_', '.', '~'].flatMap((mark) => [
+    name.replaceAll('-', mark),
+    name.replace('-Info', `${mark}Info`),
+    `X-Forwarded-Tls${mark}Client-Cert`,
+  ])
+  const fields = Object.fromEntries([name, ...imitations, 'A.b'].map((one) => [one, 'claimed']))
+  const seenAt = async (host: string): Promise<string[]> => {
+    using client = new TlsClient(addressOf(edge), host)
+    return (await client.get(host, '/', fields)).body.match(/\S+(?=: claimed)/g) ?? []
+  }
+  const tasks = { app: await echoTask(edge) }
+  await edge.route({ http, tasks })
+  assert.deepEqual(await seenAt('a.test'), ['A.b'])
+  await edge.route({ http, tasks, options: trusting })
+  assert.deepEqual([await seenAt('a.test'), await seenAt('b.test')], [[name, 'A.b'], ['A.b']])
 })

@@ -70,8 +70,9 @@ test('basicauth challenges everything else', async () => {
 test("basicauth can replace the field by the user's name, and forgets a changed password", async () => {
   edge.use([{ ...basicAuth, removesHeader: true, userHeader: 'X-User' }])
   const { headers } = await edge.seen('/', {
-    headers: { authorization: basic('sha'), 'x-user': 'root' },
+    headers: { authorization: basic('sha'), 'x-user': 'root', 'x.user': 'root' },
   })
+  assert.equal(headers['x.user'], undefined)
   assert.deepEqual([headers.authorization, headers['x-user']], [undefined, 'sha'])
   edge.use([{ ...basicAuth, users: [['sha', hashSync('new', 4)]] }])
   assert.equal(await edge.statusOf('/', as(basic('sha'))), 401)
@@ -168,7 +169,7 @@ for (const [where, target] of Object.entries({
 
   test(`forwardauth to ${where} removes claimed fields, and passes on chosen cookies`, async () => {
     use({ requestHeaders: ['Cookie'] })
-    const claimed = { 'x-user': 'root', x_user: 'root', x_auth_role: 'root' }
+    const claimed = { 'x-user': 'root', x_user: 'root', 'x.user': 'root', x_auth_role: 'root' }
     const { body, headers } = await edge.send('/', { headers: { cookie: 'guest', ...claimed } })
     assert.match(String(body), /"cookie":"guest"/)
     assert.doesNotMatch(String(body) + JSON.stringify(authRequests.at(-1)?.headers), /root/)
