@@ -19,6 +19,7 @@ import { leaveSwarm } from './cluster/leave.ts'
 import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { pruneNodes, pruneOwnNode } from './cluster/prune-nodes.ts'
+import { listSettings, reportSettings } from './cluster/settings.ts'
 import {
   listKeptSnapshots,
   readKeptSnapshot,
@@ -163,6 +164,8 @@ const table: readonly Row[] = [
   ['GET', '/mesh/debug/nodes/{}', 'admin', 'audit', doctorHandlers.nodeFiles],
   ['POST', '/mesh/prune', 'admin', 'audit', pruneNodes],
   ['POST', '/mesh/prune/self', 'admin', 'audit', pruneOwnNode],
+  ['GET', '/mesh/settings', 'admin', 'no-audit', listSettings],
+  ['GET', '/mesh/settings/self', 'admin', 'no-audit', reportSettings],
   ['GET', '/mesh/node-presets', 'admin', 'no-audit', listNodePresets],
   ['POST', '/mesh/node-presets/{}', 'admin', 'audit', putNodePreset],
   ['GET', '/mesh/watch', 'reader', 'no-audit', watchCluster],

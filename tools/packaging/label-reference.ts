@@ -7,11 +7,13 @@ import { markdownTable } from './command-pages.ts'
 
 /** The text below each heading, in the order of the page. */
 const introductions: Readonly<Record<LabelSection, string>> = {
-  Sites: "The [edge](../edge.md) also reads Traefik's labels.",
+  Sites:
+    "The [edge](../edge.md) also reads Traefik's labels, and the options apply to their routes too.",
   Services: 'See [Operations](../operations.md) and [Networks](../networks.md).',
   'Published ports':
     '`PORT` is the published port. See [Ingress](../ingress.md). A UDP port has only these options:\n' +
-    `${udpOptions.map((option) => `\`${option}\``).join(', ')}.`,
+    `${udpOptions.map((option) => `\`${option}\``).join(', ')}.\n` +
+    'A cluster that was created before 0.7 keeps [some earlier defaults](../ingress.md#clusters-from-before-07).',
   Containers: 'A change replaces the tasks. See [Operations](../operations.md#container-labels).',
   Jobs: 'See [Jobs](../jobs.md).',
   Traffic: 'See [Releases](../releases.md) and [Scaling](../scaling.md).',
@@ -25,7 +27,7 @@ export function labelReference(): string {
     '# Labels',
     'These are labels of a service: `--label` on the command line, and `deploy.labels` in a stack\n' +
       'file. An unknown or malformed `mesh.` label is rejected. Durations have the units `ms`, `s`, `m`,\n' +
-      '`h` and `d` (24 hours).',
+      '`h` and `d` (24 hours). To return to a default, remove the label; an empty value is rejected.',
   ]
   for (const [section, introduction] of Object.entries(introductions)) {
     const rows = [...labelTable]

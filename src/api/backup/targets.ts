@@ -50,11 +50,19 @@ const requestSchema = z.object({
   Password: z.string().min(1).max(1024).optional(),
 })
 
+/** An empty value gives the default of a new target, and an absent one stays absent. */
+const orDefault = (field: z.ZodType<string, string | undefined>) =>
+  z
+    .string()
+    .transform((text): string | undefined => text || undefined)
+    .pipe(field)
+    .exactOptional()
+
 const updateSchema = z.strictObject({
   Address: requestSchema.shape.Address.optional(),
   Secret: z.string().max(64).optional(),
-  Schedule: likeLabel(cronPattern).optional(),
-  TimeZone: likeLabel(timeZoneName).optional(),
+  Schedule: orDefault(requestSchema.shape.Schedule),
+  TimeZone: orDefault(requestSchema.shape.TimeZone),
 })
 
 /** `GET /mesh/backup-targets`. */

@@ -159,6 +159,7 @@ export type NodeRequestKind =
   | '/mesh/logs'
   | '/mesh/programs/self'
   | '/mesh/prune/self'
+  | '/mesh/settings/self'
   | '/mesh/stats/self'
   | '/mesh/stats/self/'
   | '/mesh/streams/'

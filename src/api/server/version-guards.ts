@@ -3,8 +3,9 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { clientAuthOptionsOf } from '#model/cluster/edge.ts'
 import { clientAuthSince, nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
-import { sanitizePathLabel } from '#model/edge/ownership.ts'
+import { limitRows } from '#model/labels/ingress-options.ts'
 import type { LabelValues } from '#model/labels/label-row.ts'
+import { labelRowOf } from '#model/labels/mesh-labels.ts'
 import { isExtendedPattern } from '#model/labels/schedule-labels.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
 import { conflict } from './api-error.ts'
@@ -33,8 +34,9 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
   )
 }
 
-/** The labels that accept `none` since 0.7, and the one limit of the edge whose default is not always that. */
-const takesNoneSince07 = /^mesh\.ingress\.|^idle-timeout$/
+/** The labels that are new or accept `none` since 0.7, and the limit of the edge that `none` changes. */
+const spellingsOf07 =
+  /^mesh\.route\.|^(?:mesh\.(?:backup|reschedule|job\.timeout|ingress\.[^=]*)|idle-timeout)=none$/
 
 /**
  * Refuses the spellings of 0.7 while a node runs 0.6. That version would ignore the setting, or close the
@@ -47,13 +49,16 @@ export function checkSpellings(
   catalog: CatalogReader,
   settings: readonly [string, string][],
 ): void {
-  const found = settings.find(([name, value]) => value === 'none' && takesNoneSince07.test(name))
+  const found = settings.find((setting) => spellingsOf07.test(setting.join('=')))
   const [older] = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
+  if (found === undefined || older === undefined) return
+  const [name, value] = found
+  const { formerName, formerNone } = labelRowOf(name) ?? limitRows.get(name) ?? {}
+  const former = formerName ?? (formerNone && `${name}=${formerNone}`)
   throw conflict(
-    `${found?.join('=')} needs meshd 0.7 on every node`,
+    `${name}=${value} needs meshd 0.7 on every node`,
     `node ${older}`,
-    'upgrade that node, or keep the spelling of 0.6 until then',
+    `upgrade that node, and until then ${former === undefined ? 'leave it out' : `write ${former}`}`,
   )
 }
 
@@ -118,20 +123,6 @@ export function checkSchedules(catalog: CatalogReader, ...patterns: (string | un
     `node ${older}`,
     'write it as cron fields with a separate time zone, or upgrade that node',
   )
-}
-
-/**
- * Refuses `mesh.edge.sanitize-path=false` while a node runs 0.6. That version would still change
- * paths, so a key would name different objects on different nodes. Delete this guard in 0.9.
- *
- * @throws ApiError 409
- */
-export function checkKeptPaths(catalog: CatalogReader, labels: LabelValues | undefined): void {
-  if (readLabel(labels, sanitizePathLabel) !== false) return
-  const [older] = nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
-  const what = `${sanitizePathLabel}=false needs meshd 0.7 on every node`
-  throw conflict(what, `node ${older}`, 'upgrade that node')
 }
 
 /**

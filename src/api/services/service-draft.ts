@@ -40,7 +40,6 @@ import {
 } from '../server/swarm-errors.ts'
 import {
   checkDays,
-  checkKeptPaths,
   checkOutageTimeout,
   checkSchedules,
   checkSites,
@@ -157,7 +156,6 @@ function draft(
   checkSpellings(context.view.catalog, labels)
   checkSites(context.view.catalog, spec.Labels)
   checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])
-  checkKeptPaths(context.view.catalog, spec.Labels)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

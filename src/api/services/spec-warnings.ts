@@ -1,7 +1,10 @@
 // Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
+import { formerSpellingsIn } from '#model/labels/mesh-labels.ts'
 import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
@@ -24,6 +27,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
+    ...formerLabelWarnings(catalog, service),
     ...taskWarnings(service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
@@ -41,6 +45,13 @@ export function imageWarnings(
 ): string[] {
   const pushed = findPushedImage(catalog, image)
   return pushed === undefined ? [] : [pushedImageNotice(image, pushed.PushedAt, nowMs)]
+}
+
+function formerLabelWarnings(catalog: CatalogReader, { labels }: ServiceView): string[] {
+  return formerSpellingsIn(labels).map(([former, replacement]) => {
+    const when = nodesOlderThan(catalog, '0.7').length > 0 ? ' once every node runs meshd 0.7' : ''
+    return `the label ${former} is deprecated; use ${replacement}${when}`
+  })
 }
 
 function taskWarnings({ body, template }: ServiceView): string[] {

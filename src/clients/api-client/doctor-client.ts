@@ -1,12 +1,13 @@
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { NodeFiles } from '#model/responses/extensions.ts'
+import type { ApiSettings } from '#model/responses/settings.ts'
 import type { RedactedObject } from '#model/diagnosis/redaction.ts'
 import type { HttpClient } from './http-client.ts'
 
 /** Longer than the daemon waits for a quorum and for other nodes. */
 const timeoutMs = 120_000
 
-/** The calls of `meshctl doctor` and `meshctl doctor --bundle`. They reject with `ClientError`. */
+/** The calls of `meshctl doctor` and `meshctl cluster settings`. They reject with `ClientError`. */
 export class DoctorClient {
   readonly #http: HttpClient
 
@@ -16,6 +17,10 @@ export class DoctorClient {
 
   report(): Promise<DoctorReport> {
     return this.#http.call({ method: 'GET', path: '/mesh/doctor', timeoutMs })
+  }
+
+  settings(): Promise<ApiSettings> {
+    return this.#http.call({ method: 'GET', path: '/mesh/settings', timeoutMs })
   }
 
   /** The objects of the daemon's catalog, without secrets. */

@@ -3,7 +3,7 @@
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { addCompletion } from '#platform/completion/completion-command.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
-import { defaultConfigFile } from './config-file.ts'
+import { defaultConfigFile } from './config.ts'
 
 /** What the commands do. Each gets the flags that were given, by camelCase name. */
 export interface DaemonActions<DevFlags> {
@@ -117,7 +117,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       'Unix socket of the Docker engine (default: /var/run/docker.sock)',
     )
     .option(
-      '--image-keep <duration|forever>',
+      '--image-keep <duration|unlimited>',
       'How long an unused image that meshd pulled stays while the disk has space (default: 7d)',
     )
     .option(
@@ -140,7 +140,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .optionsGroup('Monitoring:')
     .option(
       '--metrics-addr <ip:port>',
-      'Serve Prometheus metrics at /metrics, without TLS or authentication (default: off)',
+      'Serve Prometheus metrics at /metrics, without TLS or authentication (default: none)',
     )
     .option(
       '--log-format <json|pretty>',
@@ -157,7 +157,8 @@ override the file.
 
 Flags and variables are saved in the data directory and apply to later starts,
 except --config, --join, --force-new-cluster, --autolock, --availability,
---log-format and --log-level.
+--log-format and --log-level. A flag with an empty value, such as
+--metrics-addr '', returns its setting to the default.
 
 Signals:
   SIGTERM, SIGINT  Stop the daemon and its ingress, after connections drain

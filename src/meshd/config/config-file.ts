@@ -4,15 +4,13 @@ import { readFile, stat } from 'node:fs/promises'
 import { errorMessage, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import { closestMatch } from '#model/formats/did-you-mean.ts'
 import {
+  defaultConfigFile,
   explicitSettings,
   findSettingProblem,
   flagName,
   settingNames,
   type ConfigSources,
 } from './config.ts'
-
-/** The file that the Debian package installs. */
-export const defaultConfigFile = '/etc/meshd/config.yaml'
 
 /** These would act again at every start, so they are accepted only as flags or variables. */
 const flagOnlyNames: readonly string[] = ['config', 'forceNewCluster', 'resetSettings']

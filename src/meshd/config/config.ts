@@ -9,6 +9,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { dualStackHost, isWildcard } from '#mesh/transport/local-address.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
+import type { GivenSetting } from '#model/responses/settings.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
@@ -36,6 +37,8 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   readonly inherited: RawSettings
   /** The settings of the configuration file, unparsed. They are never saved. */
   readonly file: RawSettings
+  /** The settings that do not come from a default, for `meshctl cluster settings`. It has no secret. */
+  readonly given: readonly GivenSetting[]
   /** The path of that file, if it has a join token and other users can read it. */
   readonly exposedTokenFile: string | null
   readonly socketPath: string
@@ -79,13 +82,15 @@ const duration = z
   .transform((text) => parseGoDuration(text) ?? -1)
   .refine((ms) => ms >= 0 && ms <= 168 * 3_600_000, 'must be a duration such as 30m, at most 168h')
 
-/** A duration that may also be in days, or `forever`, in milliseconds. */
+/** A duration that may also be in days, or `unlimited` (in 0.6, `forever`), in milliseconds. */
 const retention = z
   .string()
   .transform((text) =>
-    text === 'forever' ? Infinity : (parseGoDuration(text, { allowDays: true }) ?? -1),
+    /^(?:unlimited|forever)$/.test(text)
+      ? Infinity
+      : (parseGoDuration(text, { allowDays: true }) ?? -1),
   )
-  .refine((ms) => ms >= 0, 'must be a duration such as 12h or 30d, or forever')
+  .refine((ms) => ms >= 0, 'must be a duration such as 12h or 30d, or unlimited')
 
 const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
@@ -198,18 +203,25 @@ export const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => 
   ...flags,
 })
 
+/** An empty value is an error for these, because their default would start another node or cluster. */
+const neverEmptyNames: ReadonlySet<string> = new Set(['config', 'dataDir', 'join'])
+
 /**
  * Parses all settings. Precedence, highest first: flags, environment, configuration file, saved
- * settings, defaults.
+ * settings, defaults. A flag with an empty value selects the default.
  *
  * @throws MeshError `config/invalid`
  */
 export function parseConfig(sources: ConfigSources): Config {
-  const explicit = explicitSettings(sources)
+  const typed = explicitSettings(sources)
+  const isCleared = (key: string): boolean => String(typed[key]) === '' && !neverEmptyNames.has(key)
+  const withoutCleared = (values: RawSettings = {}): RawSettings =>
+    Object.fromEntries(Object.entries(values).filter(([key]) => !isCleared(key)))
+  const explicit = withoutCleared(typed)
   const isReset = toggle.safeParse(explicit['resetSettings']).data === true
   const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
-  const { file = {} } = sources
-  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit || key in file)))
+  const file = withoutCleared(sources.file)
+  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in typed || key in file)))
   const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
   const {
@@ -240,6 +252,7 @@ export function parseConfig(sources: ConfigSources): Config {
     explicit,
     inherited,
     file,
+    given: listGiven(sources.flags, { explicit, file, inherited }, values.config),
     exposedTokenFile: sources.exposedTokenFile ?? null,
     socketPath: socket,
     maxRaftBytes: values.maxRaftBytes ?? maxLogBytes ?? 64 << 20,
@@ -250,6 +263,36 @@ export function parseConfig(sources: ConfigSources): Config {
     advertiseAddr: advertiseAddr ?? (isWildcard(listenAddr) ? null : listenAddr),
     logFormat: values.logFormat ?? (sources.prefersTextLog ? 'pretty' : 'json'),
   }
+}
+
+/** The file that the Debian package installs. */
+export const defaultConfigFile = '/etc/meshd/config.yaml'
+
+/** These act once, and are then no longer in effect. The value of `join` is a secret. */
+const oneTimeNames: ReadonlySet<string> = new Set([
+  'join',
+  'forceNewCluster',
+  'resetSettings',
+  'autolock',
+  'availability',
+])
+
+function listGiven(
+  flags: RawSettings,
+  { explicit, file, inherited }: Pick<Config, 'explicit' | 'file' | 'inherited'>,
+  path: string | null,
+): GivenSetting[] {
+  return Object.entries({ ...inherited, ...file, ...explicit })
+    .filter(([key, value]) => value !== undefined && !oneTimeNames.has(key))
+    .map(([key, value]): GivenSetting => {
+      const setting = { Name: kebabCase(key), Value: [value].flat().join(',') }
+      const flag = `meshd up ${flagName(key)}`
+      if (key in flags) return { ...setting, Source: 'flag', Place: flag }
+      const variable = `MESHD_${setting.Name.toUpperCase().replaceAll('-', '_')}`
+      if (key in explicit) return { ...setting, Source: 'variable', Place: variable }
+      if (key in file) return { ...setting, Source: 'file', Place: path ?? defaultConfigFile }
+      return { ...setting, Source: 'saved', Place: flag }
+    })
 }
 
 /**
@@ -297,11 +340,12 @@ const kebabCase = (name: string): string =>
 /** Converts a setting's name to its flag: `dataDir` becomes `--data-dir`. */
 export const flagName = (setting: string): string => `--${kebabCase(setting)}`
 
-/** Parses `IP:PORT`, with an IPv6 address in brackets. */
-function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {
+/** Parses `none`, or `IP:PORT` with an IPv6 address in brackets. */
+function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort | null {
+  if (text === 'none') return null
   const address = parseHostPort(text)
   if (address !== null && address.port > 0 && ip.safeParse(address.host).success) return address
-  context.addIssue({ code: 'custom', message: 'must be IP:PORT such as 127.0.0.1:9323' })
+  context.addIssue({ code: 'custom', message: 'must be IP:PORT such as 127.0.0.1:9323, or none' })
   return z.NEVER
 }
 

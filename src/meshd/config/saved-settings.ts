@@ -154,6 +154,10 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
     'maxLogBytes' in config.explicit || 'maxLogBytes' in config.file,
     '--max-log-bytes is deprecated; use --max-raft-bytes',
   )
+  warnIf(
+    (config.explicit['imageKeep'] ?? config.file['imageKeep']) === 'forever',
+    '--image-keep forever is deprecated; use --image-keep unlimited',
+  )
   if (!state.isResumed) return warnings
   warnIf(
     config.join !== null,

@@ -14,7 +14,7 @@ import { upstreamKey } from '../edge/upstreams.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { readLabel } from '../labels/service-labels.ts'
+import { readLabel, serviceLabels } from '../labels/service-labels.ts'
 import {
   namespaceLabel,
   portClaim,
@@ -71,6 +71,8 @@ const meshEdgeLabels = new Set([
   shareLabel,
   separatorsLabel,
   sanitizePathLabel,
+  serviceLabels[shareLabel].formerName,
+  serviceLabels[separatorsLabel].formerName,
 ])
 
 /** Whether the edge reads a service label. Workers that serve it get these labels. */

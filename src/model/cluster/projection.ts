@@ -101,7 +101,7 @@ export function reduceTraffic(object: StoredObject): StoredObject {
 /** Omits the CA key, the join secrets and the unlock key. */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
-  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
+  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Defaults } = cluster
   const { GossipKeys } = cluster.Secrets
   const Dispatcher = cluster.Spec?.['Dispatcher']
   return withBody(object, {
@@ -111,6 +111,7 @@ export function reduceCluster(object: StoredObject): StoredObject {
     GossipKeys,
     ...(CaIntermediatePem !== undefined && { CaIntermediatePem }),
     ...(CaRotation !== undefined && { CaRotation }),
+    ...(Defaults !== undefined && { Defaults }),
   })
 }
 

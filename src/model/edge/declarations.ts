@@ -147,11 +147,11 @@ export interface EdgeService {
   readonly order: number
   /** The fingerprints of the declarations that the rules between stacks leave as they are. */
   readonly kept: ReadonlySet<number>
-  /** From `mesh.edge.share-with`: names of stacks and services, or `*`. */
+  /** From `mesh.route.share-with`: names of stacks and services, or `*`. */
   readonly sharedWith: readonly string[]
-  /** From `mesh.edge.escaped-separators`. */
+  /** From `mesh.route.escaped-separators`. */
   readonly allowsSeparators: boolean
-  /** From `mesh.edge.sanitize-path=false`. */
+  /** From `mesh.route.sanitize-path=false`. */
   readonly keepsPath: boolean
   /** From `mesh.route`. */
   readonly mesh: Declarations

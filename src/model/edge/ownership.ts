@@ -8,11 +8,11 @@ import {
 } from './declarations.ts'
 
 /** The label that lists the stacks which may take the requests, or use the tasks, of a service. */
-export const shareLabel = 'mesh.edge.share-with'
+export const shareLabel = 'mesh.route.share-with'
 /** With `allow`, the routes of a service get every path, also beside a guarded path rule. */
-export const separatorsLabel = 'mesh.edge.escaped-separators'
+export const separatorsLabel = 'mesh.route.escaped-separators'
 /** Traefik's `sanitizePath`, for the routes of one service. */
-export const sanitizePathLabel = 'mesh.edge.sanitize-path'
+export const sanitizePathLabel = 'mesh.route.sanitize-path'
 
 /** Identifies the stack of a service. A service outside a stack, or the dynamic file, is its own. */
 export const stackKeyOf = ({ stack, id }: EdgeService): string => (stack === '' ? `#${id}` : stack)

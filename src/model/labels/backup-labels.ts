@@ -4,6 +4,7 @@ import {
   oneOf,
   parseList,
   readerOf,
+  trueOrFalse,
   type LabelRows,
   type LabelValues,
   type ValueParser,
@@ -50,9 +51,10 @@ const shellCommand: ValueParser<string> = {
 const rows = {
   [backupLabel]: {
     section,
-    description: "When to back up, as for mesh.schedule, or off. Default: the target's schedule.",
+    description: "When to back up, as for mesh.schedule, or none. Default: the target's schedule.",
     ...cronPattern,
-    parse: (text) => (text === 'off' ? text : cronPattern.parse(text)),
+    parse: (text) => (text === 'none' || text === 'off' ? 'none' : cronPattern.parse(text)),
+    formerNone: 'off',
   },
   'mesh.backup.timezone': {
     section,
@@ -99,8 +101,8 @@ const rows = {
   'mesh.backup.size-check': {
     section,
     description:
-      'With off, a backup that is empty, or under a tenth of its predecessor, is good too.',
-    ...oneOf('on', 'off'),
+      'With false, a backup that is empty, or under a tenth of its predecessor, is good too. Default: true.',
+    ...trueOrFalse,
   },
 } satisfies LabelRows
 
@@ -115,8 +117,8 @@ export const isBackupLabel = (label: string): boolean => Object.hasOwn(backupLab
 export function backupSettingsOf(labels: LabelValues): BackupSettings {
   const pattern = read(labels, backupLabel)
   return {
-    isOff: pattern === 'off',
-    pattern: pattern === 'off' ? null : pattern,
+    isOff: pattern === 'none',
+    pattern: pattern === 'none' ? null : pattern,
     timeZone: read(labels, 'mesh.backup.timezone'),
     targets: read(labels, 'mesh.backup.target'),
     include: read(labels, 'mesh.backup.include') ?? [],
@@ -124,7 +126,7 @@ export function backupSettingsOf(labels: LabelValues): BackupSettings {
     method: read(labels, 'mesh.backup.method') ?? 'pause',
     dump: read(labels, 'mesh.backup.dump'),
     verify: read(labels, 'mesh.backup.verify'),
-    checksSize: read(labels, 'mesh.backup.size-check') !== 'off',
+    checksSize: read(labels, 'mesh.backup.size-check') !== false,
   }
 }
 

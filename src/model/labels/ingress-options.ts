@@ -66,7 +66,7 @@ export interface IngressOptions {
 /** Twice what Traefik allows. Swarm's published ports never probe a client. */
 export const defaultOutageTimeoutMs = 300_000
 
-/** The options of a port that has no labels. `portOptionsOf` adds the limits of an HTTP port. */
+/** The options of a port that has no labels. An HTTP port has those of `httpPortOptions`, unless its cluster is from 0.6. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',
   balance: 'p2c',
@@ -321,7 +321,7 @@ function optionalTimeoutOption(
   return {
     parse: (value) => (value === 'none' || isZeroDuration(value) ? toOptions(0) : parse(value)),
     values: 'a duration such as 10s or 2d, or none',
-    isFormerNone: isZeroDuration,
+    formerNone: '0',
     section,
     ...condition,
   }

@@ -23,8 +23,8 @@ export interface ValueParser<Value> {
   readonly parse: (text: string) => Value | null
   /** Returns a more exact error message for a malformed value than `values` gives, or null. */
   readonly explain?: (text: string) => string | null
-  /** Whether a value is what 0.6 had in place of `none`. `parse` still accepts it. */
-  readonly isFormerNone?: (text: string) => boolean
+  /** What 0.6 had in place of `none`. `parse` still accepts it. */
+  readonly formerNone?: 'off' | 'never' | '0'
 }
 
 /** One label. Its validation, its readers and the reference of labels all use this row. */
@@ -33,6 +33,8 @@ export interface LabelRow<Value = unknown> extends ValueParser<Value> {
   readonly description: string
   /** The label without which it has no effect. For a port, it is `mesh.ingress.PORT.protocol=VALUE`. */
   readonly parent?: string
+  /** Its name in 0.6, which counts if the label itself is absent. */
+  readonly formerName?: string
 }
 
 /** Rows by label. `Values` has the type of each label's value. */
@@ -50,8 +52,9 @@ export type LabelReader<Values> = <Label extends keyof Values & string>(
 export const readerOf =
   <Values>(rows: LabelRows<Values>): LabelReader<Values> =>
   (labels, label) => {
-    const text = labels?.[label]
-    return text === undefined ? null : rows[label].parse(text)
+    const { formerName = label, parse } = rows[label]
+    const text = labels?.[label] ?? labels?.[formerName]
+    return text === undefined ? null : parse(text)
   }
 
 /** Returns the valid values as a phrase, such as `pause, stop or live`. */
@@ -103,3 +106,7 @@ export function parseDuration(
 
 /** Whether a text is a duration of zero, such as `0` or `0s`. */
 export const isZeroDuration = (text: string): boolean => parseDuration(text) === 0
+
+/** Whether a value is the former spelling of `none`. */
+export const isFormerNone = (parser: ValueParser<unknown> | undefined, text: string): boolean =>
+  parser?.formerNone === '0' ? isZeroDuration(text) : parser?.formerNone === text

@@ -6,7 +6,7 @@ import {
   type IngressOptions,
 } from './ingress-options.ts'
 import { closestMatch } from '../formats/did-you-mean.ts'
-import { explainMalformed } from './label-row.ts'
+import { explainMalformed, type LabelValues } from './label-row.ts'
 
 /** Values such as `10m`, by the names of `limitRows`. */
 export type EdgeLimits = Readonly<Record<string, string>>
@@ -34,7 +34,7 @@ export function findLimitError(name: string, value: string): string | null {
   return `${name} ${explainMalformed(row, value)}`
 }
 
-/** Returns the options of the edge's listeners and upstreams. An invalid limit has no effect. */
+/** Returns the options of the edge's listeners and upstreams, or of an HTTP port. An invalid value has no effect. */
 export function limitedOptions(limits: EdgeLimits = {}): IngressOptions {
   const changes = Object.entries(limits).map(([name, value]) =>
     ingressOptions.get(name)?.parse(value),
@@ -43,6 +43,15 @@ export function limitedOptions(limits: EdgeLimits = {}): IngressOptions {
     (options, change) => changeOptions(options, change ?? {}),
     defaultOptions,
   )
+}
+
+/** Returns the options of a published HTTP port: its labels, and for the rest the defaults of the edge. */
+export function httpPortOptions(labels: LabelValues, port: number): IngressOptions {
+  const given = [...ingressOptions.keys()].flatMap((name) => {
+    const value = labels[`mesh.ingress.${port}.${name}`]
+    return value === undefined ? [] : [[name, value] as const]
+  })
+  return limitedOptions(Object.fromEntries(given))
 }
 
 /** Applies a change. A connect timeout that the operator has chosen holds for every dial. */

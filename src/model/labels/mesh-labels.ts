@@ -16,7 +16,13 @@ import {
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
-import { explainMalformed, isZeroDuration, type LabelRow, type LabelValues } from './label-row.ts'
+import {
+  explainMalformed,
+  isFormerNone,
+  isZeroDuration,
+  type LabelRow,
+  type LabelValues,
+} from './label-row.ts'
 import { scheduleLabels, scheduleOf, type Schedule } from './schedule-labels.ts'
 import { isStopped, jobTimeoutLabel, readLabel, serviceLabels } from './service-labels.ts'
 import { trafficLabels, trafficSettingsOf, type TrafficSettings } from './traffic-labels.ts'
@@ -104,11 +110,23 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
   }
 }
 
-/** Returns the row of a label, or undefined for an unknown one. */
-const labelRowOf = (label: string): LabelRow | undefined =>
+const namesByFormerName = new Map(
+  [...labelTable].flatMap(([label, { formerName }]) => (formerName ? [[formerName, label]] : [])),
+)
+
+/** Returns the row of a label, also by its former name, or undefined for an unknown one. */
+export const labelRowOf = (label: string): LabelRow | undefined =>
   label.startsWith('mesh.ingress.')
     ? ingressOptions.get(splitPortLabel(label)?.option ?? '')
-    : labelTable.get(label)
+    : labelTable.get(namesByFormerName.get(label) ?? label)
+
+/** Lists the names and values of 0.6 among the labels, each with what replaces it. */
+export const formerSpellingsIn = (labels: LabelValues): [former: string, replacement: string][] =>
+  Object.entries(labels).flatMap(([label, value]): [string, string][] => {
+    const name = namesByFormerName.get(label)
+    if (name !== undefined) return [[label, name]]
+    return isFormerNone(labelRowOf(label), value) ? [[`${label}=${value}`, `${label}=none`]] : []
+  })
 
 /** Splits the name of a published port's label. Returns null for any other label. */
 function splitPortLabel(label: string): { readonly port: number; readonly option: string } | null {

@@ -29,9 +29,9 @@ interface ServiceLabelValues {
   readonly 'mesh.discovery': 'healthy' | 'started'
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
-  readonly 'mesh.edge.share-with': readonly string[]
-  readonly 'mesh.edge.escaped-separators': 'allow' | 'refuse'
-  readonly 'mesh.edge.sanitize-path': boolean
+  readonly 'mesh.route.share-with': readonly string[]
+  readonly 'mesh.route.escaped-separators': 'allow' | 'refuse'
+  readonly 'mesh.route.sanitize-path': boolean
   readonly 'mesh.volume.cache': 'all' | readonly string[]
   readonly 'mesh.volume.on-drain': 'move' | 'stay'
   readonly 'mesh.stopped': boolean
@@ -51,15 +51,18 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [jobTimeoutLabel]: {
     section: 'Jobs',
-    description: 'How long a run of a job may take, with its retries. Default: no limit.',
-    ...duration,
+    description: 'How long a run of a job may take, with its retries. Default: none.',
+    values: `${duration.values}, or none`,
+    parse: (text) => (text === 'none' ? 0 : parseDuration(text)),
+    formerNone: '0',
   },
   'mesh.reschedule': {
     section: 'Services',
     description:
-      'How long a node must be silent before its tasks are replaced. Default: 15s, three periods of --dispatcher-heartbeat.',
-    values: 'never, or a duration such as 5s or 10m',
-    parse: (text) => (text === 'never' ? Infinity : parseDuration(text)),
+      'How long a node must be silent before its tasks are replaced; with none they never are. Default: 15s, three periods of --dispatcher-heartbeat.',
+    values: 'none, or a duration such as 5s or 10m',
+    parse: (text) => (text === 'none' || text === 'never' ? Infinity : parseDuration(text)),
+    formerNone: 'never',
   },
   'mesh.discovery': {
     section: 'Services',
@@ -92,12 +95,14 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [shareLabel]: {
     section: 'Sites',
+    formerName: 'mesh.edge.share-with',
     description: 'Their routes may take the requests, or use the tasks, of this service.',
     values: 'names of stacks or services separated by commas, or *',
     parse: (text) => parseList(text, /^(?:\*|\w[\w.-]*)$/),
   },
   [separatorsLabel]: {
     section: 'Sites',
+    formerName: 'mesh.edge.escaped-separators',
     description:
       'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
     ...oneOf('allow', 'refuse'),

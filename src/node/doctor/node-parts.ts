@@ -2,6 +2,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { LoadObservation, ProcessObservation } from '#model/diagnosis/observations.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
+import type { GivenSetting } from '#model/responses/settings.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { DockerdSettings } from '../containers/dockerd-settings.ts'
@@ -11,7 +12,10 @@ import type { ActiveIngress } from '../ingress-control/ingress-supervisor.ts'
 export interface DiagnosticSources {
   readonly dataDir: string
   /** The daemon's settings. They may hold secrets. */
-  readonly settings: object & { readonly exposedTokenFile?: string | null }
+  readonly settings: object & {
+    readonly exposedTokenFile?: string | null
+    readonly given?: readonly GivenSetting[]
+  }
   readonly routes: () => RouteTable | null
   readonly networks: () => NetworkTable | null
   readonly ingressProcess: () => ActiveIngress | null

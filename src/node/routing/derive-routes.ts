@@ -1,7 +1,7 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { lostAfterMs } from '#model/cluster/cluster.ts'
+import { hasFormerDefaults, lostAfterMs } from '#model/cluster/cluster.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
 import {
   containerSourcesOf,
@@ -10,6 +10,7 @@ import {
 } from '#model/cluster/proxy-trust.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingress-options.ts'
+import { httpPortOptions } from '#model/labels/limits.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
 import { addressOn, gatewaysOf } from '#model/network.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
@@ -69,6 +70,8 @@ export class RouteDeriver {
   /** Read when a listener first needs them. */
   #sources: ContainerSources | undefined
   #localNode: NodeView | undefined
+  /** The restore of a snapshot can change it. */
+  #hasFormerDefaults: boolean | undefined
   #listeners: readonly ListenerConfig[] = []
   #peers: readonly Peer[] = []
   #localTasks: readonly LocalTask[] = []
@@ -80,8 +83,10 @@ export class RouteDeriver {
     const healthOf = (node: NodeId): NodeHealth => healthIn(input, node)
     const localNode = nodeById(catalog, self)
     const tracked = this.#tracker.read(input)
-    const changes = hasSameSettings(this.#localNode, localNode) ? tracked : null
+    const hasSameDefaults = this.#hasFormerDefaults === hasFormerDefaults(catalog)
+    const changes = hasSameDefaults && hasSameSettings(this.#localNode, localNode) ? tracked : null
     this.#localNode = localNode
+    this.#hasFormerDefaults = hasFormerDefaults(catalog)
     const services =
       changes === null ? this.#allServices(view) : this.#affectedServices(view, changes, healthOf)
     for (const id of rechecked) services.add(id)
@@ -230,11 +235,12 @@ function listenersOf(
   const service = servingById(catalog, id)
   if (service === undefined || ingressPortsOf(service).length === 0) return []
   const control = controlOf(catalog, id)
-  return deriveListeners(service, serving(id), node).map((one) => ({ ...one, ...control }))
+  return deriveListeners(catalog, service, serving(id), node).map((one) => ({ ...one, ...control }))
 }
 
 /** Every published port gets a listener, even if no task accepts connections. */
 function deriveListeners(
+  catalog: CatalogReader,
   service: ServiceView,
   serving: readonly ServingTask[],
   node: NodeView | undefined,
@@ -242,10 +248,20 @@ function deriveListeners(
   return ingressPortsOf(service)
     .filter(isPublished)
     .map((port) => ({
-      ...deriveListener(service, port, serving),
+      ...deriveListener(service, port, serving, optionsOfPort(catalog, service, port)),
       ...labelError(service, port),
       ...reservedPortError(node, port.publishedPort, port.protocol),
     }))
+}
+
+function optionsOfPort(
+  catalog: CatalogReader,
+  { labels, mesh }: ServiceView,
+  { protocol, publishedPort }: PortView,
+): IngressOptions {
+  const options = mesh.ingress.get(publishedPort) ?? defaultIngressOptions
+  const isHttp = protocol !== 'udp' && options.protocol === 'http'
+  return isHttp && !hasFormerDefaults(catalog) ? httpPortOptions(labels, publishedPort) : options
 }
 
 /**
@@ -257,9 +273,9 @@ function deriveListener(
   service: ServiceView,
   port: PortView,
   serving: readonly ServingTask[],
+  ofPort: IngressOptions,
 ): ListenerConfig {
   const protocol = port.protocol === 'udp' ? 'udp' : 'tcp'
-  const ofPort = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
   const options: IngressOptions = service.mesh.prefersLocal
     ? { ...ofPort, prefer: 'local' }
     : ofPort

@@ -22,6 +22,7 @@ import { createVolume, updateVolume, volumeById } from '#model/volumes/volume.ts
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { blobName } from '#node/images/blob-store.ts'
+import type { ApiSettings } from '#model/responses/settings.ts'
 import { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { StreamKind } from '#node/streams/node-streams.ts'
 import type { TransferContext } from '#node/transfer/transfer-context.ts'
@@ -100,6 +101,10 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
   '/mesh/programs/self':
     "A worker's answer only becomes a warning that names it; see programs.test.ts.",
   '/mesh/prune/self': { request: 'POST /mesh/prune', others: ofManager },
+  '/mesh/settings/self': {
+    request: 'GET /mesh/settings',
+    others: ({ json }) => (json as ApiSettings).Settings.filter(({ Scope }) => Scope !== 'node n2'),
+  },
   '/mesh/stats/self': {
     request: 'GET /mesh/stats?tasks=1',
     others: ({ json }) => {

@@ -5,7 +5,15 @@ import { withOptions, listFormatHelp } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
 import { clusterOptions } from '../flags/cluster-flags.ts'
-import { updateCluster } from './update.ts'
+import { listSettings, updateCluster } from './settings.ts'
+
+const settingsHelp = `
+It lists the settings of the swarm, the cluster and the edge, the default limits
+of HTTP ports, the settings that each node was given, and the mesh.* labels of
+services. It shows no secrets. The table shortens long values.
+
+Example:
+  meshctl cluster settings --format '{{.Scope}}: {{.Name}}={{.Value}}'`
 
 const restoreHelp = `
 Restored: services, networks, secrets, configs, certificates, cluster settings,
@@ -34,6 +42,12 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
   withOptions(cluster.command('update'), clusterOptions())
     .description("Change the settings that only meshd has; `swarm update` has Swarm's")
     .action(withSession(updateCluster))
+  cluster
+    .command('settings')
+    .description('List all settings in effect, and where each is changed')
+    .option('--format <format>', listFormatHelp)
+    .addHelpText('after', settingsHelp)
+    .action(withSession(listSettings))
   const snapshot = cluster
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')

@@ -8,6 +8,7 @@ import {
 } from '#model/edge/settings.ts'
 import { splitKeyValue } from '#model/formats/key-value.ts'
 import { limitRows } from '#model/labels/ingress-options.ts'
+import { isFormerNone } from '#model/labels/label-row.ts'
 import { defaultLimit } from '#model/labels/limits.ts'
 import { acmeChangeOf, acmeDnsKeys, acmeOptions } from '../flags/acme-flags.ts'
 import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
@@ -162,7 +163,7 @@ function parseLimit(text: string, io: CliIo): readonly [string, string] {
   const [name, value] = splitKeyValue(text)
   if (value === undefined) throw invalidValue('--limit', text, 'write it as body-timeout=2h')
   if (value === defaultLimit) warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=`)
-  if (limitRows.get(name)?.isFormerNone?.(value))
+  if (isFormerNone(limitRows.get(name), value))
     warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=none`)
   return [name, value || defaultLimit]
 }

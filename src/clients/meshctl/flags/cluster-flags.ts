@@ -28,19 +28,20 @@ export const parseSwitch = (flag: string, value: string | undefined): boolean | 
 export const clusterOptions = (): Option[] => [
   switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
   switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'),
-  new Option('--volume-move-limit <size>', 'A drain moves only smaller volumes (at first: 10g)'),
+  new Option('--volume-move-limit <size>', 'A drain moves only smaller volumes (default: 10g)'),
   new Option(
     '--volume-placement <rule>',
-    'home keeps a task with its local volumes; with swarm it may start empty elsewhere (at first: home)',
+    'home keeps a task with its local volumes; with swarm it may start empty elsewhere (default: home)',
   ),
 ]
 
-/** Returns the labels that the flags set. Those of absent flags are undefined. */
+/** Returns the labels that the flags set. Those of absent flags are undefined, and an empty one is to be removed. */
 export const clusterLabelsOf = (flags: ClusterFlags): Record<string, string | undefined> => ({
   [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
   [rebalanceLabel]: parseSwitch('--rebalance', flags.rebalance)?.toString(),
-  [volumePlacementLabel]: ifGiven(flags.volumePlacement, (text) =>
-    oneOf('--volume-placement', text, ['home', 'swarm']),
+  [volumePlacementLabel]: ifGiven(
+    flags.volumePlacement,
+    (text) => text && oneOf('--volume-placement', text, ['home', 'swarm']),
   ),
   [volumeMoveLimitLabel]: flags.volumeMoveLimit,
 })

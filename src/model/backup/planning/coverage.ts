@@ -125,7 +125,7 @@ function mergeLabels(users: readonly VolumeUse[]): Labels {
   const wanting = decidingUsers(users).filter(
     ({ service, mount }) => !backupSettingsOf(service.labels).isOff && mount.class !== 'disposable',
   )
-  if (wanting.length === 0) return { [backupLabel]: 'off' }
+  if (wanting.length === 0) return { [backupLabel]: 'none' }
   const entries = wanting.toReversed().flatMap(({ service }) => Object.entries(service.labels))
   return Object.fromEntries(entries.filter(([label]) => isBackupLabel(label)))
 }

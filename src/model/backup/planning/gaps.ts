@@ -44,7 +44,7 @@ export function skippedMountsOf(
 }
 
 const howToExclude = (target: string): string =>
-  `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=off for the whole service`
+  `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=none for the whole service`
 
 function isExcluded({ labels }: ServiceView, target: string): boolean {
   const cached = readLabel(labels, 'mesh.volume.cache') ?? []
@@ -129,6 +129,6 @@ function explainOtherDump(
   if (other === undefined) return null
   return {
     Reason: `the ${backupLabel}.dump of service ${other.name} is stored in place of its files`,
-    Remedy: `give each service a volume of its own; if that dump has all the data, mount it read-only in ${service.name}, or set ${backupLabel}=off there`,
+    Remedy: `give each service a volume of its own; if that dump has all the data, mount it read-only in ${service.name}, or set ${backupLabel}=none there`,
   }
 }

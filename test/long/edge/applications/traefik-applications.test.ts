@@ -62,7 +62,7 @@ async function startProxies(labels: object, traefikFlags: readonly string[]): Pr
 await startServers()
 const usual = await startProxies({}, [])
 const unsanitised = await startProxies(
-  { 'mesh.edge.sanitize-path': 'false' },
+  { 'mesh.route.sanitize-path': 'false' },
   ['web', 'websecure'].map((name) => `--entryPoints.${name}.http.sanitizePath=false`),
 )
 

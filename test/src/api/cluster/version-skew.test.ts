@@ -162,12 +162,42 @@ test('a schedule with an interval or a time zone is refused while any node runs 
   assert.equal((await create('job', { 'mesh.schedule': '@every 1h' })).status, 201)
 })
 
+test('the spellings of 0.7 are refused while any node runs 0.6, and those of 0.6 then work', async () => {
+  await using server = await startApi()
+  let count = 0
+  const create = (label: string) =>
+    server.call('POST', '/services/create', {
+      Name: `web${++count}`,
+      Labels: Object.fromEntries([label.replace('PORT', `${8000 + count}`).split('=')]) as object,
+      TaskTemplate: { ContainerSpec: { Image: 'x' } },
+      EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8000 + count }] },
+    })
+  const spellings = {
+    'mesh.backup=none': 'mesh.backup=off',
+    'mesh.reschedule=none': 'mesh.reschedule=never',
+    'mesh.ingress.PORT.idle-timeout=none': 'mesh.ingress.PORT.idle-timeout=0',
+    'mesh.route.share-with=a': 'mesh.edge.share-with=a',
+    'mesh.route.escaped-separators=allow': 'mesh.edge.escaped-separators=allow',
+  }
+  setVersions(server, '0.7.0', '0.7.0', '0.6.0')
+  for (const [current, former] of Object.entries(spellings)) {
+    assert.match((await create(current)).text, /n3 runs 0.6.0.*until then write mesh/s)
+    assert.match((await create(former)).text, /is deprecated; use mesh.* once every node runs/)
+  }
+  assert.match((await create('mesh.ingress.PORT.trust=none')).text, /until then leave it out/)
+  const Limits = { 'idle-timeout': 'none' }
+  assert.match((await server.call('POST', '/mesh/edge', { Limits })).text, /write idle-timeout=0/)
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  for (const current of Object.keys(spellings))
+    assert.partialDeepStrictEqual(await create(current), { status: 201, json: { Warnings: null } })
+})
+
 test('unsanitised paths are refused while any node runs 0.6', async () => {
   await using server = await startApi()
   const create = () =>
     server.call('POST', '/services/create', {
       Name: 's3',
-      Labels: { 'mesh.edge.sanitize-path': 'false' },
+      Labels: { 'mesh.route.sanitize-path': 'false' },
       TaskTemplate: { ContainerSpec: { Image: 'x' } },
     })
   setVersions(server, '0.7.0', '0.7.0', '0.6.0')

@@ -8,12 +8,24 @@ import { formerSpellingsOf } from '#clients/meshctl/flags/former-spellings.ts'
 import { commandsByTask } from '#clients/meshctl/overview.ts'
 import { createProgram } from '#clients/meshctl/program.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
+import { isEdgeLabel } from '#model/cluster/edge.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { formerSpellingsIn, labelTable, parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { readLabel } from '#model/labels/service-labels.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 
 const program = await createProgram({ env: {} } as CliIo)
 const allOf = (command: Command): Command[] => [command, ...command.commands.flatMap(allOf)]
+const visibleOf = (command: Command): Command[] => [
+  command,
+  ...command
+    .createHelp()
+    .visibleCommands(command)
+    .filter((child) => child.name() !== 'help')
+    .flatMap(visibleOf),
+]
 const read = (path: string): string => readFileSync(join(productRoot, path), 'utf8')
 
 test('the help names every command once, and fits one screen', () => {
@@ -24,6 +36,48 @@ test('the help names every command once, and fits one screen', () => {
   assert.deepEqual([...Object.values(commandsByTask).flat(), 'help'].sort(), visible.sort())
   const lines = program.helpInformation().split('\n')
   assert.ok(lines.length <= 24 && lines.every((line) => line.length <= 80))
+})
+
+test('the visible commands, flags and labels are no more than in 0.6', () => {
+  const commands = visibleOf(program)
+  const flags = commands.flatMap((command) =>
+    command.options.flatMap(({ hidden, long }) => (hidden ? [] : [long])),
+  )
+  const others =
+    commands.filter((command) => visibleOf(command).length === 1).length + labelTable.size
+  const rows = read('docs/reference/meshctl.md').match(/^\| `-/gm)?.length
+  assert.equal(flags.length, rows, 'flags are counted as the reference shows them')
+  // Version 0.6 had 119 commands without subcommands, 63 labels, and 524 flags with 253 names.
+  assert.ok(others + flags.length <= 706, `there are ${others + flags.length}`)
+  assert.ok(
+    others + new Set(flags).size <= 435,
+    `by name, there are ${others + new Set(flags).size}`,
+  )
+})
+
+const meaningOf = (labels: Record<string, string>) => [
+  parseMeshLabels(labels),
+  backupSettingsOf(labels),
+  readLabel(labels, 'mesh.route.share-with'),
+  readLabel(labels, 'mesh.route.escaped-separators'),
+  Object.keys(labels).map(isEdgeLabel),
+]
+
+test('a former label means what its replacement means, and is in the changelog', () => {
+  const changelog = read('docs/changelog.md')
+  const rows = [...labelTable].filter(([, row]) => row.formerName ?? row.formerNone)
+  assert.equal(rows.length, 8)
+  for (const [name, { formerName, formerNone }] of rows) {
+    const label = name.replace('PORT', '80')
+    const http = { 'mesh.ingress.80.protocol': 'http' }
+    const former = { ...http, [formerName ?? label]: formerNone ?? 'allow' }
+    const current = { ...http, [label]: formerNone ? 'none' : 'allow' }
+    assert.deepEqual(meaningOf(former), meaningOf(current))
+    assert.deepEqual(parseMeshLabels(current).problems, [])
+    assert.deepEqual([formerSpellingsIn(former).length, formerSpellingsIn(current)], [1, []])
+    const renamed = changelog.slice(changelog.indexOf('### Renamed'))
+    assert.ok(renamed.includes(formerName ?? name.replace('mesh.ingress.PORT.', '')), name)
+  }
 })
 
 test('the changelog lists every former spelling', () => {

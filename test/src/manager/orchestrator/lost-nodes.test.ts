@@ -109,9 +109,9 @@ for (const [value, waitMs] of [
   })
 }
 
-test('with mesh.reschedule=never, not even an update starts a task beside the lost one', () => {
+test('with mesh.reschedule=none, not even an update starts a task beside the lost one', () => {
   const cluster = createCluster(1, 1)
-  cluster.patchSpec('web', { Labels: { 'mesh.reschedule': 'never' } })
+  cluster.patchSpec('web', { Labels: { 'mesh.reschedule': 'none' } })
   cluster.addNode('n2')
   cluster.setMember('n1', 'dead')
   wait(cluster, 3_600_000)

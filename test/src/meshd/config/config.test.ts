@@ -16,6 +16,22 @@ test('uses the documented defaults when no setting is given', () => {
   assert.equal(config.logFormat, 'json')
 })
 
+test('lists each given setting with the source that wins, and never the join token', () => {
+  const { given } = parseConfig({
+    flags: { port: '4000', join: 'token@10.0.0.1', name: '' },
+    env: { MESHD_PORT: '3000', MESHD_LOG_LEVEL: 'warn' },
+    file: { logLevel: 'debug', label: ['a=1', 'b=2'], name: 'db1' },
+    saved: { label: ['c=3'], imageKeep: '1d' },
+    prefersTextLog: false,
+  })
+  assert.deepEqual(given.map((it) => Object.values(it).join(' ')).sort(), [
+    'image-keep 1d saved meshd up --image-keep',
+    'label a=1,b=2 file /etc/meshd/config.yaml',
+    'log-level warn variable MESHD_LOG_LEVEL',
+    'port 4000 flag meshd up --port',
+  ])
+})
+
 test('flags win over the environment', () => {
   const env = {
     MESHD_PORT: '3000',

@@ -57,9 +57,27 @@ test('a restart without flags inherits the saved settings and gives no warning',
   const first = await start(disk, savedFlags)
   await start(disk, {})
   const third = await start(disk, {})
-  const raw = { explicit: null, inherited: null }
+  const raw = { explicit: null, inherited: null, given: null }
   assert.deepEqual({ ...third.config, ...raw }, { ...first.config, ...raw })
   assert.deepEqual([first.warnings, third.warnings], [[], []])
+})
+
+test('an empty flag returns a saved setting to its default, also for later starts', async () => {
+  const disk = new MemoryDisk()
+  await start(disk, { metricsAddr: '127.0.0.1:9323', ingressWorkers: '3', label: ['a=b'] })
+  const { warnings } = await start(disk, { metricsAddr: 'none', ingressWorkers: '', label: [''] })
+  assert.ok(warnings.includes('--ingress-workers changes from 3 to its default'))
+  const { config } = await start(disk, {})
+  assert.deepEqual([config.metricsAddr, config.ingressWorkers, config.labels], [null, null, {}])
+  for (const flags of [{ join: '' }, { dataDir: '' }]) await assert.rejects(start(disk, flags))
+})
+
+test('forever is unlimited, with a warning', async () => {
+  const former = await start(new MemoryDisk(), { imageKeep: 'forever' })
+  const current = await start(new MemoryDisk(), { imageKeep: 'unlimited' })
+  assert.deepEqual([former.config.imageKeep, current.config.imageKeep], [Infinity, Infinity])
+  assert.match(String(former.warnings), /use --image-keep unlimited/)
+  assert.deepEqual(current.warnings, [])
 })
 
 test('the former name of a limit keeps its effect, with a warning', async () => {

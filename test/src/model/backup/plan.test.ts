@@ -291,7 +291,7 @@ describe('doctor', () => {
 describe('what is backed up', () => {
   test('excludes a volume only if every service that writes to it says so', () => {
     const cluster = backedUp()
-    cluster.putService('db', ['data', '/etc/db'], { 'mesh.backup': 'off' })
+    cluster.putService('db', ['data', '/etc/db'], { 'mesh.backup': 'none' })
     cluster.putService('reader', ['data:ro'])
     assert.equal(cluster.report('data').Status, 'off')
     assert.deepEqual(skippedMountsOf(cluster.catalog), [])

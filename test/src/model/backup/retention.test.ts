@@ -60,7 +60,7 @@ test('malformed backup labels are rejected, and valid ones are read', () => {
     assert.match(problemOf('mesh.backup.keep', keep), /must be counts/, keep)
   }
   const labels = {
-    'mesh.backup': 'off',
+    'mesh.backup': 'none',
     'mesh.backup.keep': 'hourly=2, yearly=1',
     'mesh.backup.target': 'a,b',
   }

@@ -29,12 +29,12 @@ test('a backup under a tenth of a large one is shrunken, and so is each until ha
   assert.equal(marksOf(listOf([20 * MB, 2 * MB, 0.2 * MB, 1])), '....')
   assert.equal(marksOf(listOf([MB, 1])), '..')
   assert.equal(marksOf(listOf([20 * MB, 2 * MB - 1, 20, 9 * MB, 10 * MB])), '.xxx.')
-  assert.equal(marksOf(listOf([20 * MB, 20], { 'mesh.backup.size-check': 'off' })), '..')
+  assert.equal(marksOf(listOf([20 * MB, 20], { 'mesh.backup.size-check': 'false' })), '..')
 })
 
 test('an empty backup is shrunken after any data, unless the label says otherwise', () => {
   assert.equal(marksOf(listOf([0, 0, 5, 0, 0, 1])), '...xx.')
-  assert.equal(marksOf(listOf([5, 0], { 'mesh.backup.size-check': 'off' })), '..')
+  assert.equal(marksOf(listOf([5, 0], { 'mesh.backup.size-check': 'false' })), '..')
   const dump = { ID: 'a', AtMs: 1, Bytes: 20, IsDump: true }
   assert.equal(marksOf([withSizeCheck({ ID: 'b', AtMs: 2, Bytes: 0 }, [dump])]), 'x')
 })

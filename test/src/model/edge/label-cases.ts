@@ -374,13 +374,13 @@ const guardCases: readonly LabelCase[] = [
   labels('an escaped slash beside a guarded path', guardedPath, ['http://a.test/a%2Fb', 400, 'a']),
   labels(
     'an escaped slash that a label allows',
-    { ...guardedPath, 'mesh.edge.escaped-separators': 'allow' },
+    { ...guardedPath, 'mesh.route.escaped-separators': 'allow' },
     ['http://a.test/a%2Fb', 'a'],
     ['http://a.test/admin', 401],
   ),
   labels(
     'a kept path beside a guarded one',
-    { ...guardedPath, 'mesh.edge.sanitize-path': 'false' },
+    { ...guardedPath, 'mesh.route.sanitize-path': 'false' },
     ['http://a.test/b//c', 'a'],
     ['http://a.test//b/admin', 400, 'a'],
   ),
@@ -398,7 +398,7 @@ const guardCases: readonly LabelCase[] = [
   },
   {
     name: 'a newer router that the guarded service allows',
-    services: { a: { ...guardedSite, 'mesh.edge.share-with': 'b' }, b: sameSite },
+    services: { a: { ...guardedSite, 'mesh.route.share-with': 'b' }, b: sameSite },
     probes: [['http://a.test/', 'b']],
   },
   {

@@ -8,7 +8,7 @@ import { htpasswd, labelsOf, type ServiceLabels } from './label-cases.ts'
 
 const hostA = 'Host(`a.test`)'
 const stack = (name: string) => ({ 'com.docker.stack.namespace': name })
-const share = (names: string) => ({ 'mesh.edge.share-with': names })
+const share = (names: string) => ({ 'mesh.route.share-with': names })
 const port = (backend: string) => ({ [`s.${backend}.loadbalancer.server.port`]: '80' })
 const guard = (router: string) => ({
   [`r.${router}.middlewares`]: 'auth',
@@ -234,7 +234,7 @@ test('two stacks with one backend name do not share the requests of a guarded ro
   ]) {
     const compiled = compileLabels(services)
     assert.deepEqual(targetsIn(compiled), { old: 'old', new: 'new' })
-    assert.match(problemsOf(compiled), /do not share.*give old the label mesh.edge.share-with=new/)
+    assert.match(problemsOf(compiled), /do not share.*give old the label mesh.route.share-with=new/)
   }
   const allowed = compileLabels({ old: { ...guardedApp, ...share('new') }, new: openApp })
   assert.deepEqual([targetsIn(allowed), problemsOf(allowed)], [together, ''])

@@ -92,8 +92,8 @@ test('a newer stack requires a certificate for an older site only if that allows
   for (const a of [router('a', '/'), router('a', '/', 'one'), { 'r.a.rule': 'Host(`a.test`)' }])
     assert.deepEqual(statesOf({ a, b }), ['a forward', 'b none'])
   const locked = compileLabels({ a: router('a', '/'), b }, { Dynamic })
-  assert.match(problemsOf(locked), /give a the label mesh.edge.share-with=b/)
-  const shared = { ...router('a', '/'), 'mesh.edge.share-with': 'b' }
+  assert.match(problemsOf(locked), /give a the label mesh.route.share-with=b/)
+  const shared = { ...router('a', '/'), 'mesh.route.share-with': 'b' }
   for (const a of [shared, router('a', '/', 'two')])
     assert.deepEqual(statesOf({ a, b }), ['a forward', 'b forward'])
 })

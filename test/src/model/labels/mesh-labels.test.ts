@@ -255,13 +255,13 @@ test('reads none as no timeout, and durations beyond a day', () => {
 
 const parseReschedule = (value: string) => parseMeshLabels({ 'mesh.reschedule': value })
 
-test('mesh.reschedule is a duration or never', () => {
+test('mesh.reschedule is a duration or none', () => {
   assert.deepEqual(
-    ['0s', '1m30s', 'never'].map((value) => parseReschedule(value).rescheduleMs),
+    ['0s', '1m30s', 'none'].map((value) => parseReschedule(value).rescheduleMs),
     [0, 90_000, Infinity],
   )
   for (const value of ['-1s', '5', 'false', ''])
-    assert.match(parseReschedule(value).problems[0]?.text ?? '', /must be never, or a duration/)
+    assert.match(parseReschedule(value).problems[0]?.text ?? '', /must be none, or a duration/)
 })
 
 test('every duration accepts days, and the longest fits a date and the nanoseconds of the engine', () => {

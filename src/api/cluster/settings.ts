@@ -1,0 +1,235 @@
+// Handlers for `/mesh/settings`: every setting in effect, with the place where it is changed.
+import * as z from 'zod'
+import { isJsonObject, type Json } from '#mesh/base/json.ts'
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { addressPoolsOf } from '#manager/allocator/subnets.ts'
+import { getBody } from '#model/catalog-object.ts'
+import {
+  clusterOf,
+  hasFormerDefaults,
+  volumeMoveLimitLabel,
+  type ClusterSettings,
+} from '#model/cluster/cluster.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
+import { meshVersionOf } from '#model/cluster/node-versions.ts'
+import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { formatDuration } from '#model/formats/units.ts'
+import { limitRows } from '#model/labels/ingress-options.ts'
+import { nodesOf } from '#model/node.ts'
+import type { ApiSetting, ApiSettings, GivenSetting } from '#model/responses/settings.ts'
+import { namespaceLabel, servicesOf, servingOf, type ServiceView } from '#model/service.ts'
+import type { MissingNode } from '#model/stats/stats-api.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sectionOf } from './swarm-spec.ts'
+
+const givenSchema = z
+  .array(
+    z.object({
+      Name: z.string().max(64),
+      Value: z.string().max(65_536),
+      Source: z.enum(['flag', 'variable', 'file', 'saved']),
+      Place: z.string().max(4096),
+    }),
+  )
+  .max(256)
+
+const ownSettingsOf = ({ deps }: ApiContext): readonly GivenSetting[] =>
+  deps.diagnostics.settings.given ?? []
+
+/** `GET /mesh/settings/self`. Managers call it on every node. */
+export function reportSettings(context: ApiContext, request: RequestContext): void {
+  sendJson<readonly GivenSetting[]>(request, 200, ownSettingsOf(context))
+}
+
+/** `GET /mesh/settings`. */
+export async function listSettings(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { catalog } = await context.requestedView(request)
+  const { reports, missing } = await context.fanOut.collect<readonly GivenSetting[]>({
+    path: '/mesh/settings/self',
+    schema: givenSchema,
+    local: () => ownSettingsOf(context),
+  })
+  const cluster = clusterOf(catalog)
+  const Settings = [
+    ...(cluster === null ? [] : clusterRows(cluster)),
+    ...edgeRows(storedEdgeSettings(catalog)),
+    ...portRows(catalog),
+    ...byName(nodesOf(catalog)).flatMap(({ id, name }) =>
+      (reports.get(id) ?? []).map((setting) => ({ Scope: `node ${name}`, ...setting })),
+    ),
+    ...byName(servicesOf(catalog)).flatMap(serviceRows),
+  ]
+  const Missing = missing.map((node) => withReason(catalog, node))
+  sendJson<ApiSettings>(request, 200, { Settings, Missing })
+}
+
+const byName = <Item extends { readonly name: string }>(items: readonly Item[]): Item[] =>
+  items.toSorted((left, right) => left.name.localeCompare(right.name))
+
+/** A node of 0.6 does not have the route. Delete this in 0.9. */
+function withReason(catalog: CatalogReader, missing: MissingNode): MissingNode {
+  const node = getBody(catalog, 'node', missing.NodeID)
+  if (node === undefined || !isOlderRelease(meshVersionOf(node), '0.7')) return missing
+  return { ...missing, Error: `runs meshd ${meshVersionOf(node)}, which does not report them` }
+}
+
+/** A flag without its dashes, its value, and its default. */
+type FlagValue = readonly [name: string, value: string | number | boolean, initial: unknown]
+
+const flagRows = (Scope: string, command: string, flags: readonly FlagValue[]): ApiSetting[] =>
+  flags.map(([Name, value, initial]) => ({
+    Scope,
+    Name,
+    Value: String(value) || 'none',
+    Source: value === initial ? 'default' : 'set',
+    Place: `meshctl ${command} --${Name}`,
+  }))
+
+/** A URL may hold credentials in these parts. */
+const withoutCredentials = (url: string): string =>
+  url.replace(/(?<=:\/\/)[^/]*@/, '').replace(/[?#].*/, '')
+
+function clusterRows(cluster: ClusterSettings): ApiSetting[] {
+  const { Spec, DataPathPort = 4789 } = cluster.body
+  const { NodeCertExpiry, ExternalCAs } = sectionOf(Spec, 'CAConfig')
+  const defaultExpiry = sectionOf(defaultClusterSpec, 'CAConfig')['NodeCertExpiry']
+  const cas = ((ExternalCAs ?? []) as readonly { URL: string }[]).map(({ URL }) => URL)
+  const moveLimit = sectionOf(Spec, 'Labels')[volumeMoveLimitLabel] as string | undefined
+  const pools = addressPoolsOf(cluster.body)
+  const defaultPools = addressPoolsOf(undefined)
+  return [
+    ...flagRows('swarm', 'swarm update', [
+      ['autolock', cluster.isAutolocked, false],
+      [
+        'cert-expiry',
+        formatDuration(Number(NodeCertExpiry ?? defaultExpiry)),
+        formatDuration(Number(defaultExpiry)),
+      ],
+      ['dispatcher-heartbeat', formatDuration(cluster.heartbeatMs * 1e6), '5s'],
+      ['external-ca', cas.map(withoutCredentials).join(','), ''],
+      ['task-history-limit', cluster.taskHistoryLimit, 5],
+    ]),
+    ...flagRows('swarm', 'swarm init', [
+      ['data-path-port', DataPathPort, 4789],
+      ['default-addr-pool', pools.Pools.join(','), defaultPools.Pools.join(',')],
+      ['default-addr-pool-mask-length', pools.SubnetSize, defaultPools.SubnetSize],
+    ]),
+    ...flagRows('cluster', 'cluster update', [
+      ['allow-privileged', cluster.allowsPrivileged, false],
+      ['rebalance', cluster.rebalances, false],
+      ['volume-move-limit', moveLimit ?? '10g', '10g'],
+      ['volume-placement', cluster.keepsVolumes ? 'home' : 'swarm', 'home'],
+    ]),
+  ]
+}
+
+const formatEntryPoints = ({ EntryPoints }: EdgeSettings): string[] =>
+  EntryPoints.map(({ Name, Port, Protocol }) => `${Name}=${Port}/${Protocol}`)
+
+const edgeRow = (Name: string, Value: string, isSet: boolean, command: string): ApiSetting => ({
+  Scope: 'edge',
+  Name,
+  Value,
+  Source: isSet ? 'set' : 'default',
+  Place: `meshctl edge ${command}`,
+})
+
+function edgeRows(edge: EdgeSettings): ApiSetting[] {
+  const { AccessLogEvery: every, AccessLogFormat, Limits = {} } = edge
+  const share = every ? (every === 1 ? 'all' : `1/${every}`) : ''
+  const builtIn = formatEntryPoints(defaultEdgeSettings)
+  return [
+    edgeRow('enabled', String(edge.Enabled), edge.Enabled, edge.Enabled ? 'disable' : 'enable'),
+    ...formatEntryPoints(edge).map((text) =>
+      edgeRow('entrypoint', text, !builtIn.includes(text), 'update --entrypoint-add'),
+    ),
+    ...flagRows('edge', 'edge update', [
+      ['constraint', edge.Constraints?.join(' && ') ?? '', ''],
+      ['redirect-https', edge.RedirectHttps, false],
+      ['tls-default', edge.TlsDefault, false],
+      ['exposed-by-default', edge.ExposedByDefault, false],
+      ['insecure-skip-verify', edge.InsecureSkipVerify, false],
+      ['trust', edge.Trust.join(','), ''],
+      ['access-log', AccessLogFormat ?? share, ''],
+      ['network', edge.Network ?? '', ''],
+      ['ping', edge.PingEntryPoint ?? '', ''],
+      ['acme', edge.Acme !== undefined, false],
+      ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
+    ]),
+    ...[...limitRows].map(([name, { defaultValue }]) =>
+      edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
+    ),
+    // Only the names, because the definitions may hold hashes and tokens.
+    ...entriesOf(edge.Dynamic).flatMap(([root, sections]) =>
+      entriesOf(sections).flatMap(([section, objects]) =>
+        entriesOf(objects).map(([name]) =>
+          edgeRow(`${root}.${section}`, `${name}@file`, true, 'apply'),
+        ),
+      ),
+    ),
+  ]
+}
+
+const entriesOf = (value: Json | undefined): [string, Json | undefined][] =>
+  isJsonObject(value) ? Object.entries(value) : []
+
+function acmeValues(acme: AcmeSettings): FlagValue[] {
+  const { Email = '', CaPem = '', Challenge, Dns } = acme
+  const { Secret, Endpoint, Resolvers = [], DelayMs } = Dns ?? {}
+  const options = [
+    Secret && `secret=${Secret}`,
+    Endpoint && `endpoint=${Endpoint}`,
+    ...Resolvers.map((address) => `resolver=${address}`),
+    DelayMs !== undefined && `delay=${formatDuration(DelayMs * 1e6)}`,
+  ]
+  const challenge = challengeTypeFor('', acme)
+  return [
+    ['acme-email', Email, ''],
+    ['acme-directory', withoutCredentials(directoryOf(acme)), directoryOf({})],
+    ['acme-ca', CaPem && 'own roots; see edge inspect', ''],
+    ['acme-challenge', challenge, Challenge === undefined && challenge],
+    ['acme-dns', Dns?.Provider ?? '', ''],
+    ...options.flatMap((text): FlagValue[] => (text ? [['acme-dns-opt', text, '']] : [])),
+  ]
+}
+
+/** The limits of an HTTP port that has no label for them. */
+function portRows(catalog: CatalogReader): ApiSetting[] {
+  const isFormer = hasFormerDefaults(catalog)
+  return [...limitRows].map(([Name, { defaultValue, formerDefault }]) => ({
+    Scope: 'http ports',
+    Name,
+    Value: (isFormer && formerDefault) || defaultValue,
+    Source: isFormer && formerDefault ? 'default of 0.6' : 'default',
+    Place: `label mesh.ingress.PORT.${Name}`,
+  }))
+}
+
+/** These are shell commands, which may hold a password. */
+const withheldLabel = /^mesh\.backup\.(?:dump|verify)$/
+
+/** During a canary, the labels of the stable version come first, and then those that differ. */
+function serviceRows(service: ServiceView): ApiSetting[] {
+  const stack = service.labels[namespaceLabel]
+  const stable = servingOf(service).labels
+  const changed = Object.entries(service.labels).filter(([name, value]) => stable[name] !== value)
+  const rowsOf = (Scope: string, labels: readonly [string, string][]): ApiSetting[] =>
+    labels
+      .filter(([label]) => label.startsWith('mesh.'))
+      .map(([Name, value]) => ({
+        Scope,
+        Name,
+        Value: withheldLabel.test(Name) ? '[a command; see service inspect]' : value,
+        Source: 'label',
+        Place: stack ? `the file of the stack ${stack}` : 'meshctl service update --label-add',
+      }))
+  return [
+    ...rowsOf(`service ${service.name}`, Object.entries(stable)),
+    ...rowsOf(`service ${service.name} (canary)`, changed),
+  ]
+}

@@ -1,0 +1,53 @@
+// `cluster update` and `cluster settings`.
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import { clusterLabelsOf, type ClusterFlags } from '../flags/cluster-flags.ts'
+import { truncate } from '../output/format.ts'
+import { printListing, type ListingOptions } from '../output/listing.ts'
+import { usageError } from '../session/command-error.ts'
+import { printWarnings, type Session } from '../session/session.ts'
+
+/**
+ * `cluster update`. Settings without a flag stay as they are, and an empty value resets one.
+ *
+ * @throws CommandError (usage) if no flag is given.
+ */
+export async function updateCluster(session: Session, flags: ClusterFlags): Promise<void> {
+  const { client, io } = session
+  const given = Object.entries(clusterLabelsOf(flags)).flatMap(([label, value]) =>
+    value === undefined ? [] : [[label, value] as const],
+  )
+  if (given.length === 0)
+    throw usageError('nothing to change', 'add a flag; `meshctl cluster update --help` lists them')
+  await retryOutOfSequence(async () => {
+    const swarm = await client.swarm()
+    const Labels = { ...swarm.Spec.Labels, ...Object.fromEntries(given) }
+    for (const [label, value] of given) if (value === '') delete Labels[label]
+    printWarnings(session, { Warnings: await client.updateSwarm(swarm, { ...swarm.Spec, Labels }) })
+  })
+  io.out('Cluster updated.\n')
+}
+
+const columns = {
+  Scope: 'SCOPE',
+  Name: 'SETTING',
+  Value: 'VALUE',
+  Source: 'SOURCE',
+  Place: 'CHANGE WITH',
+}
+
+/** The table shortens longer values. Other formats have them in full. */
+const maxValueLength = 48
+
+/** `cluster settings`. A warning names each node whose settings are not known. */
+export async function listSettings(session: Session, flags: ListingOptions): Promise<void> {
+  const { Settings, Missing } = await session.client.doctor.settings()
+  const rows = Settings.map((setting) => ({
+    fields: { ...setting },
+    tableOverrides: { Value: truncate(setting.Value, maxValueLength) },
+  }))
+  printListing(session.io, columns, rows, flags)
+  const Warnings = Missing.map(
+    (node) => `the settings of node ${node.Name} are not listed, because it ${node.Error}`,
+  )
+  printWarnings(session, { Warnings })
+}
