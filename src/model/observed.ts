@@ -372,6 +372,8 @@ export type ClaimObstacle = (typeof claimObstacles)[number]
 
 /** The number of its MAC addresses that a node reports. */
 export const maxReportedMacs = 16
+/** The number of closed ports that a node reports for a floating address. */
+export const maxClosedPorts = 32
 
 /** The value of the gossiped record `address/<IP address>`. Each node has one for each floating address. */
 export interface AddressRecord {
@@ -389,4 +391,8 @@ export interface AddressRecord {
   readonly responder?: string
   /** The holder did not respond to this node's last probe. */
   readonly isHolderSilent?: true
+  /** The ports (`443`, `53/udp`) that its ingress could not open on the address. */
+  readonly closedPorts?: readonly string[]
+  /** Its ingress has stopped reporting to the daemon. */
+  readonly isIngressSilent?: true
 }

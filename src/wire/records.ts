@@ -11,6 +11,7 @@ import {
   maxGenericResources,
   maxPlugins,
   maxReportedDetours,
+  maxClosedPorts,
   maxReportedMacs,
   startConditions,
   transferStages,
@@ -118,6 +119,11 @@ const addressRecord: z.ZodType<AddressRecord> = z.object({
   linkAddress: z.union([z.ipv4(), z.ipv6()]).exactOptional(),
   responder: macAddress.exactOptional(),
   isHolderSilent: z.literal(true).exactOptional(),
+  closedPorts: z
+    .array(z.string().regex(/^\d{1,5}(?:\/udp)?$/))
+    .max(maxClosedPorts)
+    .exactOptional(),
+  isIngressSilent: z.literal(true).exactOptional(),
 })
 
 /** Decodes the value of an `address/<IP address>` record, like `decodeTaskRecord`. */

@@ -4,7 +4,7 @@ import { sleep } from '#mesh/base/clock.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isWildcard } from '#mesh/transport/local-address.ts'
-import { activeHolders, elect, type Election } from '#model/addresses/election.ts'
+import { activeHolders, elect, servesMore, type Election } from '#model/addresses/election.ts'
 import { moveTimeoutMs } from '#model/addresses/history.ts'
 import { explainExclusion, reportAddress, reportAddresses } from '#model/addresses/report.ts'
 import type { AddressReport, AddressResult } from '#model/addresses/report.ts'
@@ -134,7 +134,7 @@ function isRefused({ nodes, holders }: Election): boolean {
 function warningsOf(
   catalog: CatalogReader,
   address: FloatingAddress,
-  { Status, Reason, Candidates, Exclusions }: AddressReport,
+  { Status, Reason, Candidates, Exclusions, Impairments }: AddressReport,
 ): string[] {
   const withoutEdge = nodesOf(catalog).filter(
     (node) => isSelectedFor(catalog, address, node) && isLeftOutOfEdge(catalog, node.id),
@@ -144,6 +144,7 @@ function warningsOf(
     Status === 'held' &&
       Candidates.length < 2 &&
       ['no other node can take it over', ...Exclusions].join('; '),
+    ...Impairments,
     withoutEdge.length > 0 &&
       `the edge does not respond while it is on ${listOf(namesOf(withoutEdge))}`,
     ...address.Constraints.filter(isSelfReported).map(
@@ -162,7 +163,7 @@ function findAddress(catalog: CatalogReader, reference: string): Stored<Floating
 /**
  * `POST /mesh/addresses/{address}/move`: responds once the node is the only holder.
  *
- * @throws ApiError 409 if the node is no candidate, or 503 if it has not taken the address in time.
+ * @throws ApiError 409 if the node is no candidate or another serves more, or 503 if it has not taken the address in time.
  */
 export async function moveAddress(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
@@ -175,6 +176,12 @@ export async function moveAddress(context: ApiContext, request: RequestContext):
     const target = nodes.find((each) => each.id === id)
     if (target === undefined || !candidates.includes(target))
       throw conflict(`${Node} cannot hold ${body.Address}`, target && explainExclusion(target))
+    const better = candidates.find((each) => servesMore(each, target))
+    if (better !== undefined) {
+      const why = `${explainExclusion(target)}, so ${better.name} would take the address from it`
+      const hint = `see \`meshctl ingress ls\` on ${target.name}`
+      throw conflict(`${Node} cannot hold ${body.Address}`, why, hint)
+    }
     const address = { ...body, Move: { To: target.id, AtMs: clock.nowMs() } }
     await context.write([{ kind: 'update', object: addressObject(address), ifVersion: version }])
     return { address, target }
@@ -192,7 +199,7 @@ export async function moveAddress(context: ApiContext, request: RequestContext):
   const view = context.localView()
   const current = getBody(view.catalog, addressKind, address.Address) ?? address
   const report = reportAddress(view, current, clock.nowMs())
-  sendJson<AddressResult>(request, 200, { ...report, Warnings: [] })
+  sendJson<AddressResult>(request, 200, { ...report, Warnings: report.Impairments })
 }
 
 /** `DELETE /mesh/addresses/{address}`. Its holder removes it at once, which ends its connections. */

@@ -1,6 +1,7 @@
 // Handlers for `/nodes`.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
+import { watchVacancies } from '#model/addresses/report.ts'
 import { storeRemovalWarnings } from '#model/backup/store-node.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { findNameHolder } from '#model/cluster/node-names.ts'
@@ -102,8 +103,22 @@ export async function updateNode(context: ApiContext, request: RequestContext): 
   const view = await context.linearizableView()
   const old = findNode(view, request.reference, context.deps.node.self)
   if (spec.Name && spec.Name !== old.body.Spec.Name) rejectTakenName(old.id, spec.Name, view)
-  await updateNodeSpec(context, { ...old, version }, spec)
-  sendUpdated(request, warnings)
+  const vacancies = await warnOfVacancies(context, () =>
+    updateNodeSpec(context, { ...old, version }, spec),
+  )
+  sendUpdated(request, [...warnings, ...vacancies])
+}
+
+/** Docker's clients ignore the warnings of a node, so they are also logged. */
+async function warnOfVacancies(
+  context: ApiContext,
+  write: () => Promise<unknown>,
+): Promise<string[]> {
+  const vacancies = watchVacancies(context.localView())
+  await write()
+  const warnings = vacancies(context.localView())
+  for (const warning of warnings) context.deps.log.warn({}, warning)
+  return warnings
 }
 
 function rejectTakenName(id: string, name: string, { catalog }: ClusterView): void {
@@ -132,12 +147,15 @@ export async function removeNode(context: ApiContext, request: RequestContext): 
     const ref = { kind: 'node', id: node.id }
     // The removed node knows the gossip key, which is all that 7946/udp requires.
     const changes = gossipKeyRotationChanges(view, context, true)
-    await context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes])
+    const vacancies = await warnOfVacancies(context, () =>
+      context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes]),
+    )
     Warnings = storeRemovalWarnings(view.catalog, node.id)
+    // Docker's clients ignore the body.
+    for (const reason of Warnings)
+      context.deps.log.warn({ reason }, 'removed a node that holds backups')
+    Warnings.push(...vacancies)
   })
-  // Docker's clients ignore the body.
-  for (const reason of Warnings)
-    context.deps.log.warn({ reason }, 'removed a node that holds backups')
   if (Warnings.length > 0) return sendJson<{ Warnings: string[] }>(request, 200, { Warnings })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }

@@ -5,6 +5,7 @@ import { parseIpRange } from '#mesh/base/ip-address.ts'
 import { isJsonObject, type JsonObject } from '#mesh/base/json.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { watchVacancies } from '#model/addresses/report.ts'
 import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/limits.ts'
 import {
   canonicalEntryPoint,
@@ -112,6 +113,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
+  const vacancies = watchVacancies(context.localView())
   const Settings = await retryOnContention(context, write)
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
   const Nodes = selectedNodes(context.localView().catalog, Settings).map(({ name }) => name)
@@ -127,6 +129,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     ...fileWarnings,
     ...liftWarnings,
     ...constraintWarnings,
+    ...vacancies(context.localView()),
     ...routeWarnings,
     ...trustWarningsOf(context, change.Trust),
   ]

@@ -131,9 +131,10 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: `/nodes/${encodeURIComponent(reference)}` })
   }
 
-  async updateNode(id: string, version: number, spec: NodeSpec): Promise<void> {
+  async updateNode(id: string, version: number, spec: NodeSpec): Promise<WriteResult> {
     const query = { version: String(version) }
-    await this.#http.call({ method: 'POST', path: `/nodes/${id}/update`, query, body: spec })
+    const call = { method: 'POST', path: `/nodes/${id}/update`, query, body: spec } as const
+    return (await this.#http.call<WriteResult | null>(call)) ?? { Warnings: [] }
   }
 
   async removeNode(reference: string, isForced: boolean): Promise<WriteResult> {

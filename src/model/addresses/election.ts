@@ -1,9 +1,10 @@
 // Decides from gossiped state which node holds a floating address. Every node computes it for itself.
 import { hash32 } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { isLeftOutOfEdge } from '../cluster/edge-nodes.ts'
 import { isSelectedFor, type FloatingAddress } from '../cluster/floating-address.ts'
 import { nodesOf, type NodeView } from '../node.ts'
-import { presenceOf } from '../observed.ts'
+import { maxClosedPorts, presenceOf } from '../observed.ts'
 import type { ClaimObstacle, AddressRecord, ClusterView, Observed } from '../observed.ts'
 
 /** In the order of preference. With `no-daemon`, the node's data path still responds. */
@@ -20,11 +21,15 @@ export interface Contender {
   readonly record: AddressRecord | undefined
   readonly liveness: Liveness
   readonly exclusion: Exclusion | null
+  readonly closedPorts: readonly string[]
+  /** Its ingress is silent towards its daemon and on the data path. The former alone may be a stalled disk. */
+  readonly isHung: boolean
+  readonly isLeftOutOfEdge: boolean
 }
 
 /** The state of one address, as one node sees it. */
 export interface Election {
-  /** All nodes: the target of a move, and then by the hash of address and node. */
+  /** All nodes: the target of a move, then those that serve the most, and then by the hash of address and node. */
   readonly nodes: readonly Contender[]
   /** Those that are alive and not excluded, in the same order. */
   readonly candidates: readonly Contender[]
@@ -45,12 +50,16 @@ const weaknessOf = ({ liveness, record }: Contender): number =>
 
 /** Ranks the nodes for an address. The claim of a node that is excluded does not count. */
 export function elect(view: ClusterView, address: FloatingAddress): Election {
-  const rankOf = ({ id }: NodeView): number =>
-    id === address.Move?.To ? -1 : hash32(`${address.Address} ${id}`)
+  const rankOf = ({ id, isHung, closedPorts }: Contender): number => {
+    if (id === address.Move?.To) return -1
+    const impairment = isHung ? maxClosedPorts + 1 : closedPorts.length
+    return impairment * 2 ** 32 + hash32(`${address.Address} ${id}`)
+  }
   const nodes = nodesOf(view.catalog)
+    .map((node) => contenderOf(view, address, node))
     .map((node) => ({ node, rank: rankOf(node) }))
     .sort((a, b) => a.rank - b.rank || (a.node.id < b.node.id ? -1 : 1))
-    .map(({ node }) => contenderOf(view, address, node))
+    .map(({ node }) => node)
   const included = nodes.filter(({ exclusion }) => exclusion === null)
   const candidates = included.filter(({ liveness }) => liveness === 'alive')
   const holders = included.filter(hasClaim).sort((a, b) => weaknessOf(a) - weaknessOf(b))
@@ -69,7 +78,29 @@ function contenderOf(view: ClusterView, address: FloatingAddress, node: NodeView
     if (liveness === 'gone') return 'gone'
     return record === undefined ? 'no-record' : (record.problem ?? null)
   }
-  return { id, name, record, liveness, exclusion: exclusionOf() }
+  return {
+    id,
+    name,
+    record,
+    liveness,
+    exclusion: exclusionOf(),
+    closedPorts: record?.closedPorts ?? [],
+    isHung: record?.isIngressSilent === true && view.observed.dataPath.get(id) !== true,
+    isLeftOutOfEdge: isLeftOutOfEdge(view.catalog, id),
+  }
+}
+
+/**
+ * Whether `node` serves every port that `other` serves, and another one. It then takes the address over.
+ * The weaker node stays a candidate, so a fault that all nodes share leaves the address where it is.
+ */
+export function servesMore(node: Contender, other: Contender): boolean {
+  if (node.isHung || other.isHung) return !node.isHung
+  if (node.isLeftOutOfEdge && !other.isLeftOutOfEdge) return false
+  return (
+    node.closedPorts.length < other.closedPorts.length &&
+    node.closedPorts.every((port) => other.closedPorts.includes(port))
+  )
 }
 
 /** After a restart, membership never learns of a node that was already dead. */
@@ -97,10 +128,13 @@ export function intentOf(election: Election, self: NodeId): AddressIntent {
   const { nodes, candidates, holders, moveTarget } = election
   const [holder] = holders
   if (holder?.id === self) return 'keep'
-  if (holders.some(({ id }) => id === self))
-    return holder?.id === moveTarget ? 'release' : 'concede'
-  const isCandidate = candidates.some(({ id }) => id === self)
-  if (isCandidate && (holder?.liveness !== 'alive' || moveTarget === self)) return 'contend'
+  const claim = holders.find(({ id }) => id === self)
+  if (holder !== undefined && claim !== undefined)
+    return holder.id === moveTarget || servesMore(holder, claim) ? 'release' : 'concede'
+  const candidate = candidates.find(({ id }) => id === self)
+  const isVacant = holder?.liveness !== 'alive'
+  if (candidate && (isVacant || moveTarget === self || servesMore(candidate, holder)))
+    return 'contend'
   if (nodes.some((node) => node.id === self && hasAddress(node))) return 'release'
   return candidates.find((node) => !holders.includes(node))?.id === self ? 'verify' : 'idle'
 }
@@ -114,12 +148,13 @@ const maxDaemonOutageMs = 20_000
  * @param outageMs - How long the daemon of `other` has been absent.
  */
 export function mayReplace(
-  { holders, moveTarget }: Election,
+  { holders, candidates, moveTarget }: Election,
   self: NodeId,
   other: Contender,
   outageMs: number,
 ): boolean {
   if (!holders.includes(other) || moveTarget === self) return true
+  if (candidates.some((node) => node.id === self && servesMore(node, other))) return true
   return other.liveness === 'no-daemon' && outageMs >= maxDaemonOutageMs
 }
 

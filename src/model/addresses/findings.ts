@@ -7,7 +7,8 @@ import { reportAddresses, type AddressReport } from './report.ts'
 /** It needs no manager, because the election needs none. */
 export const addressesCheck: DoctorCheck = {
   name: 'addresses',
-  findings: ({ view, nowMs }) => reportAddresses(view, nowMs).flatMap(checkAddress),
+  findings: ({ view, nowMs }) =>
+    reportAddresses(view, nowMs).flatMap((it) => [...checkAddress(it), ...checkImpairments(it)]),
   summary({ view }) {
     const { length } = floatingAddressesOf(view.catalog)
     if (length === 0) return { skipped: 'no floating address, see `meshctl address add`' }
@@ -24,6 +25,13 @@ export function addressRemedy({ Address, Status }: AddressReport): string {
     return 'check that the nodes reach each other and share one segment, and that no other machine, DHCP server or keepalived uses the address'
   }
   return 'check that the candidates share one segment, and that its switch or hypervisor lets a machine use a second address'
+}
+
+function checkImpairments({ Address, Holders: Nodes, Impairments }: AddressReport): Finding[] {
+  if (Impairments.length === 0) return []
+  const Problem = `not every candidate can serve all ports of floating address ${Address}: ${Impairments.join('; ')}`
+  const Remedy = 'run `meshctl ingress ls` on that node, which shows why a port is closed'
+  return [{ Severity: 'warning', Nodes, Problem, Remedy }]
 }
 
 function checkAddress(report: AddressReport): Finding[] {

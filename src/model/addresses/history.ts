@@ -2,8 +2,8 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { FloatingAddress, HolderChange } from '../cluster/floating-address.ts'
 import type { ClusterView } from '../observed.ts'
-import { activeHolders, elect, type Contender, type Election } from './election.ts'
-import { explainExclusion } from './report.ts'
+import { activeHolders, elect, servesMore, type Contender, type Election } from './election.ts'
+import { explainPastExclusion } from './report.ts'
 
 /** A move that is not fulfilled within this time is given up, so that it cannot happen days later. */
 export const moveTimeoutMs = 20_000
@@ -43,7 +43,7 @@ function explainChange(election: Election, last: HolderChange, holder: Contender
   if (election.moveTarget === holder.id) return `an operator moved it from ${last.NodeName}`
   const previous = election.nodes.find(({ id }) => id === last.NodeID)
   if (previous === undefined) return `${last.NodeName} was removed`
-  const isWell = election.candidates.includes(previous)
+  const isWell = election.candidates.includes(previous) && !servesMore(holder, previous)
   const isStarting = previous.record?.state === 'none' && previous.exclusion === 'no-ingress'
-  return isWell || isStarting ? `${last.NodeName} was unavailable` : explainExclusion(previous)
+  return isWell || isStarting ? `${last.NodeName} was unavailable` : explainPastExclusion(previous)
 }

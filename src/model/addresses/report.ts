@@ -20,6 +20,8 @@ export interface AddressReport {
   readonly Reason: string
   /** Why the other nodes are no candidates. */
   readonly Exclusions: readonly string[]
+  /** What the candidates cannot serve, such as `n2 cannot open port 443`. */
+  readonly Impairments: readonly string[]
 }
 
 /** The response of `POST /mesh/addresses` and of a move. */
@@ -43,24 +45,46 @@ const exclusionTexts: Readonly<Record<Exclusion, string>> = {
   failed: 'cannot manage addresses',
 }
 
-/** Says why a node is no candidate, without its name. */
-function describeExclusion({ exclusion, record }: Contender): string {
-  if (exclusion === null) return 'does not respond'
+/** Says why a node is no candidate, or what a candidate cannot serve, without its name. */
+function describeExclusion({
+  exclusion,
+  record,
+  liveness,
+  isHung,
+  closedPorts,
+}: Contender): string {
+  if (exclusion === null) {
+    if (liveness !== 'alive') return 'does not respond'
+    if (isHung) return 'has an ingress that does not respond'
+    return `cannot open port${closedPorts.length === 1 ? '' : 's'} ${listOf(closedPorts)}`
+  }
   const text = exclusionTexts[exclusion]
   if (exclusion === 'taken') return `${text} ${record?.responder}`
   return exclusion === 'failed' ? `${text} (${record?.errno}); meshd needs root for that` : text
 }
 
-/** Says why a node is no candidate, such as `n1 is drained`. */
+/** Says why a node is no candidate, such as `n1 is drained`, or what an impaired candidate cannot serve. */
 export const explainExclusion = (node: Contender): string =>
   `${node.name} ${describeExclusion(node)}`
 
+const pastTenses: Readonly<Record<string, string>> = {
+  cannot: 'could not',
+  does: 'did',
+  finds: 'found',
+  has: 'had',
+  is: 'was',
+  publishes: 'published',
+  uses: 'used',
+}
+
+/** Like `explainExclusion`, in the past tense, for a text that is still shown when the node is well again. */
+export const explainPastExclusion = (node: Contender): string =>
+  `${node.name} ${describeExclusion(node).replaceAll(/\w+/g, (word) => pastTenses[word] ?? word)}`
+
 /** Gives one line for each reason. It names the first node, and the others in parentheses. */
-function explainExclusions({ nodes, candidates }: Election): string[] {
-  const excluded = nodes
-    .filter((node) => !candidates.includes(node))
-    .sort((a, b) => a.name.localeCompare(b.name))
-  return [...Map.groupBy(excluded, describeExclusion)].map(([text, group]) => {
+function explainExclusions(nodes: readonly Contender[]): string[] {
+  const sorted = nodes.toSorted((a, b) => a.name.localeCompare(b.name))
+  return [...Map.groupBy(sorted, describeExclusion)].map(([text, group]) => {
     const [first, ...others] = namesOf(group)
     return `${first} ${text}${others.length > 0 ? ` (also ${listOf(others)})` : ''}`
   })
@@ -82,10 +106,15 @@ export function reportAddress(
   const election = elect(view, address)
   const holders = activeHolders(election)
   const [holder] = holders
-  const Exclusions = explainExclusions(election)
+  const { nodes, candidates } = election
+  const Exclusions = explainExclusions(nodes.filter((node) => !candidates.includes(node)))
+  const Impairments = explainExclusions(
+    candidates.filter(({ isHung, closedPorts }) => isHung || closedPorts.length > 0),
+  )
   const { Address, Constraints } = address
-  const Candidates = namesOf(election.candidates)
-  const report = { Address, Constraints, Holders: namesOf(holders), Candidates, Exclusions }
+  const Candidates = namesOf(candidates)
+  const Holders = namesOf(holders)
+  const report = { Address, Constraints, Holders, Candidates, Exclusions, Impairments }
   if (holder === undefined) {
     return { ...report, Status: 'unheld', Reason: explainVacancy(election, Exclusions) }
   }
@@ -98,10 +127,32 @@ export function reportAddress(
   const conflict =
     lasting.length > 1 ? `${listOf(namesOf(lasting))} each hold it` : findRival(election, holder)
   if (conflict !== null) return { ...held, Status: 'conflict', Reason: conflict }
-  const verifier = election.candidates.find(({ record }) => record?.isHolderSilent)
-  if (verifier === undefined) return { ...held, Status: 'held', Reason: change?.Reason ?? '' }
+  const verifier = candidates.find(({ record }) => record?.isHolderSilent)
+  if (verifier === undefined) {
+    const lastMove = change?.Reason ? `last move: ${change.Reason}` : ''
+    return { ...held, Status: 'held', Reason: Impairments.join('; ') || lastMove }
+  }
   const Reason = `${holder.name} holds it, but ${verifier.name} gets no response for it on its segment`
   return { ...held, Status: 'unconfirmed', Reason }
+}
+
+const hasCandidate = (view: ClusterView, address: FloatingAddress): boolean =>
+  elect(view, address).nodes.some(({ exclusion }) => exclusion === null)
+
+/**
+ * Call it before a change of the catalog, because the records of a view change in place.
+ *
+ * @returns A function that warns of each address whose last candidate the change has excluded.
+ */
+export function watchVacancies(before: ClusterView): (after: ClusterView) => string[] {
+  const served = floatingAddressesOf(before.catalog).filter((it) => hasCandidate(before, it))
+  return (after) =>
+    served
+      .filter((address) => !hasCandidate(after, address))
+      .map((address) => {
+        const reasons = explainExclusions(elect(after, address).nodes).join('; ')
+        return `no node can hold floating address ${address.Address} now, so its clients are not served: ${reasons}`
+      })
 }
 
 function explainVacancy({ holders, candidates }: Election, exclusions: readonly string[]): string {

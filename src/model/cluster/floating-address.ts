@@ -24,7 +24,7 @@ export interface HolderChange {
   readonly Index: number
   readonly NodeID: NodeId
   readonly NodeName: string
-  /** Why the previous holder lost the address, such as `n1 is drained`. May be empty. */
+  /** Why the previous holder lost the address, such as `n1 was drained`. May be empty. */
   readonly Reason: string
   /** When the node claimed the address, and when a leader saw that. */
   readonly SinceMs: number

@@ -14,7 +14,7 @@ import { hostEvents, type HostEvents } from '#platform/runtime/host-watch.ts'
 import { Firewall } from '../network/firewall.ts'
 import { runCommand } from '../network/host-command.ts'
 import type { Ruleset } from '../network/nft-script.ts'
-import { neighbourFrames, senderOf } from './neighbour-frames.ts'
+import { isArpAnnouncement, neighbourFrames, senderOf } from './neighbour-frames.ts'
 import type { HostLinks, SegmentLink } from './placement.ts'
 
 /** The access to the segment for one address. Its methods return false if they could not send. */
@@ -34,6 +34,8 @@ export interface AddressHost {
   remove(link: number, address: string): void
   /** @param onResponse - Gets the MAC address of each machine that responds for the address. */
   open(link: SegmentLink, address: string, onResponse: (mac: string) => void): SegmentSocket
+  /** Calls `onRequest` whenever a neighbour resolves the address. */
+  watchRequests(link: SegmentLink, address: string, onRequest: () => void): Disposable
   /**
    * Sends the TCP segments for `address` that belong to no connection of this machine to the neighbour `to`.
    * Null ends that. It rejects with nft's message.
@@ -71,6 +73,12 @@ export function systemAddressHost(): AddressHost {
         announce: () => socket.send(announcement),
         [Symbol.dispose]: () => socket[Symbol.dispose](),
       }
+    },
+    watchRequests(link, address, onRequest) {
+      const { requests } = neighbourFrames(address, link.mac, link.address)
+      return openPacketSocket(link.index, requests, (frame) => {
+        if (!isArpAnnouncement(frame)) onRequest()
+      })
     },
     async forward(address, to) {
       if (to === null) forwarded.delete(address)

@@ -13,14 +13,18 @@ import type { ClaimObstacle, AddressRecord, ClaimState } from '#model/observed.t
 import { servicesOf } from '#model/service.ts'
 import { leaseMs } from '#platform/kernel/interfaces.ts'
 import { KernelError } from '#platform/kernel/syscalls.ts'
+import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 import type { AddressHost } from './address-host.ts'
-import { isInSubnet, placeAddress } from './placement.ts'
+import { closedPortsOn, isInSubnet, placeAddress } from './placement.ts'
 import type { AddressPlacement, HostLinks, SegmentLink } from './placement.ts'
+import { RemovedMacs } from './removed-macs.ts'
 import { SegmentProbe } from './segment-probe.ts'
 
 /** Whether the node could serve an address. While it is `starting`, that is not known. */
 export type NodeFitness = 'fit' | 'starting' | 'stopping' | 'no-ingress' | 'publish-addr'
+
+type IngressState = Pick<IngressSupervisor, 'isSilent' | 'bindStates'>
 
 interface AddressKeeperDeps {
   readonly node: Pick<MeshNode, 'self' | 'publish'>
@@ -43,6 +47,10 @@ const expiredMs = leaseMs + periodMs
 const graceMs = 1500
 /** Each candidate waits this much longer than the one before it, which may never claim the address. */
 const rankDelayMs = 2000
+/** A candidate serves more ports than the holder for this long before it takes over. Reports arrive in any order. */
+const preemptMs = 5000
+/** For this many rounds, the search for another machine pauses only briefly, because it may be about to let go. */
+const fastRounds = 30
 /** The records of other nodes arrive within this time after a start. */
 const resumeMs = 3000
 /** In a handover, the ingress gets this time to open its UDP ports and `listen` addresses. */
@@ -91,6 +99,8 @@ export class AddressKeeper {
   readonly #deps: AddressKeeperDeps
   readonly #segment: SegmentProbe
   #placement: AddressPlacement = { link: null, problem: null, leasedOn: null, macs: [] }
+  readonly #removed = new RemovedMacs(expiredMs)
+  #ingress: IngressState | null = null
   #claim: Claim
   #probing: Probing = { key: '', rounds: 0, endedAtMs: 0 }
   #problem: ClaimObstacle | null = null
@@ -122,12 +132,15 @@ export class AddressKeeper {
     return this.#claim.state === 'none' || this.#claim.isHandedOver || this.#problem === 'failed'
   }
 
-  update(address: FloatingAddress, fitness: NodeFitness): void {
+  update(address: FloatingAddress, fitness: NodeFitness, ingress: IngressState | null): void {
+    this.#ingress = ingress
     this.#cancelWake()
     this.#wakeAtMs = Infinity
     try {
       this.#followHost(fitness)
-      if (this.#problem === null && this.#isTaken(address)) this.#problem = 'taken'
+      const before = elect(this.#deps.store.view, address)
+      this.#removed.follow(before, this.#nowMs)
+      if (this.#problem === null && this.#isTaken(before)) this.#problem = 'taken'
       this.#publish()
       this.#step(elect(this.#deps.store.view, address))
     } catch (error) {
@@ -211,10 +224,9 @@ export class AddressKeeper {
   }
 
   /** The record of a node that has just claimed the address may arrive after its response. */
-  #isTaken(address: FloatingAddress): boolean {
+  #isTaken(election: Election): boolean {
     if (this.#rival === null || this.#claim.state !== 'none') return false
-    const election = elect(this.#deps.store.view, address)
-    if (this.#claimantsOf(election, this.#rival.mac).length > 0) this.#rival = null
+    if (!this.#isForeign(election, this.#rival.mac)) this.#rival = null
     return this.#rival !== null
   }
 
@@ -227,6 +239,7 @@ export class AddressKeeper {
     this.#failure = { errno: error.code, count, atMs: this.#nowMs }
     this.#problem = 'failed'
     this.#segment.clear()
+    this.#segment.defend(null)
     // Without renewals, the kernel removes the address.
     if (this.#claim.state !== 'none') this.#enter('releasing')
     this.#deps.requestUpdate()
@@ -234,6 +247,7 @@ export class AddressKeeper {
 
   #publish(): void {
     const { link, macs } = this.#placement
+    const closedPorts = link === null ? [] : closedPortsOn(link, this.#ingress?.bindStates ?? [])
     const record: AddressRecord = {
       state: this.#claim.state,
       sinceMs: this.#claim.sinceMs,
@@ -243,6 +257,8 @@ export class AddressKeeper {
       ...(link !== null && { linkAddress: link.address }),
       ...(this.#rival !== null && { responder: this.#rival.mac }),
       ...(this.#probing.isHolderSilent === true && { isHolderSilent: true }),
+      ...(closedPorts.length > 0 && { closedPorts }),
+      ...(this.#ingress?.isSilent === true && { isIngressSilent: true }),
     }
     this.#deps.node.publish(`address/${this.#address}`, toJson(record))
   }
@@ -259,6 +275,7 @@ export class AddressKeeper {
     }
     this.#reviewPredecessor(election, intent)
     if (link === null || this.#problem === 'failed') return
+    this.#segment.defend(intent === 'keep' && this.#isContested ? link : null)
     if (intent === 'keep') this.#keep(election, link)
     else if (intent === 'concede' && holder) this.#concede(holder, link)
     else if (intent === 'verify' && holder) this.#verify(holder, link)
@@ -285,11 +302,20 @@ export class AddressKeeper {
     this.#probing.endedAtMs = this.#nowMs
     this.#deps.requestUpdate()
     if (round.state === 'unsent') return null
+    this.#removed.noteResponders(round.responders, this.#nowMs)
     return [...round.responders].filter((mac) => !this.#placement.macs.includes(mac))
   }
 
   get #retryMs(): number {
-    return this.#probing.rounds === 0 ? 0 : backoffMs(this.#probing.rounds - 1, 250, periodMs)
+    const { rounds } = this.#probing
+    return rounds === 0 ? 0 : backoffMs(Math.max(0, rounds - fastRounds), 250, periodMs)
+  }
+
+  /** Whether a node that should not have the address may still respond for it. */
+  get #isContested(): boolean {
+    const { state, isContested, enteredAtMs } = this.#claim
+    if (state !== 'holding') return false
+    return !this.#removed.isEmpty || (isContested && this.#nowMs - enteredAtMs < expiredMs)
   }
 
   /** The nodes with this MAC address. One that does not meet the constraints could name the router's. */
@@ -302,6 +328,10 @@ export class AddressKeeper {
 
   #claimantsOf(election: Election, mac: string): Contender[] {
     return this.#ownersOf(election, mac).filter(hasAddress)
+  }
+
+  #isForeign(election: Election, mac: string): boolean {
+    return !this.#removed.has(mac) && this.#claimantsOf(election, mac).length === 0
   }
 
   #setRival(mac: string | undefined): void {
@@ -325,7 +355,7 @@ export class AddressKeeper {
     const rank = election.candidates.findIndex(({ id }) => id === self)
     const responders = this.#probe(link, this.#probing.rounds === 0 ? 0 : rank * rankDelayMs)
     if (responders === null) return
-    const foreign = responders.find((mac) => this.#claimantsOf(election, mac).length === 0)
+    const foreign = responders.find((mac) => this.#isForeign(election, mac))
     if (foreign !== undefined) {
       this.#drop('another machine has it')
       return this.#setRival(foreign)
@@ -335,12 +365,14 @@ export class AddressKeeper {
     const { endedAtMs, freeSinceMs } = this.#probing
     this.#probing.freeSinceMs = isFree ? (freeSinceMs ?? endedAtMs) : null
     // One late PONG makes a node whose daemon restarts look gone, so that needs a second round.
-    const waitMs = rank * rankDelayMs + Number(others.some(isGone))
+    const isPreempting =
+      election.moveTarget !== self && others.some((it) => isServing(election, it))
+    const waitMs = rank * rankDelayMs + (isPreempting ? preemptMs : Number(others.some(isGone)))
     if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
     const predecessor = others.find((other) => !isGone(other))
     const next = predecessor?.record?.linkAddress ?? ''
     if (predecessor === undefined || !isInSubnet(next, link.subnet))
-      return this.#take(link, others.length > 0)
+      return this.#take(link, responders.length > 0)
     const handover = { id: predecessor.id, isReady: false }
     this.#predecessor = handover
     void this.#forward(next).then(() => {
@@ -371,6 +403,7 @@ export class AddressKeeper {
     this.#setRival(mac)
     const rival = this.#rival
     if (rival === null || this.#nowMs - rival.sinceMs < expiredMs) return
+    if (this.#removed.has(rival.mac)) return
     // It may be a router that was off at the time of the claim.
     if (ownersOf(rival.mac).some(({ record }) => record?.problem !== 'own')) return
     this.#drop('another machine has it')
@@ -394,7 +427,7 @@ export class AddressKeeper {
   #searchRival(election: Election, link: SegmentLink): void {
     const responders = this.#probe(link, this.#retryMs)
     if (responders !== null)
-      this.#setRival(responders.find((mac) => this.#claimantsOf(election, mac).length === 0))
+      this.#setRival(responders.find((mac) => this.#isForeign(election, mac)))
   }
 
   #release({ holders, candidates }: Election): void {
@@ -427,9 +460,9 @@ export class AddressKeeper {
   #reviewPredecessor({ nodes }: Election, intent: AddressIntent): void {
     if (this.#predecessor === null) return
     const node = nodes.find(({ id }) => id === this.#predecessor?.id)
-    const isServing =
+    const mayServe =
       node !== undefined && hasAddress(node) && !isGone(node) && this.#outageMs(node) < expiredMs
-    if (!isServing || !['contend', 'keep', 'concede'].includes(intent)) this.#stopForwarding()
+    if (!mayServe || !['contend', 'keep', 'concede'].includes(intent)) this.#stopForwarding()
   }
 
   #stopForwarding(): void {
@@ -463,8 +496,7 @@ export class AddressKeeper {
     }
     if (!this.#isDue(claim.announceAtMs)) return
     this.#segment.announce(link)
-    const isContested = claim.isContested && this.#nowMs - claim.enteredAtMs < expiredMs
-    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : isContested ? 1000 : periodMs)
+    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : this.#isContested ? 1000 : periodMs)
     claim.burst = Math.max(0, claim.burst - 1)
     this.#isDue(claim.announceAtMs)
   }
@@ -475,6 +507,7 @@ export class AddressKeeper {
     if (this.#claim.state === 'none') return
     const { host, log, readLinks, onAddressChange } = this.#deps
     this.#enter('none')
+    this.#segment.defend(null)
     log.info({ address: this.#address, reason }, 'this node has given up the address')
     onAddressChange(false)
     const { leasedOn } = placeAddress(this.#address, readLinks())
@@ -504,6 +537,9 @@ export class AddressKeeper {
     }
   }
 }
+
+const isServing = ({ holders }: Election, node: Contender): boolean =>
+  holders.includes(node) && node.liveness === 'alive' && !node.isHung
 
 const isGone = ({ liveness }: Contender): boolean => liveness === 'gone'
 

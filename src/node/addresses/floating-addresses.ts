@@ -22,7 +22,7 @@ export interface FloatingAddressesDeps {
 
 type FollowedIngress = Pick<
   IngressSupervisor,
-  'isWorking' | 'onWorkingChange' | 'notifyAddressAdded'
+  'isWorking' | 'isSilent' | 'bindStates' | 'onWorkingChange' | 'notifyAddressAdded'
 >
 
 /** Longer than a node waits for its successor. */
@@ -99,7 +99,7 @@ export class FloatingAddresses implements Disposable {
     this.#watchHost(addresses.length > 0)
     for (const address of addresses) {
       const keeper = this.#keepers.getOrInsertComputed(address.Address, (key) => this.#create(key))
-      keeper.update(address, this.#fitnessFor(address.Address))
+      keeper.update(address, this.#fitnessFor(address.Address), this.#ingress)
     }
     if ([...this.#keepers.values()].every((it) => it.isHandedOver)) this.#handedOver?.resolve()
   }

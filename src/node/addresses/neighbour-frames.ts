@@ -11,8 +11,15 @@ const overrideFlag = 0x20
 const ndpOptions = { source: 1, target: 2 } as const
 const allNodes = ipToBytes('ff02::1')
 /** Offsets in a frame. */
-const offsets = { arpOperation: 21, arpSender: 28, nextHeader: 20, type: 54, target: 62 } as const
-const arpReply = 2
+const offsets = {
+  arpOperation: 21,
+  arpSender: 28,
+  arpTarget: 38,
+  nextHeader: 20,
+  type: 54,
+  target: 62,
+} as const
+const arpOperations = { request: 1, reply: 2 } as const
 
 /** The frames of one address on one interface. */
 export interface NeighbourFrames {
@@ -22,6 +29,8 @@ export interface NeighbourFrames {
   readonly announcement: Buffer
   /** Matches the responses to `probe`. For IPv6, it also matches announcements. */
   readonly responses: FrameFilter
+  /** Matches the requests of neighbours. For IPv4, it also matches announcements. */
+  readonly requests: FrameFilter
 }
 
 /**
@@ -43,7 +52,11 @@ export function neighbourFrames(
       announcement: arpRequest(own, target, target),
       responses: {
         etherType: etherTypes.arp,
-        bytes: [[offsets.arpOperation, arpReply], ...targetAt(offsets.arpSender)],
+        bytes: [[offsets.arpOperation, arpOperations.reply], ...targetAt(offsets.arpSender)],
+      },
+      requests: {
+        etherType: etherTypes.arp,
+        bytes: [[offsets.arpOperation, arpOperations.request], ...targetAt(offsets.arpTarget)],
       },
     }
   }
@@ -53,22 +66,25 @@ export function neighbourFrames(
     Buffer.from([type, 0, 0, 0, flags, 0, 0, 0, ...target, option, 1, ...own])
   const solicitation = message(ndpTypes.solicitation, 0, ndpOptions.source)
   const advertisement = message(ndpTypes.advertisement, overrideFlag, ndpOptions.target)
+  const filterOf = (type: number): FrameFilter => ({
+    etherType: etherTypes.ipv6,
+    bytes: [[offsets.nextHeader, ICMPV6], [offsets.type, type], ...targetAt(offsets.target)],
+  })
   return {
     probe: multicastIcmp(own, ipToBytes(linkAddress), solicitedNode, solicitation),
     announcement: multicastIcmp(own, target, allNodes, advertisement),
-    responses: {
-      etherType: etherTypes.ipv6,
-      bytes: [
-        [offsets.nextHeader, ICMPV6],
-        [offsets.type, ndpTypes.advertisement],
-        ...targetAt(offsets.target),
-      ],
-    },
+    responses: filterOf(ndpTypes.advertisement),
+    requests: filterOf(ndpTypes.solicitation),
   }
 }
 
 /** Returns the MAC address of a frame's sender. */
 export const senderOf = (frame: Buffer): string => formatMac(frame.subarray(6, 12))
+
+/** Whether a frame is an ARP announcement. Two holders that responded to those would never stop. */
+export const isArpAnnouncement = (frame: Buffer): boolean =>
+  frame.readUInt16BE(12) === etherTypes.arp &&
+  frame.readUInt32BE(offsets.arpSender) === frame.readUInt32BE(offsets.arpTarget)
 
 const ethernet = (to: Iterable<number>, from: Buffer, type: number, body: number[]): Buffer =>
   Buffer.from([...to, ...from, type >> 8, type & 0xff, ...body])

@@ -1,7 +1,9 @@
 // Finds the interface on which this machine would hold a floating address. Pure.
 import { ipToBytes, isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
-import { maxReportedMacs, type ClaimObstacle } from '#model/observed.ts'
+import { maxClosedPorts, maxReportedMacs, type ClaimObstacle } from '#model/observed.ts'
 import type { EthernetLink, LinkAddress } from '#platform/kernel/interfaces.ts'
+import type { BindState } from '#wire/ingress-message.ts'
+import { formatPort } from '#wire/ingress-series.ts'
 
 /** The network configuration of a machine. */
 export interface HostLinks {
@@ -55,6 +57,30 @@ export function placeAddress(address: string, host: HostLinks): AddressPlacement
   }
   const macs = new Set([link ?? [], links].flat().map(({ mac }) => mac))
   return { link, problem: problemOf(), leasedOn, macs: [...macs].slice(0, maxReportedMacs) }
+}
+
+/**
+ * Lists the ports that the ingress cannot open on a floating address of this interface. The state of that
+ * address itself is not read: only its holder has one, so two nodes with the same fault would take turns.
+ */
+export function closedPortsOn({ address }: SegmentLink, states: readonly BindState[]): string[] {
+  const isIpv6 = address.includes(':')
+  const wildcards = ['', '::', ...(isIpv6 ? [] : ['0.0.0.0'])]
+  // UDP has a socket for each address. A program that has both of these has the wildcard.
+  const samples = [address, isIpv6 ? '::1' : '127.0.0.1']
+  const failed = states.filter(({ state }) => ['taken', 'failed', 'invalid'].includes(state))
+  return [
+    ...Map.groupBy(
+      failed.toSorted((a, b) => a.port - b.port),
+      formatPort,
+    ),
+  ]
+    .filter(([, group]) => {
+      const hasFailed = (host: string): boolean => group.some((each) => each.host === host)
+      return wildcards.some(hasFailed) || samples.every(hasFailed)
+    })
+    .map(([port]) => port)
+    .slice(0, maxClosedPorts)
 }
 
 /** Whether `address` is in a subnet, such as `192.168.1.2/24`. */

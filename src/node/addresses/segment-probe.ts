@@ -6,6 +6,8 @@ import type { SegmentLink } from './placement.ts'
 const steps = 3
 const stepMs = 300
 const maxResponders = 16
+/** Another machine has responded to a request within this time. It also bounds the rate of announcements. */
+const lateResponseMs = 50
 
 /** One round of probes. */
 export interface ProbeRound {
@@ -16,7 +18,7 @@ export interface ProbeRound {
 }
 
 interface SegmentProbeDeps {
-  readonly host: Pick<AddressHost, 'open'>
+  readonly host: Pick<AddressHost, 'open' | 'watchRequests'>
   readonly clock: Clock
   /** A round has a new responder, or has ended. */
   readonly onChange: () => void
@@ -32,6 +34,7 @@ export class SegmentProbe implements Disposable {
   #opened: { readonly key: string; readonly socket: SegmentSocket } | null = null
   #round: { readonly responders: Set<string>; state: ProbeRound['state'] } | null = null
   #cancelStep = (): void => {}
+  #defence: { readonly link: number; readonly scope: DisposableStack } | null = null
 
   constructor(address: string, deps: SegmentProbeDeps) {
     this.#address = address
@@ -77,8 +80,36 @@ export class SegmentProbe implements Disposable {
     this.open(link).announce()
   }
 
+  /**
+   * Follows each neighbour's request for the address with announcements, until it is called with null. The
+   * kernel of a previous holder responds too, and the neighbour may keep that response.
+   *
+   * @throws KernelError if the socket cannot be opened.
+   */
+  defend(link: SegmentLink | null): void {
+    if (link?.index === this.#defence?.link) return
+    this.#defence?.scope.dispose()
+    this.#defence = null
+    if (link === null) return
+    const announce = (): void => void this.#opened?.socket.announce()
+    let cancelRepeat: (() => void) | null = null
+    const onRequest = (): void => {
+      if (cancelRepeat !== null) return
+      announce()
+      cancelRepeat = this.#deps.clock.after(lateResponseMs, () => {
+        cancelRepeat = null
+        announce()
+      })
+    }
+    const scope = new DisposableStack()
+    scope.use(this.#deps.host.watchRequests(link, this.#address, onRequest))
+    scope.defer(() => cancelRepeat?.())
+    this.#defence = { link: link.index, scope }
+  }
+
   [Symbol.dispose](): void {
     this.clear()
+    this.defend(null)
     this.#opened?.socket[Symbol.dispose]()
     this.#opened = null
   }

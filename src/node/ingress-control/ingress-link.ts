@@ -44,6 +44,8 @@ export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' | 'acces
 export interface IngressLinkHandler {
   onMessage(message: LinkMessage): void
   onClosed(reason: string): void
+  /** `isSilent` has changed. */
+  onSilenceChange?(): void
 }
 
 /**
@@ -51,6 +53,8 @@ export interface IngressLinkHandler {
  * clients.
  */
 const defaultHangTimeoutMs = 10_000
+/** One report may be late. */
+const maxReportGapMs = 2000
 /** Time for a process to disappear after SIGKILL. */
 const killTimeoutMs = 5000
 /**
@@ -90,6 +94,8 @@ export class IngressLink {
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
+  /** The ingress has missed two reports. Its workers may still serve. */
+  isSilent = false
   /** 0 if the process is in another pid namespace. */
   pid = 0
   /** Null without native calls. */
@@ -109,6 +115,7 @@ export class IngressLink {
     this.#options = options
     this.lastMessageAtMs = options.clock.monotonicMs()
     this.#watchdog = watchForHang(options.clock, options.hangTimeoutMs ?? defaultHangTimeoutMs, {
+      onSilent: () => this.#setSilent(true),
       onSuspect: () => this.#warnSilent(),
       onHung: () => this.#killHung(),
     })
@@ -211,6 +218,12 @@ export class IngressLink {
     this.close()
   }
 
+  #setSilent(isSilent: boolean): void {
+    if (isSilent === this.isSilent) return
+    this.isSilent = isSilent
+    this.#handler?.onSilenceChange?.()
+  }
+
   #warnSilent(): void {
     const message = 'the ingress is not responding; it will be killed if this continues'
     this.#options.log.warn({ pid: this.pid }, message)
@@ -269,6 +282,7 @@ export class IngressLink {
   #receive(chunk: Buffer): void {
     this.lastMessageAtMs = this.#options.clock.monotonicMs()
     this.#watchdog.feed()
+    this.#setSilent(false)
     const payloads = this.#splitter.push(chunk)
     if (isRefused(payloads)) return this.#fail(payloads.refused)
     for (const payload of payloads) {
@@ -320,15 +334,16 @@ export class IngressLink {
 
 /**
  * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` at the latest after all of it, once
- * each. Time in which this process was blocked or suspended does not count.
+ * each. It calls `onSilent` at every tick after two missed reports. Time in which this process was blocked or suspended does not count.
  */
 export function watchForHang(
   clock: Clock,
   timeoutMs: number,
-  events: { onSuspect(): void; onHung(): void },
+  events: { onSilent?(): void; onSuspect(): void; onHung(): void },
 ): Watchdog {
   const tickMs = timeoutMs / ticksPerTimeout
   const watchdog = new Watchdog(clock, tickMs, (silentMs) => {
+    if (silentMs >= maxReportGapMs) events.onSilent?.()
     // The silence began during the tick before those that the watchdog counts.
     const ticks = Math.round(silentMs / tickMs) + 1
     if (ticks === ticksPerTimeout) events.onHung()

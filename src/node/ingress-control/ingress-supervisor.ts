@@ -172,6 +172,11 @@ export class IngressSupervisor {
     return this.#link !== null && (this.#appliedVersion > 0 || this.isServing)
   }
 
+  /** See `IngressLink.isSilent`. */
+  get isSilent(): boolean {
+    return this.#link?.isSilent ?? false
+  }
+
   /** The pids of the replaced ingress processes that still run. */
   get predecessorPids(): number[] {
     return this.#predecessors.links.map(({ pid }) => pid)
@@ -251,7 +256,7 @@ export class IngressSupervisor {
     this.#countsListeners.push(listener)
   }
 
-  /** Sets the listener that is called when `isWorking` may have changed. */
+  /** Sets the listener that is called when `isWorking`, `isSilent` or `bindStates` may have changed. */
   onWorkingChange(listener: () => void): void {
     this.#onWorkingChange = listener
   }
@@ -487,6 +492,7 @@ export class IngressSupervisor {
     link.setHandler({
       onMessage: (message) => this.#receive(link, message),
       onClosed: (reason) => this.#onLinkClosed(link, reason),
+      onSilenceChange: () => this.#onWorkingChange(),
     })
     if (this.#credentials !== null) link.sendEdgeCredentials(this.#credentials)
     this.#sendState(link)
@@ -545,7 +551,7 @@ export class IngressSupervisor {
         return this.#onStatusReport()
       case 'bind-states':
         this.#bindStates = message.states
-        return
+        return this.#onWorkingChange()
       case 'peer-status':
         return this.#onPeerStatus(message)
       case 'detour-grant':

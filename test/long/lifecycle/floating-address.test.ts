@@ -1,6 +1,9 @@
 // What docs/floating-address.md promises, for IPv4 and IPv6, with a client on the segment.
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import {
@@ -28,6 +31,13 @@ const socket = require('node:dgram').createSocket(host.includes(':') ? 'udp6' : 
 socket.on('message', () => process.exit(0)).connect(${udpPort}, host, () => socket.send('ping'))
 setTimeout(() => process.exit(1), 3000)`
 
+/** Takes the TCP and the UDP port in its argument on all addresses, until its input ends. */
+const otherProgram = `
+const port = Number(process.argv[1])
+require('node:net').createServer().listen(port, () =>
+  require('node:dgram').createSocket('udp6').bind(port, () => console.log('ready')))
+process.stdin.on('end', () => process.exit()).resume()`
+
 /** Some connections are open at every moment of a handover. */
 const overlapping = { periodMs: 100, holdMs: 300 }
 
@@ -47,6 +57,8 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
       Check === 'addresses' ? `${Severity}: ${Problem}` : [],
     )
   }
+  const macOf = (number: number): string =>
+    /ether (\S+)/.exec(ip(world.host(number).name, 'link', 'show', 'eth0'))?.[1] ?? assert.fail()
   const restart = async (number: number, flags: string[] = []): Promise<void> => {
     await world.node(number).exited()
     world.node(number).start(undefined, flags)
@@ -93,6 +105,25 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     await ok(world.node(1), 'service', 'rm', 'echo')
   })
 
+  test('leaves a node on which another program has a port, and fails no connection', async (t) => {
+    const other = spawn(...inHost(2, process.execPath, '-e', otherProgram, '7000'))
+    t.after(() => other.stdin.end())
+    await once(other.stdout, 'data')
+    const ports = ['--publish', '7000:80', '--publish', '7000:80/udp']
+    const moved = await world.underLoad(async () => {
+      await ok(world.node(1), 'service', 'create', '-d', '--name', 'late', ...ports, 'meshd/whoami')
+      await world.waitForOwner(1)
+    }, overlapping)
+    assert.deepEqual(moved.errors, [])
+    for (const address of floatingAddresses) {
+      const { stderr } = await world.node(1).meshctl('address', 'move', address, 'n2')
+      assert.match(stderr, /n2 cannot open ports 7000\S* and 7000\S*, so n1 would take/)
+    }
+    assert.match((await findingsOf(1)).join(), /^warning: .*n2 cannot open ports/)
+    await ok(world.node(1), 'service', 'rm', 'late')
+    await world.moveTo(2)
+  })
+
   test('a drain fails no connection', async () => {
     const drained = await world.underLoad(async () => {
       await ok(world.node(1), 'node', 'update', '--availability', 'drain', 'n2')
@@ -100,7 +131,13 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     }, overlapping)
     assert.deepEqual(drained.errors, [])
     assert.match((await findingsOf(1))[0] ?? '', /^warning: no node can take .*: n2 is drained$/)
+    const last = await world
+      .node(1)
+      .meshctl('node', 'update', '-d', '--availability', 'drain', 'n1')
+    assert.match(last.stderr, /^warning: no node can hold floating address .*: n1 is drained/)
+    await ok(world.node(1), 'node', 'update', '--availability', 'active', 'n1')
     await ok(world.node(1), 'node', 'update', '--availability', 'active', 'n2')
+    await world.moveTo(1)
     await eventually(() =>
       assert.doesNotMatch(String(execFileSync(...inHost(1, 'nft', 'list', 'tables'))), /handover/),
     )
@@ -175,6 +212,25 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     await eventually(async () => assert.deepEqual(await findingsOf(1), []))
   })
 
+  test('a hung ingress loses the address before its daemon kills it', async () => {
+    await world.moveTo(2)
+    const dataDir = join(world.node(2).options.dir, 'data')
+    const logLength = world.node(2).log().length
+    const hung = await world.underLoad(async () => {
+      process.kill(
+        Number.parseInt(readFileSync(join(dataDir, 'ingress.pid'), 'utf8'), 10),
+        'SIGSTOP',
+      )
+      await waitFor('n1 has the addresses', () =>
+        floatingAddresses.every((address) => world.ownersOf(address).includes(1)),
+      )
+      assert.doesNotMatch(world.node(2).log().slice(logLength), /the ingress is hung/)
+    })
+    assertGaps(hung, 7000)
+    await world.waitForOwner(1)
+    await world.waitForTasks(2)
+  })
+
   test('with daemon and ingress killed, it serves within 10 s, and is gone within 35 s', async () => {
     await world.moveTo(2)
     const killed = await world.underLoad(async () => {
@@ -184,6 +240,15 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
       await eventually(async () =>
         assert.match((await findingsOf(1)).join(), /^error: .*n1 holds it, but n2 also responds/),
       )
+      // The dead node's kernel still responds to a client that resolves the address anew.
+      const client = world.host(3).name
+      const deadMac = macOf(2)
+      for (const address of [...floatingAddresses, ...floatingAddresses, ...floatingAddresses]) {
+        ip(client, 'neigh', 'flush', 'to', address)
+        await world.request(address).catch(() => {})
+        await sleep(300)
+        assert.ok(!ip(client, 'neigh', 'show', 'to', address).includes(deadMac), address)
+      }
       await Promise.race([deadline, world.waitForOwner(1)])
     })
     assertGaps(killed, 10_000)
@@ -203,3 +268,18 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
     await waitFor('the addresses are removed', isGone, 5000)
   })
 })
+
+test(
+  'a holder that is removed by force costs at most 2.5 s',
+  { skip: namespacesUnavailable('nft') ?? false },
+  async () => {
+    await using world = await AddressLan.start(2)
+    for (const address of floatingAddresses) await ok(world.node(1), 'address', 'add', address)
+    await world.moveTo(2)
+    const removed = await world.underLoad(async () => {
+      await ok(world.node(1), 'node', 'rm', '--force', 'n2')
+      await world.waitForOwner(1)
+    })
+    assertGaps(removed, 2500)
+  },
+)

@@ -86,6 +86,78 @@ for (const nodes of [2, 4]) {
       assert.deepEqual(ownersOf(world), [next.name])
     })
 
+    test('leaves a node whose ingress hangs, but not one whose ingress only stops reporting', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.isSilent = true
+      world.notify()
+      assert.equal(await world.run(9000), 0)
+      assert.deepEqual(world.claims, [])
+      holder.hasIngress = false
+      assertAtMost(await world.run(10_000), 2500)
+      assert.deepEqual([world.claims, ownersOf(world)], [[next.name], [next.name]])
+    })
+
+    test('is handed over by a node that cannot open a port, which takes it back only as the last one', async () => {
+      const { world, holder, next, others } = await settled(nodes)
+      holder.hasConnections = true
+      holder.takePorts(443)
+      assert.equal(await world.run(10_000), 0)
+      assert.deepEqual([world.clientMac, next.forwardsTo], [next.mac, holder.linkAddress])
+      assert.ok(holder.hasAddress)
+      assert.equal(await world.run(20_000), 0)
+      assert.equal(world.reportOf(next).Reason, `${holder.name} cannot open port 443`)
+      const order = [next, ...others, holder]
+      for (const machine of order.slice(0, -1)) {
+        machine.powerOff()
+        assertAtMost(await world.run(10_000), 3000)
+      }
+      assert.deepEqual(
+        world.claims,
+        order.map(({ name }) => name),
+      )
+    })
+
+    test('stays if no node can open a port, or if each lacks another one', async () => {
+      const { world, holder } = await settled(nodes)
+      holder.takePorts(443)
+      await world.run(3000)
+      for (const machine of world.machines) machine.takePorts(443)
+      assert.equal(await world.run(15_000), 0)
+      for (const machine of world.machines) machine.takePorts(22)
+      holder.takePorts(80, 443)
+      assert.equal(await world.run(15_000), 0)
+      assert.deepEqual([world.claims, ownersOf(world)], [[], [holder.name]])
+    })
+
+    test('is taken from a removed node at once, and kept although that node never lets go', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.daemon?.addresses.detach()
+      const renewal = world.clock.every(5000, () => holder.renew())
+      world.cluster.remove('node', holder.id)
+      world.notify()
+      await world.run(1500)
+      assert.equal(world.clientMac, next.mac)
+      await world.run(60_000)
+      assert.deepEqual([world.claims, next.hasAddress], [[next.name], true])
+      assert.equal(world.reportOf(next).Status, 'conflict')
+      renewal()
+      await world.run(70_000)
+      assert.deepEqual([world.reportOf(next).Status, next.onRequest], ['held', null])
+    })
+
+    test('corrects a client that resolves it to a dead node, until that lease has ended', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.killDaemon()
+      holder.hasIngress = false
+      await world.run(8000)
+      for (let round = 0; round < 10; round++) {
+        world.resolve(holder)
+        assertAtMost(await world.run(1300), 50)
+      }
+      await world.run(25_000)
+      assert.equal(next.onRequest, null)
+    })
+
     test('leaves a node whose kernel refuses the renewal, and the report names the error', async () => {
       const { world, holder, next } = await settled(nodes)
       holder.isPermitted = false
@@ -244,6 +316,7 @@ test('after any sequence of faults there is one holder, which the client and all
     const { random, machines, cluster, network } = world
     const repair = (machine: SegmentMachine): void => {
       machine.setPlugged(true)
+      machine.takePorts()
       if (machine.daemon === null) machine.start(random.below(3000))
       else machine.setIngress(true)
       cluster.setAvailability(machine.name, 'active')
@@ -253,6 +326,7 @@ test('after any sequence of faults there is one holder, which the client and all
       (it) => it.killDaemon(),
       (it) => it.setIngress(false),
       (it) => it.setPlugged(false),
+      (it) => it.takePorts(pick([80, 443], random)),
       (it) => cluster.setAvailability(it.name, 'drain'),
       (it) => network.partition([it.id]),
       (it) => world.setAddress({ Move: { To: it.id, AtMs: 0 } }),

@@ -16,6 +16,7 @@ import { ClusterStore } from '#node/state/cluster-store.ts'
 import { leaseMs } from '#platform/kernel/interfaces.ts'
 import { KernelError } from '#platform/kernel/syscalls.ts'
 import type { HostListener } from '#platform/runtime/host-watch.ts'
+import type { BindState } from '#wire/ingress-message.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { MemoryNetwork } from '#test/support/fakes/memory-network.ts'
@@ -45,6 +46,11 @@ export class SegmentMachine {
   daemon: SimulatedDaemon | null = null
   hasIngress = true
   isPlugged = true
+  /** Whether the ingress has stopped reporting. `hasIngress` says whether it serves. */
+  isSilent = false
+  /** The TCP ports that another program has. */
+  takenPorts: readonly number[] = []
+  onRequest: (() => void) | null = null
   hasConnections = false
   /** Whether the daemon has CAP_NET_ADMIN. */
   isPermitted = true
@@ -107,8 +113,21 @@ export class SegmentMachine {
       clock,
       log,
     })
-    const ingress = { isWorking: true, onWorkingChange() {}, notifyAddressAdded() {} }
-    Object.defineProperty(ingress, 'isWorking', { get: () => this.hasIngress })
+    const taken = { protocol: 'tcp', host: '::', state: 'taken' } as const
+    const ingress = Object.defineProperties(
+      {
+        isWorking: true,
+        isSilent: false,
+        bindStates: [],
+        onWorkingChange() {},
+        notifyAddressAdded() {},
+      },
+      {
+        isWorking: { get: () => this.hasIngress || this.isSilent },
+        isSilent: { get: () => this.isSilent },
+        bindStates: { get: (): BindState[] => this.takenPorts.map((port) => ({ ...taken, port })) },
+      },
+    )
     clock.after(ingressMs, () => {
       this.hasIngress = true
       addresses.follow(ingress)
@@ -125,6 +144,7 @@ export class SegmentMachine {
   killDaemon(mode: 'refused' | 'silent' = 'refused'): void {
     this.daemon?.clock.end()
     this.daemon = null
+    this.onRequest = null
     this.#world.network.crash(this.id, mode)
   }
 
@@ -141,6 +161,15 @@ export class SegmentMachine {
 
   setIngress(isWorking: boolean): void {
     this.hasIngress = isWorking
+    this.daemon?.notify()
+  }
+
+  renew(): void {
+    this.#expiresAtMs = this.#world.clock.monotonicMs() + leaseMs
+  }
+
+  takePorts(...ports: number[]): void {
+    this.takenPorts = ports
     this.daemon?.notify()
   }
 
@@ -161,7 +190,7 @@ export class SegmentMachine {
       lease: () => {
         if (!this.isPermitted) throw new KernelError('netlink', constants.errno.EPERM)
         if (!this.hasAddress) world.claims.push(this.name)
-        this.#expiresAtMs = world.clock.monotonicMs() + leaseMs
+        this.renew()
       },
       remove: () => void (this.#expiresAtMs = 0),
       open: (_link, _address, onResponse) => ({
@@ -176,6 +205,10 @@ export class SegmentMachine {
         },
         [Symbol.dispose]() {},
       }),
+      watchRequests: (_link, _address, onRequest) => {
+        this.onRequest = onRequest
+        return { [Symbol.dispose]: () => void (this.onRequest = null) }
+      },
       forward: async (_address, to) => void (this.forwardsTo = to),
       hasConnections: async () => this.hasConnections,
     }
@@ -247,6 +280,12 @@ export class Segment {
     this.#unservedMs = 0
     await this.clock.run(ms)
     return this.#unservedMs
+  }
+
+  /** The client resolves the address anew, and the response of `last` arrives last. */
+  resolve(last: SegmentMachine): void {
+    for (const { onRequest } of this.machines) onRequest?.()
+    this.clientMac = last.mac
   }
 
   reportOf({ daemon }: SegmentMachine): AddressReport {

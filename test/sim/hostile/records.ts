@@ -69,6 +69,8 @@ export class HostileRecords {
       linkAddress: '10.6.6.6',
       responder: '02:00:00:00:00:02',
       isHolderSilent: true,
+      closedPorts: ['443'],
+      isIngressSilent: true,
     }
     return this.#pick([record, { ...record, problem }])
   }

@@ -170,7 +170,7 @@ export async function updateNode(
       ...(availability === undefined ? {} : { Availability: availability }),
       ...(role === undefined ? {} : { Role: role }),
     }
-    await session.client.updateNode(node.ID, node.Version.Index, spec)
+    printWarnings(session, await session.client.updateNode(node.ID, node.Version.Index, spec))
     return node.ID
   })
   session.io.out(`${name}\n`)
@@ -192,7 +192,8 @@ export async function changeRole(
     const isUnchanged = await retryOutOfSequence(async () => {
       const node = await session.client.node(name)
       if (node.Spec.Role === role) return true
-      await session.client.updateNode(node.ID, node.Version.Index, { ...node.Spec, Role: role })
+      const spec = { ...node.Spec, Role: role }
+      printWarnings(session, await session.client.updateNode(node.ID, node.Version.Index, spec))
       return false
     })
     session.io.out(

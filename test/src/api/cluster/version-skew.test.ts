@@ -235,3 +235,22 @@ test('no node of 0.6 serves an edge that asks for client certificates', async ()
   )
   assert.match(JSON.stringify(routes?.withoutClientAuth), /n3 runs 0.6.0/)
 })
+
+test('a floating address is refused while a node runs 0.6', async () => {
+  await using server = await startApi()
+  // No node meets the constraint, which is checked after the versions.
+  const body = { Address: '192.0.2.50', Constraints: ['node.labels.edge==true'] }
+  const add = () => server.call('POST', '/mesh/addresses', body)
+  for (const versions of [
+    ['0.7.0', '0.7.0', '0.6.0'],
+    ['0.7.0', '0.6.0', '0.7.0'],
+  ]) {
+    setVersions(server, ...versions)
+    const { status, text } = await add()
+    assert.equal(status, 409)
+    assert.match(text, /a floating address needs meshd 0.7 on every node.*node n[23] runs/s)
+  }
+  assert.deepEqual(server.mesh.view().catalog.list('address'), [])
+  setVersions(server, '0.7.0', '0.7.0', '0.7.0')
+  assert.match((await add()).text, /no node meets node.labels.edge==true/)
+})

@@ -4,6 +4,7 @@ import { addressConditions } from '#manager/alerts/address-conditions.ts'
 import { elect } from '#model/addresses/election.ts'
 import { addressesCheck } from '#model/addresses/findings.ts'
 import { moveTimeoutMs, recordHolder } from '#model/addresses/history.ts'
+import { reportAddress, watchVacancies } from '#model/addresses/report.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { addressObject, type FloatingAddress } from '#model/cluster/floating-address.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
@@ -92,9 +93,39 @@ test('each change of the holder is recorded once, and all but the first are noti
     addressConditions(viewOf(second, { n2 }), atMs).map(({ problem }) =>
       [problem?.Title, problem?.Detail].join(': '),
     )
-  assert.deepEqual(titlesAt(4000), [`Address ${Address} has moved to n2: n1 is drained`])
+  assert.deepEqual(titlesAt(4000), [`Address ${Address} has moved to n2: n1 was drained`])
+  const { Reason } = reportAddress(viewOf(second, { n2: holding }), second, 4000)
+  assert.equal(Reason, 'last move: n1 was drained')
   assert.deepEqual(titlesAt(10 ** 6), [])
   assert.match(titlesAt(10 ** 6, {}).join(), /has no holder/)
+})
+
+test('a closed port is a warning of the doctor, and the reason of a move', () => {
+  const closed = { closedPorts: ['443'] }
+  assert.match(findings({ n1: holding, n2: closed }), /^warning: .*: n2 cannot open port 443$/)
+  const first = recordHolder(viewOf(plain, { n1: holding }), plain, 1000) ?? assert.fail()
+  const second = recordHolder(viewOf(first, { n1: closed, n2: holding }), first, 2000)
+  assert.equal(second?.History?.at(-1)?.Reason, 'n1 could not open port 443')
+})
+
+test('a change that excludes the last candidate gets a warning', () => {
+  const address = { Address, Constraints: ['node.labels.edge==true'] }
+  const fields = { n1: holding, n2: { problem: 'no-subnet' } } as const
+  const changes = [
+    drain,
+    (it: FakeCluster) => it.remove('node', idOf('n1')),
+    (it: FakeCluster) =>
+      it.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Labels: {} } })),
+  ]
+  for (const change of changes) {
+    const after = viewOf(address, fields, change)
+    assert.match(
+      watchVacancies(viewOf(address, fields))(after).join(),
+      /^no node can hold .*n2 has no Eth/,
+    )
+    assert.deepEqual(watchVacancies(after)(after), [])
+    assert.deepEqual(watchVacancies(viewOf(address, {}))(viewOf(address, {}, change)), [])
+  }
 })
 
 test('a move ends when it is fulfilled or has expired', () => {

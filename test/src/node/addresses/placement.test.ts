@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { placeAddress, type HostLinks } from '#node/addresses/placement.ts'
+import { closedPortsOn, placeAddress, type HostLinks } from '#node/addresses/placement.ts'
 
 const link = (index: number, name: string, hasCarrier = true) => {
   return { index, name, hasCarrier, mac: `02:00:00:00:00:0${index}` }
@@ -49,4 +49,22 @@ test('a leased address keeps its interface, and is no subnet of its own', () => 
   const { link: found, leasedOn, problem } = placeAddress('10.0.0.50', holder)
   assert.deepEqual([found?.name, leasedOn, problem], ['eth0', 2, 'no-carrier'])
   assert.equal(placeAddress('10.9.0.50', holder).problem, 'no-subnet')
+})
+
+test('a port is closed if it fails on the wildcard, or on both the loopback and the interface', () => {
+  const failures = {
+    80: ['::'],
+    81: ['0.0.0.0'],
+    82: ['127.0.0.1', '10.0.0.1'],
+    83: ['127.0.0.1'],
+    84: ['10.0.0.1', '10.0.0.50'],
+  }
+  const states = Object.entries(failures).flatMap(([port, hosts]) =>
+    hosts.map((host) => ({ protocol: 'udp', host, port: Number(port), state: 'taken' }) as const),
+  )
+  const open = { protocol: 'tcp', host: '::', port: 80, state: 'bound' } as const
+  const link = { index: 2, name: 'eth0', mac: '', hasCarrier: true, subnet: '' }
+  const closedOn = (address: string) => closedPortsOn({ ...link, address }, [open, ...states])
+  assert.deepEqual(closedOn('10.0.0.1'), ['80/udp', '81/udp', '82/udp'])
+  assert.deepEqual(closedOn('fd00::1'), ['80/udp'])
 })
