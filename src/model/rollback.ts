@@ -22,7 +22,7 @@ export interface RollbackRequest {
   readonly status: UpdateStatus
   /**
    * A manual rollback swaps the two specs and so can be undone. An automatic one drops the failed
-   * spec.
+   * spec. So does that of a canary on trial, because undoing it would release that spec unjudged.
    */
   readonly isManual: boolean
 }
@@ -45,10 +45,11 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   if (published.kind === 'refused') return published
   const { ports } = published
   const nowMs = parseRfc3339(status.StartedAt) ?? 0
+  const isOnTrial = Stable !== undefined && Stable.IsSuperseded !== true
   const body: Service = {
     ...rest,
     Spec: spec,
-    ...(isManual && { PreviousSpec: service.Spec }),
+    ...(isManual && !isOnTrial && { PreviousSpec: service.Spec }),
     Endpoint: {
       Spec: { Mode: 'vip', ...spec.EndpointSpec },
       ...(ports.length > 0 && { Ports: ports }),

@@ -23,6 +23,8 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
   const after = fieldsOf(wanted)
   if (before.get('Image') !== after.get('Image'))
     for (const fields of [before, after]) fields.delete(`Labels.${imageLabel}`)
+  foldItems(before, after)
+  foldItems(after, before)
   return [...new Set([...before.keys(), ...after.keys()])].sort().flatMap((field): SpecChange[] => {
     const values = [before.get(field), after.get(field)]
     const [old, next] = values
@@ -32,6 +34,21 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
     const shown = values.flatMap((value) => (value === undefined ? [] : formatValue(field, value)))
     return [{ field, kind, detail: isPublic ? shown.join(' → ') : null }]
   })
+}
+
+/** Matches the field that every secret, config and network has, and captures the path of that item. */
+const itemField = /^((?:Secrets|Configs)\..*)\.Content$|^(Networks\..*)\.Aliases$/
+const itemParts = ['Content', 'UID', 'GID', 'Mode', 'Aliases']
+
+/** Turns the fields of each such item that `others` lacks into one, so that it is one change. */
+function foldItems(fields: Map<string, FieldValue>, others: ReadonlyMap<string, FieldValue>): void {
+  const own = [...fields.keys()].filter((field) => !others.has(field))
+  for (const field of own) {
+    const [, data, path = data] = itemField.exec(field) ?? []
+    if (path === undefined) continue
+    for (const part of itemParts) fields.delete(`${path}.${part}`)
+    fields.set(path, path)
+  }
 }
 
 const changeSigns = { added: '+', removed: '-', changed: '~' } as const

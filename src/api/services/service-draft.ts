@@ -10,6 +10,7 @@ import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
 import { jobTimeoutLabel } from '#model/labels/service-labels.ts'
+import { canaryLabel } from '#model/labels/traffic-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/port-list.ts'
 import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
@@ -174,6 +175,7 @@ function draft(
   }
   checkTrafficLabels(body)
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
+  checkCanaryKeepsLabel(amended)
   return { claims: serviceClaims(amended), body: toJson(amended) }
 }
 
@@ -239,6 +241,15 @@ function checkTrafficLabels(service: Service): void {
   const found = findLabelConflict(viewOfDraft('', { claims: [], body: toJson(service) }))
   if (found !== null)
     throw badRequest(`label ${found.label} cannot work on this service`, found.why, found.hint)
+}
+
+function checkCanaryKeepsLabel({ Spec: { Name, Labels }, Stable }: Service): void {
+  if (Stable === undefined || Stable.IsSuperseded || Labels?.[canaryLabel] !== undefined) return
+  throw conflict(
+    `label ${canaryLabel} cannot be removed while a canary of ${Name} is on trial`,
+    'the new version would get all traffic without having passed its steps',
+    `first run \`meshctl service promote --full ${Name}\` or \`meshctl service rollback ${Name}\``,
+  )
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {

@@ -1,4 +1,5 @@
 // Tells the operator what a canary changes, and which of that waits for its promotion.
+import { hasCurrentContainer } from '#manager/orchestrator/task-dirty.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { edgeSettingsOf, routePortsOf } from '#model/cluster/edge.ts'
@@ -9,7 +10,9 @@ import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { findRollbackObstacle } from '#model/rollback.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import type { ServiceView } from '#model/service.ts'
+import { serviceById, type ServiceView } from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import { isSameContainer } from '#model/task-spec.ts'
 import { describeSpecChange, specChanges } from '#model/spec-changes.ts'
 import { deferredChangesOf } from '#model/traffic/stable-version.ts'
 import { portKey } from '#model/task-ports.ts'
@@ -56,9 +59,11 @@ function describeDeferred(catalog: CatalogReader, service: ServiceView): string 
   return parts.length === 0 ? null : parts.join('; ')
 }
 
-/** Returns the warnings for a write that begins or continues a canary. */
+/** Returns the warnings for a write that begins, continues or skips a canary. */
 export function stableVersionWarnings(catalog: CatalogReader, service: ServiceView): string[] {
   const { stable, name } = service
+  if (skipsCanary(catalog, service))
+    return [`this update of ${name} has no canary and is not judged, because no old task runs`]
   if (stable === null || service.body.Stable?.IsSuperseded === true) return []
   const deferred = describeDeferred(catalog, service)
   const foreign = deferredChangesOf(service).labels.filter((it) => isReadByOthers(catalog, it))
@@ -81,6 +86,20 @@ export function stableVersionWarnings(catalog: CatalogReader, service: ServiceVi
     [...new Set(rotated.map((data) => keptDataWarning(service, data)))],
     obstacle === null ? [] : `the canary of ${name} cannot be rolled back: ${obstacle}`,
   ].flat()
+}
+
+/** Whether a write brings containers that no task has yet, and they get all traffic at once. */
+function skipsCanary(catalog: CatalogReader, service: ServiceView): boolean {
+  const { id, mesh, stable, body, updateStatus } = service
+  const before = serviceById(catalog, id)
+  if (mesh.traffic.canary === null || stable !== null || before === undefined) return false
+  if (updateStatus?.State === 'rollback_started') return false
+  return (
+    !isSameContainer(before.body.Spec.TaskTemplate, body.Spec.TaskTemplate) &&
+    !tasksOfService(catalog, id).some(
+      (task) => task.isRunnable && hasCurrentContainer(task, service),
+    )
+  )
 }
 
 /** Lists the ports of the stable version that lead to no port of the new one, while it publishes others. */

@@ -7,6 +7,8 @@ import { VersionCounter, type AttemptOutcome } from '#model/traffic/version-coun
 const minWaitMs = 50
 /** A task is stalled after this long without progress, or after twice the stable version's p90. */
 const minStallMs = 1000
+/** A stream is empty if its first byte takes this many times as long. */
+const emptyAfterStalls = 10
 
 /** The request or the connection for which an attempt is made. */
 export interface AttemptOwner {
@@ -20,7 +22,7 @@ export interface AttemptOwner {
 export class SplitStats {
   readonly stable = new VersionCounter()
   readonly canary = new VersionCounter()
-  /** The attempts without an outcome. The limits on connections and requests bound their number. */
+  /** The attempts that have not ended. The limits on connections and requests bound their number. */
   readonly open = new Set<CanaryAttempt>()
 
   /**
@@ -53,6 +55,8 @@ export class CanaryAttempt {
   #isStalled = false
   /** It was counted as `ok` before its end. A failure then counts as one more attempt. */
   #isProvisional = false
+  /** Its body has had no byte yet, and that has not been counted. */
+  #mayBeEmpty = true
 
   /** @param client - Its `row` is a result of `clientRowOf`. */
   constructor(
@@ -74,19 +78,19 @@ export class CanaryAttempt {
    * The head or a part of the response has arrived.
    *
    * @param isStream - From now on, the task may be silent for any time.
+   * @param hasData - The body has had a byte.
    */
-  onProgress(isStream: boolean): void {
+  onProgress(isStream: boolean, hasData: boolean): void {
     this.#progressAtMs = this.#clock.monotonicMs()
     this.#latencyMs ??= this.#progressAtMs - this.#beganAtMs
     this.#isStream = isStream
+    if (hasData) this.#mayBeEmpty = false
   }
 
   finish(outcome: AttemptOutcome): void {
-    const isOpen = this.#open.delete(this)
-    if (isOpen && this.#isStalled) this.#counter.add('late', this.#row)
-    if (isOpen || (this.#isProvisional && outcome === 'error'))
-      this.#counter.addOutcome(outcome, this.#row, this.#latencyMs ?? 0)
-    this.#isProvisional = false
+    if (!this.#open.delete(this)) return
+    if (!this.#isProvisional || outcome === 'error') this.#countOutcome(outcome)
+    else this.#counter.add('finished', this.#row)
   }
 
   /** The task has not accepted the connection, or has broken it. */
@@ -104,7 +108,7 @@ export class CanaryAttempt {
     if (!this.#open.has(this)) return
     const hasBegun = this.#latencyMs !== null
     if (this.#hasWaited(hasBegun ? minStallMs : minWaitMs)) this.#countStall()
-    else if (hasBegun) this.finish('ok')
+    else if (hasBegun) this.#countUnfinished(true)
     this.discard()
   }
 
@@ -119,13 +123,34 @@ export class CanaryAttempt {
     if (this.#hasWaited(stallMs)) return this.#countStall()
     if (this.#latencyMs === null) return
     const healthyUntilMs = this.#isStream ? this.#clock.monotonicMs() : this.#progressAtMs
-    if (healthyUntilMs - this.#beganAtMs - this.#latencyMs < stallMs) return
-    this.finish('ok')
-    this.#isProvisional = true
+    const bodyMs = healthyUntilMs - this.#beganAtMs - this.#latencyMs
+    if (bodyMs >= stallMs) this.#countUnfinished(bodyMs >= emptyAfterStalls * stallMs)
+  }
+
+  #countOutcome(outcome: AttemptOutcome): void {
+    if (this.#isStalled && !this.#isProvisional) this.#counter.add('late', this.#row)
+    this.#counter.addOutcome(outcome, this.#row, this.#latencyMs ?? 0)
+  }
+
+  /**
+   * Only the other version can tell a stream from a response that should have ended, so the leader
+   * compares these counts.
+   *
+   * @param isDataDue - The first byte of the body has had its time.
+   */
+  #countUnfinished(isDataDue: boolean): void {
+    if (!this.#isProvisional) {
+      this.#countOutcome('ok')
+      this.#counter.add('unfinished', this.#row)
+      this.#isProvisional = true
+    }
+    if (!isDataDue || !this.#mayBeEmpty) return
+    this.#counter.add('empty', this.#row)
+    this.#mayBeEmpty = false
   }
 
   #hasWaited(durationMs: number): boolean {
-    if (this.#isStream || this.#owner.awaitsTask !== true) return false
+    if (this.#isStream || this.#isProvisional || this.#owner.awaitsTask !== true) return false
     return this.#clock.monotonicMs() - this.#progressAtMs >= durationMs
   }
 

@@ -8,6 +8,7 @@ import {
   hasEndedByItself,
   holdsSlot,
   interruptedErr,
+  runningAtMs,
   taskName,
   type TaskView,
 } from '#model/task.ts'
@@ -18,15 +19,27 @@ import {
   withDecision,
   type CanaryState,
 } from '#model/traffic/state.ts'
-import { beginCanary, describeCanary, endStep, failCanary, stepOf } from '#model/traffic/canary.ts'
+import {
+  beginCanary,
+  cancelCanary,
+  describeCanary,
+  endStep,
+  failCanary,
+  returnToLastStep,
+  stepOf,
+} from '#model/traffic/canary.ts'
 import { stablePortsOf } from '#model/traffic/stable-version.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { containerLabelPrefix } from '#model/labels/container-options.ts'
+import { isSameContainer } from '#model/task-spec.ts'
 import type { ChangeSet } from './change-set.ts'
 import { hasContainerOf, hasCurrentContainer } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { deadlineMs } from './update-progress.ts'
 import { describeCause, failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
+
+/** A version whose tasks have failed quickly this many times in a row is not a stable one. */
+const maxStableRestarts = 3
 
 /**
  * Begins the canary of a new update, rolls back one that has failed, and stops the tasks of one that
@@ -47,11 +60,11 @@ export function advanceCanary(changeSet: ChangeSet, stored: ServiceView): Servic
   service = syncStable(changeSet, service)
   const { Canary: canary } = changeSet.trafficOf(id)
   if (canary?.IsPromoted) followPromotion(changeSet, service, canary)
-  else if (canary !== undefined) stopAbandonedTasks(changeSet, service, canary)
+  else if (canary !== undefined) return stopAbandonedTasks(changeSet, service, canary)
   return service
 }
 
-/** Without a running task of another container, there is nothing to protect or to compare with. */
+/** Without a working version of another container, there is nothing to protect or to compare with. */
 function shouldBegin(changeSet: ChangeSet, service: ServiceView): boolean {
   const { mesh, updateStatus, body } = service
   if (mesh.traffic.canary === null || !body.PreviousSpec) return false
@@ -63,21 +76,28 @@ function shouldBegin(changeSet: ChangeSet, service: ServiceView): boolean {
 }
 
 /**
- * Lists the running tasks against which an update of `service` would be tried.
+ * Lists the tasks against which an update of `service` would be tried. If none runs just now, they are
+ * those that are about to: of the stable version of a canary, or of a version that has run before.
  *
  * @param earlier - The canary before that update, if any.
  */
-export const stableTasksOf = (
+export function stableTasksOf(
   service: ServiceView,
   tasks: readonly TaskView[],
   earlier: CanaryState | undefined,
-): TaskView[] =>
-  tasks.filter(
-    (task) =>
-      isRunning(task) &&
-      (earlier?.IsPromoted === true || !isCanaryTask(task, earlier)) &&
-      !hasCurrentContainer(task, service),
+): TaskView[] {
+  const isTrial = earlier !== undefined && earlier.IsPromoted !== true
+  const stable = tasks.filter((task) => !isTrial || !isCanaryTask(task, earlier))
+  const old = stable.filter((task) => task.isRunnable && !hasCurrentContainer(task, service))
+  if (stable.some(isRunning)) return old.filter(isRunning)
+  if (isTrial) return old
+  const proven = stable.filter((task) => runningAtMs(task) !== null)
+  return old.filter(
+    ({ body }) =>
+      (body.Restarts ?? 0) < maxStableRestarts &&
+      proven.some((task) => isSameContainer(task.body.Spec, body.Spec)),
   )
+}
 
 /**
  * The stable version is the one that runs. After several updates that never completed, or after a
@@ -120,10 +140,12 @@ function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryS
       changeSet.replaceTraffic(service.id, failCanary(state, canary, describeCause(failure), nowMs))
     return failUpdate(changeSet, service, { ...failure, Reason: `because ${failure.Reason}` })
   }
-  if (stepOf(canary, service) === undefined) {
-    const advance = { reason: 'its label no longer has this step', nowMs }
-    changeSet.replaceTraffic(service.id, endStep(state, canary, service, advance))
-  }
+  if (stepOf(canary, service) !== undefined) return service
+  // Only a manager of version 0.6 accepts the removal of the label.
+  const after =
+    returnToLastStep(state, canary, service) ??
+    endStep(state, canary, service, { reason: 'its label was removed', nowMs })
+  changeSet.replaceTraffic(service.id, after)
   return service
 }
 
@@ -158,17 +180,26 @@ function followPromotion(changeSet: ChangeSet, service: ServiceView, canary: Can
 }
 
 /** A canary that a rollback or a later update has ended keeps its state until its tasks are stopped. */
-function stopAbandonedTasks(changeSet: ChangeSet, service: ServiceView, canary: CanaryState): void {
+function stopAbandonedTasks(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  canary: CanaryState,
+): ServiceView {
   const isOnTrial = canaryOnTrial({ Canary: canary }, service) !== null
   const abandoned = changeSet
     .tasksOf(service.id)
     .filter((task) => task.isRunnable && isCanaryTask(task, canary))
     .filter(({ body }) => !isOnTrial || body.Canary !== canary.Version)
   for (const task of abandoned) stopTask(changeSet, task, 'superseded')
-  if (isOnTrial) return
-  if (abandoned.length === 0 && !changeSet.isEdited(service.id))
-    setCanary(changeSet, service, undefined)
-  else if (canary.Percent > 0) setCanary(changeSet, service, { ...canary, Percent: 0 })
+  if (isOnTrial) return service
+  if (abandoned.length > 0 || changeSet.isEdited(service.id)) {
+    if (canary.Percent > 0) setCanary(changeSet, service, { ...canary, Percent: 0 })
+    return service
+  }
+  const state = changeSet.trafficOf(service.id)
+  changeSet.replaceTraffic(service.id, cancelCanary(state, canary, service, changeSet.nowMs))
+  // A deploy of the stable version replaces no task, but its client waits for the end of an update.
+  return service.updateStatus === null ? startUpdate(changeSet, service) : service
 }
 
 function setCanary(changeSet: ChangeSet, { id }: ServiceView, Canary?: CanaryState): void {

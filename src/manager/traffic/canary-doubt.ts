@@ -65,7 +65,10 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
   if (applies(isMostly(rejectedOf))) {
     // If they are those of one client, others may still come.
     const isLasting = applies(isMostly(rejectedOf), { ...scope, isPart: true })
-    return doubt('nearly all responses of the new version are 4xx', isLasting)
+    return doubt(
+      'nearly all responses of the new version are 4xx or its gRPC equivalent',
+      isLasting,
+    )
   }
   if (applies(isMostly(failedOf)))
     return doubt('nearly all requests to the new version failed or got no response', false)

@@ -1,5 +1,7 @@
 // Decides whether a canary has failed, and when its step is over.
 import type { CanaryStep } from '#model/labels/traffic-labels.ts'
+import { countResponses } from '#model/traffic/figures.ts'
+import { findDifference } from './canary-difference.ts'
 import { findDoubt, type CanaryDoubt } from './canary-doubt.ts'
 import {
   addPairs,
@@ -8,6 +10,7 @@ import {
   noCounts,
   sumPairs,
   type ClientRows,
+  type VersionPair,
 } from './canary-outcomes.ts'
 import {
   CanaryTest,
@@ -39,6 +42,9 @@ const minWatchMs = 30_000
 /** A doubt that has lasted this long is reported without waiting for the end of the step. */
 const maxDoubtMs = 30_000
 
+/** A step that is older at its first round began under another leader. */
+const maxUnseenMs = 10_000
+
 const noFigures: CanaryFigures = { counts: noCounts, totals: noCounts }
 
 /**
@@ -50,7 +56,9 @@ export class CanaryJudge {
   readonly #ofCluster = new CanaryTest('cluster')
   /** By node id. */
   readonly #ofNodes = new Map<string, Readonly<Record<'alone' | 'without', CanaryTest>>>()
-  #step = { index: -1, counts: noCounts, watchedMs: 0 }
+  #step = { index: -1, counts: noCounts, watchedMs: 0, isInherited: false }
+  /** The new version has responded while the stable one had a share too. */
+  #wasCompared = false
   #doubtMs = 0
   #failure: string | null = null
 
@@ -60,7 +68,11 @@ export class CanaryJudge {
     const sumsFromEnd = [noFigures]
     for (const node of round.nodes.toReversed())
       sumsFromEnd.push(addFigures(sumsFromEnd.at(-1) ?? noFigures, node))
-    const singleClients = listSingleClients(sumsFromEnd.at(-1)?.totals ?? noCounts)
+    const totals = sumsFromEnd.at(-1)?.totals ?? noCounts
+    if (round.percent < 100) this.#wasCompared = countResponses(totals.canary) > 0
+    // At 100 %, the only client may just have begun to request what fails in any version. It decides
+    // only if there was no fairer comparison, because a broken version then has all the traffic.
+    const singleClients = listSingleClients(totals, round.percent < 100 || !this.#wasCompared)
     const findings = round.percent > 0 ? this.#test({ ...round, singleClients }, sumsFromEnd) : []
     this.#failure ??= findings.find(({ kind }) => kind === 'fail')?.reason ?? null
     if (this.#failure !== null) return { kind: 'fail', reason: this.#failure }
@@ -77,9 +89,29 @@ export class CanaryJudge {
     const doubt = lasting ?? doubts[0]
     if (isDue && doubt !== undefined) return { kind: 'hold', reason: doubt.reason }
     if (!isOver) return null
+    const difference = this.#findDifference(round, totals, singleClients)
+    if (difference !== null) return { kind: 'hold', reason: difference }
     const ignored = findings.find(({ kind }) => kind === 'ignored')
     const note = ignored ? `; ${ignored.reason}, but only for one client address` : ''
     return { kind: 'end-step', reason: `${describePair(counts)}${note}` }
+  }
+
+  /**
+   * The totals mix steps with different shares, so they only stand in: for the stable version at 100 %,
+   * and for the part of a step that an earlier leader saw.
+   */
+  #findDifference(
+    { checks, percent }: CanaryRound,
+    totals: VersionPair,
+    singleClients: readonly ClientRows[],
+  ): string | null {
+    if (checks === 'none') return null
+    const { counts, isInherited } = this.#step
+    const ofStep = percent === 100 ? { ...counts, stable: totals.stable } : counts
+    return (
+      findDifference(ofStep, singleClients) ??
+      (isInherited ? findDifference(totals, singleClients) : null)
+    )
   }
 
   /** @param sumsFromEnd - The figures of no node, of the last one, of the last two, and so on. */
@@ -113,13 +145,13 @@ export class CanaryJudge {
     const { index, durationMs, ageMs } = step
     // The time before the first round of a step is not known to belong to it.
     if (this.#step.index !== index) {
-      this.#step = { index, counts: noCounts, watchedMs: 0 }
+      this.#step = { index, counts: noCounts, watchedMs: 0, isInherited: ageMs > maxUnseenMs }
       return false
     }
     const isWatched = (isComplete || checks === 'none') && tasks.length > 0
     const watchedMs = this.#step.watchedMs + (isWatched ? elapsedMs : 0)
     const counts = sumPairs([this.#step, ...nodes].map((each) => each.counts))
-    this.#step = { index, counts, watchedMs }
+    this.#step = { ...this.#step, counts, watchedMs }
     if (durationMs === null || !isWatched) return false
     return watchedMs >= durationMs || (ageMs >= durationMs && watchedMs >= minWatchMs)
   }

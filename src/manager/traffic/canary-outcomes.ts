@@ -64,6 +64,10 @@ export function outcomesOf(
     rejected: without(count.rejected, clientColumns.rejected),
     noResponse: without(count.noResponse, clientColumns.noResponse),
     late: without(count.late, clientColumns.late),
+    redirected: without(count.redirected, clientColumns.redirected),
+    unfinished: without(count.unfinished, clientColumns.unfinished),
+    finished: without(count.finished, clientColumns.finished),
+    empty: without(count.empty, clientColumns.empty),
     responses: responsesFrom(0),
     slow: responsesFrom(firstSlow),
   }
@@ -93,8 +97,12 @@ export const countSent = (outcomes: OutcomeCounts): number =>
  * comparison, and stay if the service has no other clients.
  *
  * @param totals - Those of the cluster, since the canary began.
+ * @param mayOnlyClientDecide - If false, its requests are always left out.
  */
-export function listSingleClients({ stable, canary }: VersionPair): ClientRows[] {
+export function listSingleClients(
+  { stable, canary }: VersionPair,
+  mayOnlyClientDecide: boolean,
+): ClientRows[] {
   const groups = Array.from({ length: clientGroups }, (_, group) => [
     clientRowOf(group, true),
     clientRowOf(group, false),
@@ -111,7 +119,7 @@ export function listSingleClients({ stable, canary }: VersionPair): ClientRows[]
   )
   const total = sent.reduce((sum, count) => sum + count, 0)
   return groups.map((rows, group) =>
-    total - (sent[group] ?? 0) >= minRequests ? rows : rows.slice(0, 1),
+    !mayOnlyClientDecide || total - (sent[group] ?? 0) >= minRequests ? rows : rows.slice(0, 1),
   )
 }
 

@@ -143,6 +143,11 @@ export class CanaryTest {
       )
       return { kind: 'doubt', reason, isLasting }
     }
+    const hidden = round.checks === 'none' ? undefined : this.#findHidden()
+    if (hidden !== undefined) {
+      const reason = `${hidden.text}, if one client address is left out ${figures()}`
+      return { kind: 'doubt', reason, isLasting: true }
+    }
     const doubt = findDoubt(round.totals, scope)
     if (doubt !== null) return { kind: 'doubt', ...doubt }
     return failures[0] === undefined ? null : { kind: 'ignored', reason: failures[0].text }
@@ -172,6 +177,15 @@ export class CanaryTest {
       failures.push({ text, suspects: singleClients.filter((_, at) => (others[at] ?? 0) < limit) })
     }
     return failures
+  }
+
+  /** Finds a comparison that the canary passes only because of one client, which may intend that. */
+  #findHidden(): Comparison | undefined {
+    for (const [comparison, [score = 0, ...others]] of this.#scores) {
+      const limit = Math.max(rollbackScore, score + maxScoreOfClient)
+      if (score < rollbackScore && Math.max(...others) >= limit) return comparison
+    }
+    return undefined
   }
 
   /** Returns whether all tasks were warm during the current window. */

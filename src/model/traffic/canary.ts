@@ -41,6 +41,33 @@ export function endStep(
   return withDecision(promoted, 'canary-promoted', `canary promoted: ${reason}`, nowMs)
 }
 
+/**
+ * Begins the last step of a label that has lost the current one. A hold stays.
+ *
+ * @returns Null without the label.
+ */
+export function returnToLastStep(
+  state: TrafficState,
+  { StartedAt: _ended, ...canary }: CanaryState,
+  { mesh }: ServiceView,
+): TrafficState | null {
+  const steps = mesh.traffic.canary?.steps
+  return steps ? { ...state, Canary: { ...canary, Step: steps.length - 1 } } : null
+}
+
+/** Removes a canary that was not promoted. Unless it has failed, the history gets its end. */
+export function cancelCanary(
+  state: TrafficState,
+  { Failure }: CanaryState,
+  { updateStatus }: ServiceView,
+  nowMs: number,
+): TrafficState {
+  const without = { ...state, Canary: undefined }
+  if (Failure !== undefined) return without
+  const cause = updateStatus?.State.startsWith('rollback') ? 'a rollback' : 'a later deploy'
+  return withDecision(without, 'canary-cancelled', `canary cancelled by ${cause}`, nowMs)
+}
+
 /** Makes the current step wait for `service promote`. The canary keeps its share, and may still fail. */
 export function holdCanary(
   state: TrafficState,

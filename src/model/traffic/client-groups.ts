@@ -12,13 +12,17 @@ export const clientColumns = {
   rejected: 2,
   noResponse: 3,
   late: 4,
+  redirected: 5,
+  unfinished: 6,
+  finished: 7,
+  empty: 8,
 } as const
 
 /**
  * The other columns are a coarse copy of `VersionCount.latencies`. The first holds the buckets up to
  * 45 ms, because no faster response is ever slow, and each further one holds half a doubling.
  */
-const latencyColumns = { first: 5, count: 22, lastFastBucket: 44, bucketsEach: 4 }
+const latencyColumns = { first: 9, count: 22, lastFastBucket: 44, bucketsEach: 4 }
 
 /** The number of columns. */
 export const clientRowLength: number = latencyColumns.first + latencyColumns.count
@@ -36,6 +40,11 @@ export const clientGroupOf = (source: string): number => (fnv1a(source) >>> 0) %
  */
 export const clientRowOf = (group: number, isPinned: boolean): number =>
   2 * group + Number(isPinned)
+
+/** The rows of all requests whose version was not left to chance. */
+export const pinnedRows: readonly number[] = Array.from({ length: clientGroups }, (_, group) =>
+  clientRowOf(group, true),
+)
 
 /** Returns the column that holds a bucket of `VersionCount.latencies`. */
 export function latencyColumnOf(bucket: number): number {

@@ -33,10 +33,7 @@ export function describeCoverage(catalog: CatalogReader, service: ServiceView): 
   return `judged: ${list(judged)}; not judged: ${list(others) || 'any traffic'}`
 }
 
-/**
- * Warns at each deploy of new containers, and when the coverage changes. A virtual IP beside HTTP routes is
- * too common for that, so only the status of the canary names it.
- */
+/** Warns at each deploy of new containers, and when the coverage changes. */
 export function coverageWarnings(
   catalog: CatalogReader,
   service: ServiceView,
@@ -52,7 +49,9 @@ export function coverageWarnings(
     before?.mesh.traffic.canary &&
     describeCoverage(catalog, before) === coverage &&
     jsonEqual(before.body.Spec.TaskTemplate, service.body.Spec.TaskTemplate)
-  if (coverage === null || isAllHttp(servingOf(service)) || isKnown) return []
+  if (coverage === null || isKnown) return []
+  if (isAllHttp(servingOf(service)))
+    return [`${canaryLabel} does not see the requests of other services (${coverage})`]
   const hint = isAllHttp(service)
     ? 'its new ports and routes apply only from the promotion'
     : 'for HTTP, add mesh.route or mesh.ingress.PORT.protocol=http'

@@ -14,13 +14,20 @@ export interface VersionCount {
   /** Those with the outcome `error` or `refused`. */
   readonly errors: number
   readonly refused: number
-  /** Those with the outcome `ok` or `rejected`, by the `latencyBucketOf` of the time to their headers. */
+  /** Those with the outcome `ok`, `redirected` or `rejected`, by the `latencyBucketOf` of the time to their headers. */
   readonly latencies: readonly number[]
   readonly rejected: number
   /** The requests whose client gave up waiting for the task, or that have waited for too long. */
   readonly noResponse: number
   /** Those of `noResponse` that got an outcome after all. */
   readonly late: number
+  readonly redirected: number
+  /** The responses that counted as `ok` before their end: they went on for long, or their client left. */
+  readonly unfinished: number
+  /** Those of `unfinished` that ended after all. */
+  readonly finished: number
+  /** Those of `unfinished` that had no byte of their body for long, or until their client left. */
+  readonly empty: number
   /** The same counts by client; see `client-groups.ts`. */
   readonly clients: readonly number[]
 }
@@ -114,6 +121,10 @@ export const emptyVersionCount = (id: string): VersionCount => ({
   rejected: 0,
   noResponse: 0,
   late: 0,
+  redirected: 0,
+  unfinished: 0,
+  finished: 0,
+  empty: 0,
   clients: noClients,
 })
 
@@ -130,6 +141,10 @@ export function addVersionCounts(left: VersionCount, right: VersionCount): Versi
     rejected: left.rejected + right.rejected,
     noResponse: left.noResponse + right.noResponse,
     late: left.late + right.late,
+    redirected: left.redirected + right.redirected,
+    unfinished: left.unfinished + right.unfinished,
+    finished: left.finished + right.finished,
+    empty: left.empty + right.empty,
     clients: addLists(left.clients, right.clients),
   }
 }
@@ -165,6 +180,9 @@ export interface VersionFigures {
   /** The requests that were abandoned or still wait, and those that got 4xx. */
   readonly NoResponse?: number
   readonly Rejected?: number
+  /** The redirects, and the responses that have begun and not ended, such as streams. */
+  readonly Redirected?: number
+  readonly Unfinished?: number
   /** TCP connections, and those of them that no task accepted. */
   readonly Connections?: number
   readonly Refused?: number
@@ -185,6 +203,8 @@ export function toVersionFigures(count: VersionCount): Required<VersionFigures> 
     P90Ms: p90Ms && Math.round(p90Ms),
     NoResponse,
     Rejected: Math.min(whole(count.rejected), concluded),
+    Redirected: Math.min(whole(count.redirected), concluded),
+    Unfinished: Math.min(whole(count.unfinished - count.finished), concluded),
     Connections,
     Refused: Math.min(count.refused, Connections),
   }
@@ -202,13 +222,17 @@ function percentOf(part: number, all: number): string {
 function describeFigures(figures: VersionFigures): string {
   const { Requests, Errors, P90Ms } = figures
   const { NoResponse = 0, Rejected = 0, Connections = 0, Refused = 0 } = figures
+  const { Redirected = 0, Unfinished = 0 } = figures
   // "0% errors" would read as good news beside requests that have failed in another way.
-  const namesErrors = Errors > 0 || (NoResponse === 0 && Rejected < Requests / 2)
+  const namesErrors =
+    Errors > 0 || (NoResponse === 0 && Rejected + Redirected + Unfinished < Requests / 2)
   return [
     Requests > 0 && amountOf(Requests, 'request'),
     namesErrors && `${percentOf(Errors, Requests)} errors`,
     NoResponse > 0 && `${percentOf(NoResponse, Requests)} without a response`,
     Rejected > 0 && Requests > 0 && `${percentOf(Rejected, Requests)} with 4xx`,
+    Redirected > 0 && `${percentOf(Redirected, Requests)} redirected`,
+    Unfinished > 0 && `${percentOf(Unfinished, Requests)} unfinished`,
     P90Ms !== null && `p90 ${P90Ms} ms`,
     Connections > 0 && `${amountOf(Connections, 'connection')}, ${Refused || 'none'} refused`,
   ]

@@ -98,6 +98,7 @@ export type DecisionKind =
   | 'canary-held'
   | 'canary-promoted'
   | 'canary-failed'
+  | 'canary-cancelled'
   | 'sleep'
   | 'wake'
   | 'scale-up'

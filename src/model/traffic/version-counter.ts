@@ -4,14 +4,26 @@ import { emptyVersionCount, latencyBucketOf, type VersionCount } from './figures
 
 /**
  * - `ok`, `rejected`: a response without a failure, and one with 4xx or its equivalent.
+ * - `redirected`: a response with 3xx, other than 304.
  * - `error`: a response with 5xx or its equivalent, or one that is broken.
  * - `accepted`, `refused`: a TCP connection, whose responses the ingress does not see.
  */
-export type AttemptOutcome = 'ok' | 'rejected' | 'error' | 'accepted' | 'refused'
+export type AttemptOutcome = 'ok' | 'redirected' | 'rejected' | 'error' | 'accepted' | 'refused'
 
 /** A `VersionCount` that grows. `row` is a result of `clientRowOf`, and `count` a number of attempts. */
 export class VersionCounter {
-  readonly #totals = { requests: 0, errors: 0, refused: 0, rejected: 0, noResponse: 0, late: 0 }
+  readonly #totals = {
+    requests: 0,
+    errors: 0,
+    refused: 0,
+    rejected: 0,
+    noResponse: 0,
+    late: 0,
+    redirected: 0,
+    unfinished: 0,
+    finished: 0,
+    empty: 0,
+  }
   readonly #latencies = [...emptyVersionCount('').latencies]
   readonly #clients = [...emptyVersionCount('').clients]
 
@@ -21,7 +33,7 @@ export class VersionCounter {
     if (outcome === 'accepted') return
     if (outcome === 'refused') this.#totals.refused += count
     if (outcome === 'error' || outcome === 'refused') return this.add('errors', row, count)
-    if (outcome === 'rejected') this.add('rejected', row, count)
+    if (outcome !== 'ok') this.add(outcome, row, count)
     const bucket = latencyBucketOf(latencyMs)
     this.#latencies[bucket] = (this.#latencies[bucket] ?? 0) + count
     this.#addToRow(row, latencyColumnOf(bucket), count)

@@ -75,6 +75,15 @@ test('holds a release that responds only with 4xx', (t) => {
   }
 })
 
+for (const behaviour of [{ streamRate: 1 }, { redirectRate: 1 }]) {
+  test(`holds a release at the end of its first step: ${JSON.stringify(behaviour)}`, () => {
+    for (const rate of [5, 500]) {
+      const outcomes = simulate(badRelease(behaviour), rate)
+      assert.ok(outcomes.every(({ heldAtSeconds }) => (heldAtSeconds ?? Infinity) <= 124))
+    }
+  })
+}
+
 test('with one address for all clients, a bad release is rolled back, or held if cookies chose it', () => {
   for (const isPinned of [false, true]) {
     const onlyRow = clientRowOf(3, isPinned)

@@ -52,6 +52,9 @@ interface Behaviour {
   readonly rejectedRate?: number
   /** The share of the requests that get their response only after a minute. */
   readonly longPollRate?: number
+  /** The shares of the responses that never end, and of the redirects. */
+  readonly streamRate?: number
+  readonly redirectRate?: number
   /** Clients give up after this time on average. */
   readonly meanTimeoutMs?: number
   /** All requests have one address, as behind a proxy that is not trusted. */
@@ -132,6 +135,10 @@ export const goodSituations: Readonly<Record<string, Situation>> = {
   },
   '10 % of the requests are long polls': () => () => ({ longPollRate: 0.1 }),
   'both versions respond to 90 % with 4xx': () => () => ({ rejectedRate: 0.9 }),
+  'both versions have 40 % streams and 20 % redirects': () => () => ({
+    streamRate: 0.4,
+    redirectRate: 0.2,
+  }),
   ...Object.fromEntries(
     (['error', 'abandoned', 'slow', 'rejected'] as const).map((outcome): [string, Situation] => [
       `one client chooses the canary for 20 requests a second: ${outcome}`,
@@ -252,7 +259,7 @@ export function simulateRelease(
 /** Counts one second of one version. */
 function sample(counter: VersionCounter, chance: Chance, rate: number, behaviour: Behaviour): void {
   const { errorRate = 0.001, silentRate = 0, rejectedRate = 0, slowdown = 1 } = behaviour
-  const { meanTimeoutMs = Infinity, onlyRow, client } = behaviour
+  const { meanTimeoutMs = Infinity, streamRate = 0, redirectRate = 0, onlyRow, client } = behaviour
   const spread = (mean: number, add: (row: number, count: number) => void): void => {
     const requests = chance.poisson(mean)
     const samples = Math.min(requests, maxSamples)
@@ -267,7 +274,9 @@ function sample(counter: VersionCounter, chance: Chance, rate: number, behaviour
     counter.add('noResponse', row, count),
   )
   spread(served - impatient, (row, count) => {
-    const outcome = chance.unit() < rejectedRate ? 'rejected' : 'ok'
+    const draw = chance.unit()
+    const outcome = draw < rejectedRate ? 'rejected' : draw < redirectRate ? 'redirected' : 'ok'
+    if (1 - draw < streamRate) counter.add('unfinished', row, count)
     counter.addOutcome(outcome, row, 40 * slowdown * Math.exp(0.6 * chance.normal()), count)
   })
   if (client === undefined) return

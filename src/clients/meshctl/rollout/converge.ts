@@ -72,12 +72,13 @@ class ServiceWatcher {
     const hasEnded = await pollUntil(io, async () => {
       this.#state = await this.#poll().catch(nullIfTransient)
       if (this.#state?.failure) throw this.#state.failure
-      if (this.#jobOutcome !== null) return true
+      if (this.#jobOutcome !== null || this.#needsNextPromotion) return true
       timer.observe(this.#state, io.nowMs())
       if (timer.expiredMs !== null) throw await this.#timedOut(timer.expiredMs)
       return timer.isStable
     }).finally(() => this.#view.end())
     if (!hasEnded) throw this.#interrupted()
+    if (this.#needsNextPromotion) return
     if (this.#jobOutcome !== null) this.#view.printLine(`job ${this.#name} ${this.#jobOutcome}`)
     else if (this.#service !== null) await this.#report(this.#service)
   }
@@ -150,6 +151,12 @@ class ServiceWatcher {
     io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
       await printUrls(this.#session, service, await client.nodes())
+  }
+
+  /** A step without a time has begun, which only another `service promote` ends. */
+  get #needsNextPromotion(): boolean {
+    const { StartedAt, Seconds, Hold } = this.#service?.Traffic?.Canary ?? {}
+    return this.#change === 'promote' && StartedAt !== undefined && (Seconds ?? Hold) === undefined
   }
 
   get #name(): string {

@@ -10,7 +10,7 @@ import { CommandError, exitCodes } from '../session/command-error.ts'
  * What the command did to the service that it waits for. A creation counts as an update. A start or
  * a stop counts as a scale, whose effect a rollback keeps.
  */
-export type ServiceChange = 'update' | 'scale' | 'rollback' | 'none'
+export type ServiceChange = 'update' | 'promote' | 'scale' | 'rollback' | 'none'
 
 /** The state of a service, or of one run of a job, at one poll. */
 export interface Convergence {
@@ -67,7 +67,7 @@ export function convergenceOf(
   // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
   const failure =
     (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
-    (change === 'update' ? rolledBackError(service, tasks) : null) ??
+    (change === 'update' || change === 'promote' ? rolledBackError(service, tasks) : null) ??
     (hasFailed ? restartError(Spec.Name, progress) : null)
   const stableMs = isSettling ? 1_000 : 0
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined

@@ -4,7 +4,7 @@ import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import type { Session } from '../session/session.ts'
 import { findService } from './service.ts'
 
-/** Ends the current step of a canary, and waits for the update unless `--detach` is set. */
+/** Ends the current step of a canary, and waits for the update or the next step without a time. */
 export async function promoteService(
   session: Session,
   name: string,
@@ -14,7 +14,7 @@ export async function promoteService(
   const { ID } = await findService(session, name)
   await session.client.traffic.promote(ID, flags.full === true)
   session.io.out(`${name}\n`)
-  if (flags.detach !== true) await converge(session, ID, options)
+  if (flags.detach !== true) await converge(session, ID, options, 'promote')
 }
 
 /** Prints a token that selects the new version, and how to send it. */

@@ -39,8 +39,9 @@ export class OutcomeReader {
     const { attempt } = this.#connector
     const { status } = head
     this.#isEventStream = /^text\/event-stream\b/i.test(valueOf(head, contentTypeName))
-    attempt?.onProgress(this.#isEventStream)
+    attempt?.onProgress(this.#isEventStream, false)
     if (status >= 400) return attempt?.finish(status >= 500 ? 'error' : 'rejected')
+    if (status >= 300 && status !== 304) return attempt?.finish('redirected')
     if (status === 101) return attempt?.finish('ok')
     const code = this.#protocol === 'http' ? '' : valueOf(head, grpcStatusName)
     if (code !== '') attempt?.finish(outcomeOfGrpc(code))
@@ -49,7 +50,10 @@ export class OutcomeReader {
   /** @param bytes - Those of the slab that `body` describes. */
   onData(bytes: Uint8Array, { ranges, trailer, dataBytes }: BodyData): void {
     const isCall = this.#protocol !== 'http'
-    this.#connector.attempt?.onProgress(this.#isEventStream || (isCall && dataBytes > 0))
+    this.#connector.attempt?.onProgress(
+      this.#isEventStream || (isCall && dataBytes > 0),
+      dataBytes > 0,
+    )
     if (this.#protocol === 'grpc' && trailer !== null) this.#findStatus(trailer)
     if (this.#protocol !== 'grpc-web' || ranges.length === 0) return
     const to = ranges.at(-1) ?? 0

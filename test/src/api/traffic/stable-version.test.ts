@@ -167,6 +167,66 @@ test('service ps marks the new and the old tasks, and lists the changes', async 
   assert.match(err, /Changes of the new version:\n ~ Image: shop:1 → shop:2\n/)
 })
 
+test('an added secret or network is one change', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  await cluster.call('POST', '/networks/create', { Name: 'back', Driver: 'overlay' })
+  await cluster.call('POST', '/services/create', specOf({}))
+  const { TaskTemplate } = specOf(withSecret(await cluster.create('secret', 'key')))
+  const Networks = [{ Target: 'back' }]
+  await cluster.update(specOf({}, { TaskTemplate: { ...TaskTemplate, Networks } }))
+  const status = JSON.parse(await cluster.call('GET', '/services/web/traffic')) as ApiTrafficStatus
+  assert.deepEqual(status.Changes, ['+ Networks.back', '+ Secrets.key'])
+})
+
+test('neither the removal of the label nor a second rollback releases a canary', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  await cluster.call('POST', '/services/create', specOf({}))
+  assert.doesNotMatch(await cluster.update(specOf({ Image: 'shop:2' })), /has no canary/)
+  const unlabelled = specOf({ Image: 'shop:2' }, { Labels: {} })
+  assert.match(await cluster.update(unlabelled), /cannot be removed while a canary/)
+  assert.doesNotMatch(await cluster.update({}, '&rollback=previous'), /has no canary/)
+  assert.match(await cluster.call('GET', '/services/web/traffic'), /cancelled by a rollback/)
+  assert.match(await cluster.update({}, '&rollback=previous'), /does not have a previous spec/)
+})
+
+test('a deploy says that it has no canary', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  const Mode = { Replicated: { Replicas: 0 } }
+  await cluster.call('POST', '/services/create', specOf({}, { Mode }))
+  assert.match(await cluster.update(specOf({ Image: 'shop:2' }, { Mode })), /has no canary/)
+})
+
+test('service promote returns once a step without a time has begun', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  const Labels = { 'mesh.canary': '0%,50%' }
+  await cluster.call('POST', '/services/create', specOf({}, { Labels }))
+  await cluster.update(specOf({ Image: 'shop:2' }, { Labels }))
+  api.mesh.propose = (changes) => {
+    const result = api.mesh.apply(changes)
+    cluster.read()
+    cluster.converge()
+    return Promise.resolve(result)
+  }
+  const { out } = await meshctl(api.socketPath, ['service', 'promote', 'web'])
+  assert.match(out, /canary step 2 of 2: 50% of the traffic until/)
+  assert.doesNotMatch(out, /converged/)
+})
+
+test('a deploy names the virtual IP beside an HTTP route', async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  await cluster.call('POST', '/networks/create', { Name: 'back', Driver: 'overlay' })
+  const Labels = { 'mesh.canary': 'auto', 'mesh.route': 'a.test:80' }
+  const TaskTemplate = { ContainerSpec: { Image: 'shop:1' }, Networks: [{ Target: 'back' }] }
+  const spec = specOf({}, { Labels, TaskTemplate, EndpointSpec: {} })
+  const text = await cluster.call('POST', '/services/create', spec)
+  assert.match(text, /not judged: traffic through its virtual IP/)
+})
+
 test('a snapshot of a canary restores the stable version', async () => {
   await using api = await startApi()
   const cluster = new ApiCluster(api)

@@ -43,6 +43,7 @@ async function open(t: TestContext, isHttp2: boolean, task: RequestListener, isH
 
 const silent = /^new: 1 request, 100% without a response;/
 const served = /^new: 1 request, 0% errors, p90/
+const unfinished = /^new: 1 request, 100% unfinished, p90/
 const failed = /^new: 1 request, 100% errors;/
 
 const withPart =
@@ -53,13 +54,22 @@ const withPart =
 const resetsPosts: RequestListener = ({ method }, response) =>
   method === 'GET' ? response.end() : response.destroy(new Error('failed'))
 
+const trickles: RequestListener = (_request, response) => {
+  response.writeHead(200, { 'content-length': '100000' })
+  const timer = setInterval(() => response.write('x'), 100)
+  response.on('close', () => clearInterval(timer))
+}
+
 const events = { 'content-type': 'text/event-stream' }
 
 const cases: readonly (readonly [string, RequestListener, RegExp])[] = [
   ['no response', () => {}, silent],
   ['a body that never ends', withPart({ 'content-length': '9' }, 'waits'), silent],
   ['a broken body', withPart({ 'content-length': '9' }, 'breaks'), failed],
-  ['a silent event stream', withPart(events, 'waits'), served],
+  ['a silent event stream', withPart(events, 'waits'), unfinished],
+  ['a body that trickles', trickles, unfinished],
+  ['a redirect', (_, it) => it.writeHead(301, { location: '/' }).end(), /100% redirected/],
+  ['a 304', (_request, response) => response.writeHead(304).end(), served],
   ['a broken event stream', withPart(events, 'breaks'), failed],
   ['a 404', (_request, response) => response.writeHead(404).end(), /1 request, 100% with 4xx/],
 ]
@@ -84,6 +94,23 @@ describe('the outcomes of a canary', { concurrency: true }, () => {
       waiting[0]?.end()
       await expect(served)
     })
+
+    for (const end of ['its task', 'its client']) {
+      test(`${version}: an event stream without a byte is ended by ${end}`, async (t) => {
+        const waiting: ServerResponse[] = []
+        const { request, expect, count } = await open(t, isHttp2, (_, response) => {
+          response.writeHead(200, events).flushHeaders()
+          waiting.push(response)
+        })
+        const abandon = await request()
+        await expect(unfinished)
+        if (end === 'its task') waiting[0]?.end('data: 1\n\n')
+        else abandon()
+        await (end === 'its task'
+          ? expect(served)
+          : eventually(() => assert.equal(count().empty, 1)))
+      })
+    }
 
     test(`${version}: a response after its client has left does not count`, async (t) => {
       const waiting: ServerResponse[] = []

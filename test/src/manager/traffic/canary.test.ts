@@ -10,6 +10,7 @@ import { storeTrafficState } from '#model/traffic/state.ts'
 import { endStep } from '#model/traffic/canary.ts'
 import { clientRowOf } from '#model/traffic/client-groups.ts'
 import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
+import type { VersionCounter } from '#model/traffic/version-counter.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
@@ -154,7 +155,10 @@ test('nearly all 4xx holds a step until it is promoted, and the next step is jud
   }
   cluster.run(40, send)
   assert.deepEqual(shapeOf(cluster), [4, 1, 10])
-  assert.match(alertsOf(cluster), /^canary-held: .*are 4xx \(new: \d+ requests, 100% with 4xx, p90/)
+  assert.match(
+    alertsOf(cluster),
+    /^canary-held: .*are 4xx .*\(new: \d+ requests, 100% with 4xx, p90/,
+  )
   assert.match(problemsOf(cluster), /step 1 of the canary of web waits for an operator/)
   assert.equal(cluster.state.Counts?.['canary-held'], 1)
   promote(cluster)
@@ -287,7 +291,124 @@ test('deploying the stable version again ends the canary', () => {
   cluster.setImage('web', 'v1')
   cluster.converge()
   assert.deepEqual(shapeOf(cluster), [4, 0, undefined])
+  assert.deepEqual(
+    [stateOf(cluster), cluster.decisions.at(-1)],
+    ['completed', 'canary cancelled by a later deploy'],
+  )
 })
+
+for (const isOnTrial of [true, false]) {
+  test(`a deploy while the old task restarts has a canary; one was on trial: ${isOnTrial}`, () => {
+    const TaskTemplate = { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Delay: 40e9 } }
+    const cluster = new TrafficCluster({ 'mesh.canary': '50%' }, 1, { TaskTemplate })
+    if (isOnTrial) cluster.setImage('web', 'v2')
+    cluster.run(2)
+    cluster.report(cluster.runningWith('v1')[0] ?? assert.fail(), 'failed')
+    cluster.run(4)
+    assert.equal(cluster.runningWith('v1').length, 0)
+    cluster.setImage('web', 'v3')
+    cluster.run(50)
+    assert.deepEqual([...shapeOf(cluster), cluster.runningWith('v3').length], [1, 0, 50, 1])
+  })
+}
+
+test('a label with fewer steps returns to its last one, and the hold stays', () => {
+  const cluster = inCanary('10%,50%:10s')
+  promote(cluster)
+  cluster.run(20, () => cluster.counterOf('canary').add('noResponse', 0))
+  const { Labels } = cluster.service('web').body.Spec
+  cluster.patchSpec('web', { Labels: { ...Labels, 'mesh.canary': '10%:10s' } })
+  cluster.run(60)
+  assert.deepEqual([cluster.runningWith('v1').length, cluster.state.Canary?.Percent], [4, 10])
+  assert.match(alertsOf(cluster), /^canary-held/)
+})
+
+/** Counts the requests of one address in one round. */
+type Traffic = (counter: VersionCounter, row: number) => void
+
+const good: Traffic = (counter, row) => counter.addOutcome('ok', row, 1, 4)
+const redirects: Traffic = (counter, row) => counter.addOutcome('redirected', row, 1, 4)
+const streams =
+  (...fields: ('finished' | 'empty')[]): Traffic =>
+  (counter, row) => {
+    good(counter, row)
+    for (const field of ['unfinished', ...fields] as const) counter.add(field, row, 4)
+  }
+const mixed =
+  (success: 'ok' | 'accepted', failure: 'error' | 'refused'): Traffic =>
+  (counter, row) => {
+    counter.addOutcome(success, row, 1, 3)
+    counter.addOutcome(failure, row, 1)
+  }
+
+const pairs: readonly [name: string, stable: Traffic, canary: Traffic, verdict: RegExp][] = [
+  ['responses that never end', good, streams(), /waits.*unfinished.*100% unfinished/],
+  ['streams that stay empty', streams(), streams('empty'), /waits.*stayed empty/],
+  ['a redirect loop', good, redirects, /waits.*100% redirected/],
+  ['a quarter of errors', good, mixed('ok', 'error'), /waits.*25% errors/],
+  ['a quarter of refusals', good, mixed('accepted', 'refused'), /waits.*connections failed/],
+  ['streams of both versions', streams(), streams(), /promoted/],
+  ['empty streams of both versions', streams('empty'), streams('empty'), /promoted/],
+  ['downloads that end, earlier or later', streams('finished'), streams(), /promoted/],
+  ['downloads that take a little longer', good, streams('finished'), /promoted/],
+  ['redirects of both versions', redirects, redirects, /promoted/],
+]
+
+for (const [name, stable, canary, verdict] of pairs) {
+  test(`the end of a step that is too short for a rollback: ${name}`, () => {
+    for (const groups of [[0], [0, 1, 2]]) {
+      const cluster = inCanary('50%:24s')
+      cluster.run(30, () => {
+        for (const row of groups.map((group) => clientRowOf(group, false))) {
+          stable(cluster.counterOf('stable'), row)
+          canary(cluster.counterOf('canary'), row)
+        }
+      })
+      assert.match(cluster.decisions.at(-1) ?? '', verdict)
+    }
+  })
+}
+
+test('a new leader holds a step for the failures that the earlier one saw', () => {
+  const cluster = inCanary('50%:40s')
+  const send = (errors: number) => (): void => {
+    cluster.countRequests('stable', 10)
+    cluster.countRequests('canary', 10, errors)
+  }
+  cluster.run(20, send(5))
+  cluster.controller = new TrafficController()
+  cluster.run(40, send(0))
+  assert.match(alertsOf(cluster), /^canary-held: .*more requests or connections failed/)
+})
+
+for (const steps of ['50%:20s', '50%:1h']) {
+  test(`a client that makes the old version fail hides no bad release: ${steps}`, () => {
+    const cluster = inCanary(steps)
+    cluster.run(80, () => {
+      cluster.counterOf('stable').addOutcome('error', clientRowOf(7, true), 1, 30)
+      for (const group of [0, 1, 2]) {
+        cluster.countRequests('stable', 4, 0, group)
+        cluster.countRequests('canary', 4, 2, group)
+      }
+    })
+    assert.match(alertsOf(cluster), /^canary-held/)
+  })
+}
+
+for (const [first, decision] of [
+  [50, 'canary-held'],
+  [0, 'canary-failed'],
+] as const) {
+  test(`the errors of the only client at 100%, after a step with ${first}%: ${decision}`, () => {
+    const cluster = inCanary(`${first}%:14s,100%:1m`)
+    cluster.run(90, () => {
+      const percent = cluster.state.Canary?.Percent ?? 0
+      if (percent < 100) cluster.countRequests('stable', 3)
+      if (percent > 0) cluster.countRequests('canary', 3, percent === 100 ? 3 : 0)
+    })
+    assert.equal(cluster.state.Decisions?.at(-1)?.Kind, decision)
+  })
+}
 
 test('no step ends while the figures of a node are missing, but errors still roll back', () => {
   const cluster = inCanary()

@@ -49,6 +49,10 @@ function corrupt(cluster: TrafficCluster, seed: number): void {
     rejected: figure(`${version} rejected`),
     noResponse: figure(`${version} noResponse`),
     late: figure(`${version} late`),
+    redirected: figure(`${version} redirected`),
+    unfinished: figure(`${version} unfinished`),
+    finished: figure(`${version} finished`),
+    empty: figure(`${version} empty`),
     clients: emptyVersionCount('').clients.map(() => figure(`${version} clients`)),
     latencies: emptyVersionCount('').latencies.with(40, figure(`${version} latencies`)),
   })

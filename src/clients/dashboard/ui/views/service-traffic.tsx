@@ -77,7 +77,7 @@ const versionColumns: readonly TableColumn<VersionRow>[] = [
 
 const shareColumn = (
   title: string,
-  part: 'Errors' | 'NoResponse' | 'Rejected' | 'Refused',
+  part: 'Errors' | 'NoResponse' | 'Unfinished' | 'Redirected' | 'Rejected' | 'Refused',
   whole: 'Requests' | 'Connections' = 'Requests',
 ): TableColumn<VersionRow> => ({
   title,
@@ -89,6 +89,8 @@ const requestColumns: readonly TableColumn<VersionRow>[] = [
   { title: 'Requests', class: 'number', cell: ({ Requests }) => formatNumber(Requests) },
   shareColumn('Errors', 'Errors'),
   shareColumn('No response', 'NoResponse'),
+  shareColumn('Unfinished', 'Unfinished'),
+  shareColumn('3xx', 'Redirected'),
   shareColumn('4xx', 'Rejected'),
   { title: 'p90 latency', class: 'number', cell: ({ P90Ms }) => formatLatency(P90Ms) },
 ]
