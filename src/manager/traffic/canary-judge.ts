@@ -25,6 +25,8 @@ export interface CanaryRound extends CanaryConditions {
   readonly nodes: readonly (CanaryFigures & { readonly id: string; readonly name: string })[]
   /** Every node has reported. */
   readonly isComplete: boolean
+  /** The stable version listens on a port, and no task of the canary does. Known on overlay networks. */
+  readonly lacksListener?: boolean
   /** The step already waits for an operator. */
   readonly isHeld: boolean
   /** Null while the tasks of the step start. `ageMs` is by the wall clock. */
@@ -101,11 +103,13 @@ export class CanaryJudge {
    * and for the part of a step that an earlier leader saw.
    */
   #findDifference(
-    { checks, percent }: CanaryRound,
+    { checks, percent, lacksListener }: CanaryRound,
     totals: VersionPair,
     singleClients: readonly ClientRows[],
   ): string | null {
     if (checks === 'none') return null
+    if (lacksListener === true && totals.canary.requests === 0)
+      return 'the new version listens on no port, and the old one does'
     const { counts, isInherited } = this.#step
     const ofStep = percent === 100 ? { ...counts, stable: totals.stable } : counts
     return (

@@ -3,6 +3,7 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
+import { taskRecordOf } from '#model/observed.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
@@ -145,6 +146,7 @@ export class TrafficController {
         totals: pairOf(versionTotals, service, canary),
       })),
       isComplete: figures.isComplete,
+      lacksListener: lacksListener(round, service, canary),
       isHeld: canary.Hold !== undefined,
       checks: settings.checks,
       percent: canary.Percent,
@@ -224,6 +226,16 @@ function isMeasured(catalog: CatalogReader, service: ServiceView): boolean {
 }
 
 const isRunning = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
+
+/** This is all that is known about a version which gets traffic only through a virtual IP. */
+function lacksListener({ view }: ControlRound, { id }: ServiceView, canary: CanaryState): boolean {
+  const running = tasksOfService(view.catalog, id).filter(isRunning)
+  const portsOf = (isCanary: boolean) =>
+    running
+      .filter(({ body }) => (body.Canary === canary.Version) === isCanary)
+      .map((task) => taskRecordOf(view.observed, task)?.listeningPorts)
+  return portsOf(false).some(Boolean) && portsOf(true).every((ports) => ports === '')
+}
 
 /** Tasks that are still starting, or were not measured, count with the mean of the others. */
 function cpusOf({ figures, nowMs }: ControlRound, running: readonly TaskView[]): number | null {

@@ -369,6 +369,17 @@ for (const [name, stable, canary, verdict] of pairs) {
   })
 }
 
+test('a version that listens on no port is held, although the ingress sees no traffic', () => {
+  const cluster = inCanary('50%:10s')
+  for (const { id, spec } of cluster.running) {
+    const { node, record } = cluster.records.get(id) ?? assert.fail()
+    const listeningPorts = spec.image === 'v1' ? '80' : ''
+    cluster.records.set(id, { node, record: { ...record, listeningPorts } })
+  }
+  cluster.run(20)
+  assert.match(alertsOf(cluster), /^canary-held: .*listens on no port/)
+})
+
 test('a new leader holds a step for the failures that the earlier one saw', () => {
   const cluster = inCanary('50%:40s')
   const send = (errors: number) => (): void => {
