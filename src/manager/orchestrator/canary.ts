@@ -110,7 +110,6 @@ function withRunningTarget(changeSet: ChangeSet, service: ServiceView): ServiceV
   const [oldest] = tasks
   if (target === undefined || oldest === undefined) return service
   if (tasks.some((task) => hasContainerOf(task, target))) return service
-  const isOfContainer = ([label]: [string, string]) => label.startsWith(containerLabelPrefix)
   const Labels = Object.fromEntries([
     ...Object.entries(target.Labels ?? {}).filter((entry) => !isOfContainer(entry)),
     ...Object.entries(oldest.body.Labels ?? {}).filter(isOfContainer),
@@ -121,6 +120,8 @@ function withRunningTarget(changeSet: ChangeSet, service: ServiceView): ServiceV
     ...(body.Amendment && { Amendment: { SinceVersion: body.Amendment.SinceVersion } }),
   })
 }
+
+const isOfContainer = ([label]: [string, string]): boolean => label.startsWith(containerLabelPrefix)
 
 const isRunning = ({ isRunnable, state, body }: TaskView): boolean =>
   isRunnable && state === 'running' && body.IsLost !== true
