@@ -6,6 +6,7 @@ import {
   countMissing,
   countSent,
   describePair,
+  outcomesOf,
   outcomesOfPair,
   type ClientRows,
   type OutcomeCounts,
@@ -51,6 +52,8 @@ const symptoms: readonly Symptom[] = [
  * requests prove less than those that are divided by chance.
  */
 const minDifferences = { byChance: 0.1, pinned: 0.3 }
+/** Fewer outcomes need the larger difference, because a failure of a few seconds explains them. */
+const minForSmallDifference = 8
 const minOddsRatio = 3
 /** Log-likelihood ratios: that of the figures, and the one that must remain without any one client. */
 const minEvidence = { all: Math.log(1000), withoutClient: Math.log(20) }
@@ -65,12 +68,12 @@ export function findDifference(
   counts: VersionPair,
   singleClients: readonly ClientRows[],
 ): string | null {
-  const views = [
-    { leftOut: pinnedRows, minDifference: minDifferences.byChance },
-    ...[[], ...singleClients].map((leftOut) => ({ leftOut, minDifference: minDifferences.pinned })),
-  ]
+  const views = [pinnedRows, [], ...singleClients]
   const found = symptoms.find(({ shareOf }) =>
-    views.some(({ leftOut, minDifference }) => {
+    views.some((leftOut) => {
+      const [part] = shareOf(outcomesOf(counts.canary, leftOut), true)
+      const isFair = leftOut === pinnedRows && part >= minForSmallDifference
+      const minDifference = isFair ? minDifferences.byChance : minDifferences.pinned
       const evidenceWithout = (rows: ClientRows): number => {
         const { stable, canary } = outcomesOfPair(counts, [...new Set([...leftOut, ...rows])])
         return evidenceOf(shareOf(stable, false), shareOf(canary, true), minDifference)
