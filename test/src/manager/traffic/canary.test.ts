@@ -341,7 +341,7 @@ const mixed =
     counter.addOutcome(failure, row, 1)
   }
 
-const pairs: readonly [name: string, stable: Traffic, canary: Traffic, verdict: RegExp][] = [
+const pairs: readonly [name: string, stable: Traffic, canary: Traffic, decision: RegExp][] = [
   ['responses that never end', good, streams(), /waits.*unfinished.*100% unfinished/],
   ['streams that stay empty', streams(), streams('empty'), /waits.*stayed empty/],
   ['a redirect loop', good, redirects, /waits.*100% redirected/],
@@ -354,7 +354,7 @@ const pairs: readonly [name: string, stable: Traffic, canary: Traffic, verdict: 
   ['redirects of both versions', redirects, redirects, /promoted/],
 ]
 
-for (const [name, stable, canary, verdict] of pairs) {
+for (const [name, stable, canary, decision] of pairs) {
   test(`the end of a step that is too short for a rollback: ${name}`, () => {
     for (const groups of [[0], [0, 1, 2]]) {
       const cluster = inCanary('50%:24s')
@@ -364,7 +364,7 @@ for (const [name, stable, canary, verdict] of pairs) {
           canary(cluster.counterOf('canary'), row)
         }
       })
-      assert.match(cluster.decisions.at(-1) ?? '', verdict)
+      assert.match(cluster.decisions.at(-1) ?? '', decision)
     }
   })
 }
