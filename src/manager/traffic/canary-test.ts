@@ -182,8 +182,11 @@ export class CanaryTest {
   /** Finds a comparison that the canary passes only because of one client, which may intend that. */
   #findHidden(): Comparison | undefined {
     for (const [comparison, [score = 0, ...others]] of this.#scores) {
-      const limit = Math.max(rollbackScore, score + maxScoreOfClient)
-      if (score < rollbackScore && Math.max(...others) >= limit) return comparison
+      // The latencies of single clients are too coarse to speak against the score of all.
+      if (comparison === comparisons.latency || score >= rollbackScore) continue
+      // Without any ordinary client, the errors of one that fails weigh more. That raises many scores.
+      const [highest = 0, next = 0] = others.toSorted((left, right) => right - left)
+      if (highest >= Math.max(rollbackScore, next + maxScoreOfClient)) return comparison
     }
     return undefined
   }
