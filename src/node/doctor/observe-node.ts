@@ -1,6 +1,6 @@
 import { readFile, stat, statfs } from 'node:fs/promises'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { validityOf } from '#mesh/identity/pem.ts'
 import type {
   DiskObservation,
@@ -12,6 +12,11 @@ import { probeProtections } from '#platform/runtime/run-program.ts'
 import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
 import { isRootless } from '../containers/dockerd-settings.ts'
+import {
+  containerdLostReason,
+  hasLostContainerd,
+  isContainerdResponding,
+} from '../containers/docker/containerd-probe.ts'
 import { dataRootOf } from '../containers/docker/docker-client.ts'
 import { hasLostRules, type EngineLists } from './engine-rules.ts'
 import { probeHostPorts } from './host-port-probes.ts'
@@ -104,8 +109,11 @@ async function observeEngineAndDisks(
   try {
     const info = await parts.readEngine?.('/info')
     if (info !== undefined) {
-      const defect = await findDefect(parts, info, unmeasured)
-      engine = { version: String(info['ServerVersion']), error: null, ...(defect && { defect }) }
+      const [defect, error] = await Promise.all([
+        findDefect(parts, info, unmeasured),
+        findContainerdError(parts, info),
+      ])
+      engine = { version: String(info['ServerVersion']), error, ...(defect && { defect }) }
       paths.push(['engine', dataRootOf(info)])
     }
   } catch (error) {
@@ -121,6 +129,16 @@ async function observeEngineAndDisks(
   if (other === null && paths.length > 1) unmeasured.push('engine-disk')
   const distinct = own?.device === other?.device ? [own] : [own, other]
   return { engine, disks: distinct.flatMap((each) => each?.disk ?? []) }
+}
+
+async function findContainerdError(
+  { readDockerd, clock }: ObservedParts,
+  info: Readonly<Record<string, unknown>>,
+): Promise<string | null> {
+  const probe = async () =>
+    isContainerdResponding((await readDockerd())?.containerdSockets ?? [], clock)
+  const remedy = 'read `journalctl -u containerd` there, and run `systemctl start containerd`'
+  return (await hasLostContainerd(info, probe)) ? withRemedy(containerdLostReason, remedy) : null
 }
 
 /** Adds to `unmeasured` what it cannot see. */

@@ -26,3 +26,18 @@ export async function isContainerdResponding(
   }
   return false
 }
+
+/** The reason to show for an engine of which `hasLostContainerd` is true. */
+export const containerdLostReason = 'it cannot reach containerd'
+
+/**
+ * Whether an engine that has responded to `GET /info` is without its containerd. The engine must say so
+ * itself, because meshd may not see the socket. An empty commit says nothing: Ubuntu's build has none.
+ */
+export async function hasLostContainerd(
+  info: { readonly ContainerdCommit?: unknown },
+  isResponding: () => Promise<boolean>,
+): Promise<boolean> {
+  const commit = info.ContainerdCommit as { readonly ID?: unknown } | null | undefined
+  return commit?.ID === 'N/A' && !(await isResponding())
+}

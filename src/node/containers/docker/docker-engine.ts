@@ -42,7 +42,11 @@ import {
   summaryOf,
   type ContainerOwner,
 } from './container-state.ts'
-import { isContainerdResponding } from './containerd-probe.ts'
+import {
+  containerdLostReason,
+  hasLostContainerd,
+  isContainerdResponding,
+} from './containerd-probe.ts'
 import { createOptions } from './create-options.ts'
 import { dataRootOf, type DockerClient } from './docker-client.ts'
 import { DockerNetworks } from './docker-networks.ts'
@@ -219,6 +223,7 @@ export class DockerEngine implements ContainerEngine {
       return response
     })
     this.#containerdSockets = null
+    await this.#requireContainerd(info)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
@@ -238,14 +243,12 @@ export class DockerEngine implements ContainerEngine {
 
   /** `GET /info` starts `runc` and `docker-init`, so it is sent only if containerd is silent or not found. */
   async ping(): Promise<void> {
-    this.#containerdSockets ??= (await this.#dockerd?.read())?.containerdSockets ?? []
-    const sockets = this.#containerdSockets
     await this.#calls.checkHealth(async (signal) => {
       const [isResponding] = await Promise.all([
-        isContainerdResponding(sockets, this.#deps.clock),
+        this.#probeContainerd(),
         this.#requireAccepting(signal),
       ])
-      if (!isResponding) await this.#client.info()
+      if (!isResponding) await this.#requireContainerd((await this.#client.info()) as EngineInfo)
     })
     for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
   }
@@ -431,6 +434,17 @@ export class DockerEngine implements ContainerEngine {
     )
   }
 
+  async #probeContainerd(): Promise<boolean> {
+    this.#containerdSockets ??= (await this.#dockerd?.read())?.containerdSockets ?? []
+    return isContainerdResponding(this.#containerdSockets, this.#deps.clock)
+  }
+
+  /** Without containerd the engine still responds and its containers run, but none can start or stop. */
+  async #requireContainerd(info: EngineInfo): Promise<void> {
+    if (await hasLostContainerd(info, () => this.#probeContainerd()))
+      throw engineFault('engine/unreachable', containerdLostReason)
+  }
+
   async #requireAccepting(signal: AbortSignal): Promise<void> {
     if (await isShuttingDown(this.#deps.socketPath, signal)) {
       throw engineFault('engine/unreachable', 'the engine is shutting down')
@@ -556,6 +570,7 @@ interface EngineInfo {
   readonly Labels: readonly string[] | null
   readonly Plugins?: Readonly<Record<string, readonly string[] | null>>
   readonly LiveRestoreEnabled?: boolean
+  readonly ContainerdCommit?: unknown
   readonly SecurityOptions?: readonly string[] | null
 }
 

@@ -29,6 +29,8 @@ type Labels = Readonly<Record<string, string>>
 
 /** The identity of the relay's socket when the container was created. */
 const identityLabel = 'mesh.relay'
+/** The same for the engine's socket, if the container mounts that file. */
+const engineIdentityLabel = 'mesh.engine-socket'
 const defaultEngineSockets = ['/var/run/docker.sock', '/run/docker.sock']
 const socketName = 'relay.sock'
 const startTimeoutMs = 15_000
@@ -62,11 +64,12 @@ export class SocketRelay {
 
   /**
    * Replaces the request's bind mounts of the engine's or the daemon's socket by the relay's, and
-   * starts the relay if necessary. Other requests are returned unchanged.
+   * starts the relay if necessary. A request that keeps the engine's socket only gets a label.
    *
    * @throws MeshError `engine/refused` if the relay does not start.
    */
   async redirect(request: ContainerRequest): Promise<ContainerRequest> {
+    request = await this.#markEngineSocket(request)
     const { settings, labels } = request
     const isApiSocket = ({ Type = 'bind', Source = '' }: Mount): boolean =>
       Type === 'bind' && this.replaces(Source, request.options?.keepsEngineSocket === true)
@@ -104,7 +107,8 @@ export class SocketRelay {
   /** Whether a container with these labels has a socket that no longer listens. */
   async isLost(labels: Labels): Promise<boolean> {
     const identity = labels[identityLabel]
-    return identity !== undefined && identity !== (await this.#identity())
+    if (identity !== undefined && identity !== (await this.#identity())) return true
+    return this.#hasOldEngineSocket(labels)
   }
 
   /**
@@ -112,7 +116,14 @@ export class SocketRelay {
    *
    * @returns The ids of those whose socket is lost.
    */
-  observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
+  async observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
+    const lost = new Set(await this.#observeUsers(containers))
+    for (const { Id, Labels } of containers)
+      if (await this.#hasOldEngineSocket(Labels)) lost.add(Id)
+    return [...lost]
+  }
+
+  #observeUsers(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
     const users = containers.filter(({ Labels }) => identityLabel in Labels)
     this.#users = users
     return this.#queue.run(async () => {
@@ -136,6 +147,25 @@ export class SocketRelay {
   /** Makes the relay exit. */
   stop(): Promise<void> {
     return this.#queue.run(() => this.#removeFiles())
+  }
+
+  async #markEngineSocket(request: ContainerRequest): Promise<ContainerRequest> {
+    const path = canonicalPath(this.#options.dockerSocket)
+    const isKept =
+      request.options?.keepsEngineSocket === true &&
+      request.settings.Mounts?.some(
+        ({ Type = 'bind', Source = '' }) => Type === 'bind' && canonicalPath(Source) === path,
+      )
+    const identity = isKept ? await identityOf(this.#options.dockerSocket) : null
+    if (identity === null) return request
+    return { ...request, labels: { ...request.labels, [engineIdentityLabel]: identity } }
+  }
+
+  /** With `live-restore` a container outlives the socket. It counts only once there is a new one to mount. */
+  async #hasOldEngineSocket(labels: Labels): Promise<boolean> {
+    const mounted = labels[engineIdentityLabel]
+    if (mounted === undefined) return false
+    return mounted !== ((await identityOf(this.#options.dockerSocket)) ?? mounted)
   }
 
   async #ensure(): Promise<string> {
@@ -184,7 +214,7 @@ export class SocketRelay {
     return identity
   }
 
-  /** Null if nothing listens. The time is part of it, because file systems reuse inode numbers. */
+  /** Null if nothing listens. */
   async #identity(): Promise<string | null> {
     const socket = connect(this.#path)
     const code = await once(socket, 'connect').then(
@@ -194,8 +224,7 @@ export class SocketRelay {
     socket.destroy()
     // Any other error, such as a full backlog, is no reason to replace tasks.
     if (code === 'ENOENT' || code === 'ECONNREFUSED') return null
-    const file = await stat(this.#path, { bigint: true }).catch(() => null)
-    return file && `${file.ino}-${file.mtimeNs}`
+    return identityOf(this.#path)
   }
 
   async #linkDaemon(): Promise<void> {
@@ -208,6 +237,12 @@ export class SocketRelay {
   async #removeFiles(): Promise<void> {
     for (const path of [this.#path, this.#daemonLink]) await rm(path, { force: true })
   }
+}
+
+/** Null for a missing file. The time is part of it, because file systems reuse inode numbers. */
+async function identityOf(path: string): Promise<string | null> {
+  const file = await stat(path, { bigint: true }).catch(() => null)
+  return file && `${file.ino}-${file.mtimeNs}`
 }
 
 /** `/var/run` is a link to `/run` on every supported system. */

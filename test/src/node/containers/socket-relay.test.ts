@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { chmod, mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, mkdtemp, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -103,4 +103,17 @@ test('reports the containers of a socket that is gone, and stops an unused relay
   assert.equal(existsSync(relayPath), true, 'its container may still be being created')
   await new SocketRelay(paths, systemClock).observe([])
   assert.equal(existsSync(relayPath), false)
+})
+
+test("reports a container that kept the engine's socket, once the engine has a new one", async () => {
+  await using fixture = await setUp()
+  const { relay, paths } = fixture
+  const { labels: Labels } = await relay.redirect(requestWith([bind(paths.dockerSocket)], true))
+  const findLost = () => relay.observe([{ Id: 'a', Labels }])
+  assert.deepEqual(await findLost(), [])
+  await rename(paths.dockerSocket, `${paths.dockerSocket}-old`)
+  assert.deepEqual(await findLost(), [], 'a successor would have nothing to mount')
+  await writeFile(paths.dockerSocket, '')
+  assert.deepEqual(await findLost(), ['a'])
+  assert.equal(await relay.isLost(Labels), true)
 })

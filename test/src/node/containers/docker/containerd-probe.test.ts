@@ -6,7 +6,10 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { isContainerdResponding } from '#node/containers/docker/containerd-probe.ts'
+import {
+  hasLostContainerd,
+  isContainerdResponding,
+} from '#node/containers/docker/containerd-probe.ts'
 import { parseDockerdSettings } from '#node/containers/dockerd-settings.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
@@ -34,4 +37,13 @@ test("containerd's socket follows from the settings of dockerd", () => {
     '/run/d/containerd/containerd.sock',
     '/run/containerd/containerd.sock',
   ])
+})
+
+const isLost = (ID: string, isResponding: boolean) =>
+  hasLostContainerd({ ContainerdCommit: { ID } }, async () => isResponding)
+
+test('containerd is lost only if the engine says so and no socket responds', async () => {
+  assert.equal(await isLost('N/A', false), true)
+  assert.equal(await isLost('N/A', true), false)
+  assert.equal(await isLost('', false), false)
 })

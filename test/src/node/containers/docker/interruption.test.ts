@@ -18,6 +18,7 @@ interface Scenario {
   readonly engineStartedMsAgo: number | null
   readonly hadLiveRestore?: boolean
   readonly hasLiveRestore?: boolean
+  readonly containerdCommit?: string
 }
 
 const ago = (ms: number): string => new Date(Date.now() - ms).toISOString()
@@ -29,7 +30,10 @@ async function startStub(t: TestContext, scenario: Scenario) {
   const responses: Record<string, object | null> = {
     '/_ping': {},
     '/version': { ApiVersion: '1.41' },
-    '/info': { LiveRestoreEnabled: hasLiveRestore },
+    '/info': {
+      LiveRestoreEnabled: hasLiveRestore,
+      ContainerdCommit: { ID: scenario.containerdCommit },
+    },
     '/networks/bridge': engineStartedMsAgo === null ? null : { Created: ago(engineStartedMsAgo) },
     '/containers/c1/json': {
       State: { Status: 'exited', ExitCode: 0, FinishedAt: ago(exitedMsAgo) },
@@ -89,4 +93,10 @@ test('an engine that only serves its open connections is shutting down', async (
   listener.close()
   assert.equal((await engine.inspect('c1'))?.isInterrupted, true)
   await assert.rejects(engine.describe(), isUnreachable)
+})
+
+test('an engine that responds without its containerd fails both health checks', async (t) => {
+  const { engine } = await startStub(t, { ...restarted, containerdCommit: 'N/A' })
+  await assert.rejects(engine.describe(), /cannot reach containerd/)
+  await assert.rejects(engine.ping(), isUnreachable)
 })
