@@ -88,9 +88,22 @@ export function taskRecordOf(
   return task.node === null ? undefined : observed.tasks.get(task.node)?.get(task.id)
 }
 
+/** Whether a live node reports that the process of a task runs. */
+export function hasProcess(
+  observed: Observed,
+  task: { readonly id: string; readonly node: NodeId | null },
+): boolean {
+  const record = taskRecordOf(observed, task)
+  const isAlive = task.node !== null && isPresent(presenceOf(observed, task.node))
+  return isAlive && record?.state === 'running' && record.pid > 0 && !record.isUnconfirmed
+}
+
 /** What a running container must achieve to be ready: first its health check, then its ports. */
 export const startConditions = ['health', 'ports'] as const
 export type StartCondition = (typeof startConditions)[number]
+
+/** `TaskRecord.message` after a `docker pause`. Other nodes compare it, so it must not change. */
+export const taskPausedMessage: string = 'container is paused'
 
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
 export interface TaskRecord {

@@ -104,6 +104,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
         bindError: error,
         isPartlyBound: z.boolean().exactOptional(),
         wakesService: z.boolean().exactOptional(),
+        missingAddresses: z.array(text).exactOptional(),
         connectError: error,
         tasks: z.number(),
         closedTarget: z.number().nullable(),

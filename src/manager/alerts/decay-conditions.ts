@@ -1,4 +1,5 @@
 // The conditions that arise without a deploy: an expiry, a removal elsewhere, or a change of a host.
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { checkExpiry, type Expiry } from '#model/diagnosis/expiry-rules.ts'
@@ -35,6 +36,7 @@ export function* decayConditions(facts: DecayFacts): Generator<AlertCondition[]>
   yield nodesOf(view.catalog).flatMap((node) => [
     ...workerCertificate(facts, node),
     ...host(view, node),
+    ...closedPorts(view, node),
   ])
   yield references(view)
   yield edge(view)
@@ -83,6 +85,28 @@ function host(view: ClusterView, node: NodeView): AlertCondition[] {
     const Title = `Node ${node.name} ${title}`
     return present(id, { ...text, Kind: 'host', Subject: node.name, Title, Detail })
   })
+}
+
+/** A node whose ingress does not run is reported as down. */
+function closedPorts(view: ClusterView, node: NodeView): AlertCondition[] {
+  const id = `node/${node.id}`
+  const record = recordOf(view, node)
+  if (record?.ingressReady !== true) return [undecided('port-closed', id)]
+  const { more: _count, ...reasons } = record.portConflicts
+  const [first] = Object.values(reasons)
+  if (first === undefined) return []
+  const [Detail, Remedy] = splitRemedy(first, 'see `meshctl ingress ls` there')
+  const condition = present(id, {
+    Kind: 'port-closed',
+    Subject: node.name,
+    // The port may be open on the node's other addresses.
+    Severity: 'warning',
+    Title: `Node ${node.name} cannot open port ${listOf(Object.keys(reasons))}`,
+    Detail,
+    Remedy,
+    holdMs: defaultHoldMs,
+  })
+  return [condition]
 }
 
 const referenceRules = Object.entries({ node: unknownNode, need: unknownNeed, site: unknownSite })

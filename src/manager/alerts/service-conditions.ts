@@ -7,7 +7,7 @@ import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { isRunning, runsOf } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
-import { taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { taskPausedMessage, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import {
   holdsSlot,
@@ -86,6 +86,7 @@ export function* serviceConditions(facts: ServiceFacts): Generator<AlertConditio
           ...lostContainer(facts, service),
           ...failing(context, service, tasks),
           ...unplaced(context, service, tasks),
+          ...notListening(view, service, tasks),
         ]
       : [...failedJob(service, problems, tasks), ...lateJob(service, problems)]
   }
@@ -197,6 +198,8 @@ function failing(
   const healths = Array.from(slots, (slot) => healthOfSlot(context, service, slot))
   const failure = healths.find((health) => typeof health !== 'string')
   if (failure === undefined) {
+    const paused = pausedTask(context.view, service, tasks)
+    if (paused !== null) return [paused]
     const isOpen = healths.includes('recovering') || isUpdating(service)
     return isOpen ? [undecided('service-failing', id)] : []
   }
@@ -208,6 +211,53 @@ function failing(
     Detail: detailOfError(failure.error, listTasks(service)),
     Remedy: `see ${listTasks(service)} and \`meshctl service logs ${name}\``,
     holdMs: defaultHoldMs,
+  })
+  return [condition]
+}
+
+/** A task that a backup has paused is not reported as paused. */
+function pausedTask(
+  { catalog, observed }: ClusterView,
+  { id, name }: ServiceView,
+  tasks: readonly TaskView[],
+): AlertCondition | null {
+  const task = tasks.find(
+    (it) => isUp(it) && taskRecordOf(observed, it)?.message === taskPausedMessage,
+  )
+  if (task === undefined) return null
+  return present(id, {
+    Kind: 'service-failing',
+    Subject: name,
+    Severity: 'warning',
+    Title: `Service ${name} has a paused task on ${nodeById(catalog, task.node ?? '')?.name}`,
+    Detail: '',
+    Remedy:
+      'find its container there with `docker ps --filter status=paused`, and run `docker unpause`',
+    holdMs: defaultHoldMs,
+  })
+}
+
+/** A program without a health check may take minutes to open its port. */
+const maxListenDelayMs = 5 * 60_000
+
+function notListening(
+  { observed }: ClusterView,
+  { id, name }: ServiceView,
+  tasks: readonly TaskView[],
+): AlertCondition[] {
+  const [closed, ...others] = tasks
+    .filter(isUp)
+    .map((it) => taskRecordOf(observed, it)?.closedPorts)
+  if (!closed || others.some((ports) => ports !== closed)) return []
+  const condition = present(id, {
+    Kind: 'port-closed',
+    Subject: name,
+    Severity: 'warning',
+    Title: `No task of service ${name} listens on port ${closed}`,
+    Detail: '',
+    Remedy:
+      'correct the target port, and let the program listen on all addresses, not on 127.0.0.1',
+    holdMs: maxListenDelayMs,
   })
   return [condition]
 }

@@ -4,11 +4,13 @@ import { nodesOfServices, observedNodes } from '#model/diagnosis/observations.ts
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { unknownNode } from '#model/diagnosis/reference-rules.ts'
 import { countOf, type Finding } from '#model/diagnosis/report.ts'
-import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { problemsOfJob } from '#model/jobs/job-problems.ts'
+import { hasProcess, type ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { findVolumeProblem } from '../homes/locate.ts'
+import { explainPending } from '../orchestrator/dry-run/dry-run.ts'
 import { serviceConditions } from './service-conditions.ts'
 
 const lastingServices = ({ catalog }: ClusterView): ServiceView[] =>
@@ -20,7 +22,11 @@ export const servicesCheck: DoctorCheck = {
   needsManager: true,
   findings(examination) {
     const { catalog } = examination.view
-    const dangling = servicesOf(catalog).flatMap((service) => unknownNode(catalog, service) ?? [])
+    const dangling = servicesOf(catalog).flatMap((service) => {
+      // The check `jobs` names the constraint that an overdue run waits for.
+      const isOverdue = problemsOfJob(catalog, service, examination.nowMs)?.overdue
+      return isOverdue ? [] : (unknownNode(catalog, service) ?? [])
+    })
     return [
       ...failingServices(examination),
       ...dangling.map((problem): Finding => ({ Severity: 'warning', Nodes: [], ...problem })),
@@ -42,14 +48,22 @@ export const servicesCheck: DoctorCheck = {
 function isConfirmed({ catalog, observed }: ClusterView, { id, mode, mesh }: ServiceView): boolean {
   const wanted = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
   const mayHaveNone =
-    mode.kind !== 'replicated' || mode.replicas === 0 || mesh.traffic.sleep !== null
+    (mode.kind === 'replicated' && mode.replicas === 0) ||
+    mesh.isStopped ||
+    mesh.traffic.sleep !== null
   if (wanted.length === 0) return mayHaveNone
-  return wanted.every((task) => {
-    const record = taskRecordOf(observed, task)
-    const isAlive = task.node !== null && isPresent(presenceOf(observed, task.node))
-    return isAlive && record?.state === 'running' && record.pid > 0 && !record.isUnconfirmed
-  })
+  return wanted.every((task) => hasProcess(observed, task))
 }
+
+/** A global service has no pending task that says why it is missing. Unmet constraints have their own finding. */
+const explainGlobalServices = (view: ClusterView) =>
+  new Map(
+    servicesOf(view.catalog).flatMap((service) => {
+      const isDue = service.mode.kind === 'global' && unknownNode(view.catalog, service) === null
+      const explanation = isDue ? explainPending(view, service) : null
+      return explanation === null ? [] : [[service.id, explanation] as const]
+    }),
+  )
 
 /** Leaves out a service whose ports are reported as unserved, and one that waits for its volume. */
 function failingServices(examination: Examination): Finding[] {
@@ -61,7 +75,8 @@ function failingServices(examination: Examination): Finding[] {
       Problems.some(({ Severity }) => Severity === 'error') ? Services : [],
     ),
   )
-  const conditions = [...serviceConditions({ view, nowMs, explanations: new Map() })].flat()
+  const explanations = explainGlobalServices(view)
+  const conditions = [...serviceConditions({ view, nowMs, explanations })].flat()
   return conditions.flatMap(({ problem }) => {
     if (problem?.Kind !== 'service-failing' && problem?.Kind !== 'service-unplaced') return []
     const { Kind, Subject, Severity, Title, Detail, Remedy } = problem

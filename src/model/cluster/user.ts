@@ -1,6 +1,7 @@
 // Users of the API: remote clients with a certificate and a role. Workers never receive them.
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { getBody, typedBody } from '../catalog-object.ts'
+import { formatGoDuration } from '../formats/units.ts'
 
 declare module '../catalog-object.ts' {
   interface BodyByKind {
@@ -54,9 +55,17 @@ export const latestUsersOf = (catalog: CatalogReader): User[] => [
   ).values(),
 ]
 
-/** Returns the command that gives a user a further certificate. */
-export const renewalCommand = ({ Name, Role }: Pick<User, 'Name' | 'Role'>): string =>
-  `meshctl user add ${Name} --role ${Role} -o NEW_FOLDER`
+/** Returns for how long a certificate was issued. */
+export const lifetimeMsOf = ({ CreatedAt, ExpiresAt }: User): number =>
+  Date.parse(ExpiresAt) - Date.parse(CreatedAt)
+
+/** Returns the command that gives a user a further certificate with the same lifetime. */
+export function renewalCommand(user: User): string {
+  const minutes = Math.max(1, Math.round(lifetimeMsOf(user) / 60_000))
+  const expiry = minutes % 1440 === 0 ? `${minutes / 1440}d` : formatGoDuration(minutes * 60_000)
+  const flag = expiry === '365d' ? '' : ` --expiry ${expiry}`
+  return `meshctl user add ${user.Name} --role ${user.Role}${flag} -o NEW_FOLDER`
+}
 
 /** Returns the CA of users. It is undefined without users, and on a worker. */
 export const userCaOf = (catalog: CatalogReader): UserCa | undefined =>

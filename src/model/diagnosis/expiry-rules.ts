@@ -1,6 +1,6 @@
 // The rule for the certificates that only a person can renew: those of users, and stored CAs.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { latestUsersOf, renewalCommand } from '../cluster/user.ts'
+import { latestUsersOf, lifetimeMsOf, renewalCommand } from '../cluster/user.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { Finding } from './report.ts'
 
@@ -13,6 +13,8 @@ export interface Expiry {
   /** Such as `the certificate of user ci`. */
   readonly what: string
   readonly notAfterMs: number
+  /** If it is known, the warning takes at most the last third of it, so that a renewal ends the warning. */
+  readonly lifetimeMs?: number
   readonly remedy: string
 }
 
@@ -26,12 +28,14 @@ export const userExpiriesOf = (catalog: CatalogReader): Expiry[] =>
     subject: user.Name,
     what: `the certificate of user ${user.Name}`,
     notAfterMs: Date.parse(user.ExpiresAt),
+    lifetimeMs: lifetimeMsOf(user),
     remedy: `renew it with \`${renewalCommand(user)}\`, and give that folder to the user; or run \`meshctl user rm ${user.Name}\``,
   }))
 
 /** Reports an expiry that is near as a warning, and one that has passed as an error. */
-export function checkExpiry({ what, notAfterMs, remedy }: Expiry, nowMs: number): Finding[] {
-  if (notAfterMs - nowMs >= expiryWarnMs) return []
+export function checkExpiry(expiry: Expiry, nowMs: number): Finding[] {
+  const { what, notAfterMs, lifetimeMs = Infinity, remedy } = expiry
+  if (notAfterMs - nowMs >= Math.min(expiryWarnMs, lifetimeMs / 3)) return []
   const { Severity, text } = describeExpiry(notAfterMs, nowMs)
   return [{ Severity, Nodes: [], Problem: `${what} ${text}`, Remedy: remedy }]
 }

@@ -1,14 +1,17 @@
 import { problemsOfJob, type JobProblem, type JobProblems } from '../jobs/job-problems.ts'
+import { hasProcess } from '../observed.ts'
 import { servicesOf } from '../service.ts'
-import type { DoctorCheck } from './check.ts'
-import type { Examination } from './observations.ts'
+import { tasksOfService } from '../task.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
+import { nodesOfServices, type Examination } from './observations.ts'
+import { unknownNode } from './reference-rules.ts'
 import { toFinding, type CausedFinding, countOf, type Finding } from './report.ts'
 
 /** Lists the jobs that are not stopped. */
 const jobsOf = ({ view: { catalog }, nowMs }: Examination) =>
   servicesOf(catalog).flatMap((service) => {
     const problems = problemsOfJob(catalog, service, nowMs)
-    return problems === null ? [] : { name: service.name, problems }
+    return problems === null ? [] : { service, problems }
   })
 
 /** Reports jobs whose runs fail, are overdue or are skipped. */
@@ -16,9 +19,25 @@ export const jobsCheck: DoctorCheck = {
   name: 'jobs',
   needsManager: true,
   findings: (examination) =>
-    jobsOf(examination).flatMap(({ name, problems }) =>
-      Object.values(checkJob(name, problems)).flatMap((it) => (it ? toFinding(it) : [])),
-    ),
+    jobsOf(examination).flatMap(({ service, problems }) => {
+      const { failed, overdue, skipped } = checkJob(service.name, problems)
+      const findings = [failed, overdue].flatMap((it) => (it ? toFinding(it) : []))
+      // A run that has no node is the cause of the skipped ones, and has its own finding.
+      if (!skipped || overdue || unknownNode(examination.view.catalog, service)) return findings
+      const Nodes = nodesOfServices(examination, [service.name])
+      return [...findings, { ...toFinding(skipped), Nodes, followsOutage: true }]
+    }),
+  gaps(examination) {
+    const { catalog, observed } = examination.view
+    const names = jobsOf(examination).flatMap(({ service: { id, name } }) => {
+      const isUnknown = tasksOfService(catalog, id).some(
+        (it) =>
+          it.isRunnable && (it.state === 'running' ? !hasProcess(observed, it) : it.node === null),
+      )
+      return isUnknown ? name : []
+    })
+    return gapOf('', names, 'not every task is known to run; see `meshctl service ps`')
+  },
   summary(examination) {
     const { length } = jobsOf(examination)
     return length > 0 ? countOf(length, 'job') : { skipped: 'there is no job' }
@@ -53,7 +72,7 @@ export function checkJob(
     skipped: finding(
       skipped,
       'warning',
-      `see ${ps}; the label mesh.job.timeout ends a run that hangs`,
+      skipped?.cause ? `see ${ps}` : `see ${ps}; the label mesh.job.timeout ends a run that hangs`,
     ),
   }
 }

@@ -59,6 +59,8 @@ export interface PortObservation {
   readonly isPartlyBound?: boolean
   /** No connection was tried, because it would count as a client of a service with `mesh.sleep`. */
   readonly wakesService?: boolean
+  /** Those of `mesh.ingress.PORT.listen` that the node does not have now, if any. */
+  readonly missingAddresses?: readonly string[]
   /** Of a connection from the node itself. UDP is not probed, because it has no handshake. */
   readonly connectError: string | null
   /** The number of tasks that can receive traffic, on any node. */

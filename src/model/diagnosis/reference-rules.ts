@@ -12,7 +12,7 @@ type ReferenceProblem = Pick<Finding, 'Problem' | 'Remedy'>
 
 /**
  * Reports constraints that no node meets, of a service that has no task to wait for one: a global or a
- * sleeping service, or a job between its runs.
+ * sleeping service. A scheduled job is reported also while a run waits, so that its alert does not end then.
  */
 export function unknownNode(catalog: CatalogReader, service: ServiceView): ReferenceProblem | null {
   const { id, name, mode, mesh, template } = service
@@ -22,8 +22,11 @@ export function unknownNode(catalog: CatalogReader, service: ServiceView): Refer
       ? mode.replicas > 0
       : mode.kind === 'global' || mesh.schedule !== null
   if (constraints.length === 0 || !wantsTasks) return null
-  if (tasksOfService(catalog, id).some(({ isRunnable, hasEnded }) => isRunnable && !hasEnded))
-    return null
+  const hasTask = tasksOfService(catalog, id).some(
+    ({ isRunnable, hasEnded, node }) =>
+      isRunnable && !hasEnded && (node !== null || mesh.schedule === null),
+  )
+  if (hasTask) return null
   if (nodesOf(catalog).some((node) => findUnsatisfied(node, constraints) === undefined)) return null
   return {
     Problem: `no node meets the constraints of service ${name}, ${constraints.join(' and ')}`,

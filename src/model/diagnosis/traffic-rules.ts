@@ -63,7 +63,30 @@ function checkPublishedPorts(examination: Examination, { down }: Reachability): 
       (problem): NodeProblem => ({ ...problem, node: node.name }),
     )
   })
-  return [...mergeProblems(problems), ...portsWithoutTasks(examination, down.size > 0)]
+  return [
+    ...mergeProblems(problems),
+    ...portsWithoutAddress(examination),
+    ...portsWithoutTasks(examination, down.size > 0),
+  ]
+}
+
+/** An address to listen on may be on one node only, so each node must report that it lacks it. */
+function portsWithoutAddress(examination: Examination): Finding[] {
+  const reports = observedNodes(examination).flatMap(({ observation: { ports } }) =>
+    ports ? [ports] : [],
+  )
+  if (reports.length < examination.nodes.length) return []
+  const lost = [...Map.groupBy(reports.flat(), ({ port }) => port)].flatMap(([port, same]) =>
+    (same[0]?.missingAddresses ?? [])
+      .filter((address) => same.every((it) => it.missingAddresses?.includes(address)))
+      .map((address) => ({ address, port })),
+  )
+  return [...Map.groupBy(lost, ({ address }) => address)].map(([address, ports]) => ({
+    Severity: 'error',
+    Nodes: [],
+    Problem: `no node has the address ${address}, so nothing listens there on ${listOf(distinct(ports, 'port'))}`,
+    Remedy: 'give a node that address, or correct the label mesh.ingress.PORT.listen',
+  }))
 }
 
 function* portProblems(
@@ -113,7 +136,7 @@ function* portProblems(
     }
   }
   const cutOff = bound.filter(({ taskError }) => taskError !== null)
-  if (cutOff.length > 0 && !hasBrokenEngine(observation)) {
+  if (cutOff.length > 0 && !hasBrokenEngine(observation) && !observation.engine?.error) {
     yield {
       Severity: 'error',
       Problem: `a task behind ${labels(cutOff)} does not accept connections from its node`,

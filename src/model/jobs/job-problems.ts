@@ -33,10 +33,11 @@ export function problemsOfJob(
 ): JobProblems | null {
   const status = service.body.JobStatus
   if (status === undefined || service.mesh.isStopped) return null
+  const wait = findWait(catalog, service)
   return {
     failed: describeFailedRun(status) ?? describeRetries(catalog, service),
-    overdue: describeOverdue(catalog, service, nowMs),
-    skipped: service.mesh.schedule === null ? null : describeSkip(status),
+    overdue: describeOverdue(catalog, service, wait, nowMs),
+    skipped: service.mesh.schedule === null ? null : describeSkip(status, wait),
   }
 }
 
@@ -67,9 +68,16 @@ function describeRetries(catalog: CatalogReader, { id }: ServiceView): JobProble
     : { what: `has failed ${Restarts} times in a row`, cause: PreviousErr }
 }
 
+/** Returns why the scheduler has placed none of the tasks that should run now, or null if it has. */
+function findWait(catalog: CatalogReader, { id }: ServiceView): string | null {
+  const open = tasksOfService(catalog, id).filter((it) => it.isRunnable && !it.hasEnded)
+  return open.some(({ node }) => node !== null) ? null : (open[0]?.body.Status.Err ?? null)
+}
+
 function describeOverdue(
   catalog: CatalogReader,
   service: ServiceView,
+  wait: string | null,
   nowMs: number,
 ): JobProblem | null {
   const { NextExecution, State, LastExecution, JobIteration } = service.body.JobStatus ?? {}
@@ -77,15 +85,18 @@ function describeOverdue(
   const isLate = (time = ''): boolean => nowMs > (parseRfc3339(time) ?? Infinity) + missedAfterMs
   if (isLate(NextExecution)) return { what, cause: `its run of ${NextExecution} has not started` }
   if (State !== 'running' || !isLate(LastExecution)) return null
+  const cause = `its run of ${LastExecution} waits for a node`
+  if (wait !== null) return { what, cause: `${cause}: ${wait}` }
   const hasNode = tasksOfService(catalog, service.id).some(
     ({ node, body }) => node !== null && body.JobIteration?.Index === JobIteration?.Index,
   )
-  return hasNode ? null : { what, cause: `its run of ${LastExecution} waits for a node` }
+  return hasNode ? null : { what, cause }
 }
 
 /** Returns null if a run has started since the last skipped one. */
-function describeSkip(status: JobStatus): JobProblem | null {
+function describeSkip(status: JobStatus, wait: string | null): JobProblem | null {
   const { Skipped } = status
   if (Skipped?.AfterRun !== (runsOf(status)[0]?.JobIteration.Index ?? -1)) return null
-  return { what: `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`, cause: '' }
+  const cause = wait === null ? '' : `a run waits for a node: ${wait}`
+  return { what: `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`, cause }
 }

@@ -12,6 +12,7 @@ export type AlertKind =
   | 'canary-held'
   | 'service-failing'
   | 'service-unplaced'
+  | 'port-closed'
   | 'job-failed'
   | 'job-overdue'
   | 'backup-failed'

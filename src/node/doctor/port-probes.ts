@@ -3,7 +3,7 @@ import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
-import { isLocalAddress } from '#mesh/transport/local-address.ts'
+import { isLocalAddress, isWildcard } from '#mesh/transport/local-address.ts'
 import {
   clusterAddressOf,
   clusterPortKinds,
@@ -98,11 +98,12 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
   const ports = parts.ingressPorts()
   if (ports === null) return null
   const listeners = new Map(parts.routes()?.listeners.map((it) => [nameOf(it), it]))
+  const missing = await findMissingAddresses([...listeners.values()])
   const probed = ports.filter(({ protocol }) => protocol === 'tcp').slice(0, maxProbedPorts)
   const probes = probed.map(async (port, at) => {
     await sleep(parts.clock, at * portIntervalMs)
     const listener = listeners.get(nameOf(port))
-    const connected = wakesService(listener) ? null : connectLocally(port)
+    const connected = wakesService(listener) ? null : connectLocally(port, missing)
     return [port, await Promise.all([connected, connectToTask(parts, listener)])] as const
   })
   const results = new Map(await Promise.all(probes))
@@ -117,6 +118,7 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
       ...(port.errors.length > 0 &&
         port.addresses.some(({ state }) => state === 'bound') && { isPartlyBound: true }),
       ...(wakesService(listeners.get(nameOf(port))) && { wakesService: true }),
+      ...missingOf(listeners.get(nameOf(port)), missing),
       connectError: results.get(port)?.[0] ?? null,
       tasks: port.tasks,
       closedTarget: port.closedTargets?.targetPort ?? null,
@@ -124,10 +126,29 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
     }))
 }
 
-async function connectLocally({ port, addresses }: IngressPort): Promise<string | null> {
-  const bound = addresses.find(({ state }) => state === 'bound')?.host
+/** A socket stays bound when its address leaves the host, so the state of a port does not show that. */
+async function findMissingAddresses(listeners: readonly ListenerConfig[]): Promise<Set<string>> {
+  const missing = new Set<string>()
+  for (const host of new Set(listeners.flatMap(({ options }) => options.listen)))
+    if (!isWildcard(host) && !(await isLocalAddress(host))) missing.add(host)
+  return missing
+}
+
+function missingOf(
+  listener: ListenerConfig | undefined,
+  missing: ReadonlySet<string>,
+): Pick<PortObservation, 'missingAddresses'> {
+  const missingAddresses = listener?.options.listen.filter((host) => missing.has(host)) ?? []
+  return missingAddresses.length > 0 ? { missingAddresses } : {}
+}
+
+async function connectLocally(
+  { port, addresses }: IngressPort,
+  missing: ReadonlySet<string>,
+): Promise<string | null> {
+  const bound = addresses.find(({ host, state }) => state === 'bound' && !missing.has(host))?.host
   if (bound === undefined) return null
-  const host = bound === '::' || bound === '0.0.0.0' ? '127.0.0.1' : bound
+  const host = isWildcard(bound) ? '127.0.0.1' : bound
   return probeTcpConnect(formatHostPort({ host, port }))
 }
 

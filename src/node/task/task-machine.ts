@@ -4,6 +4,7 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { taskPausedMessage } from '#model/observed.ts'
 import { packTargets } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
@@ -64,7 +65,6 @@ export interface TaskMachineOptions {
   readonly maxAwaitMs: number
 }
 
-const pausedMessage = 'container is paused'
 const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
 
 /** After these retries the task is rejected, because another node may reach the registry. */
@@ -466,7 +466,7 @@ export class TaskMachine {
 
   #enterRunning(): TaskEffect[] {
     this.#phase = 'running'
-    return this.#report('running', this.#container?.paused === true ? pausedMessage : 'started')
+    return this.#report('running', this.#container?.paused === true ? taskPausedMessage : 'started')
   }
 
   /** Takes the task out of service. Its state stays, because only the engine has the exit code. */
@@ -580,7 +580,7 @@ export class TaskMachine {
   /** Sets the status, and returns a `report` effect unless the status is unchanged. */
   #report(state: TaskState, message: string): TaskEffect[] {
     this.#state = state
-    if (message !== pausedMessage) this.#message = message
+    if (message !== taskPausedMessage) this.#message = message
     const container = this.#container
     const report: TaskReport = {
       state,

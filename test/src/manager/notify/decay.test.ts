@@ -8,7 +8,7 @@ import { edgeId } from '#model/cluster/edge.ts'
 import { diagnose } from '#model/diagnosis/diagnose.ts'
 import { describeStatus } from '#model/diagnosis/report.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import type { NodeRecord } from '#model/observed.ts'
+import { taskPausedMessage, type NodeRecord, type TaskRecord } from '#model/observed.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -36,19 +36,43 @@ function patchRecord(cluster: NotifiedCluster, name: string, fields: Partial<Nod
   cluster.nodeRecords.set(idOf(name), { ...record, ...fields })
 }
 
+function patchTasks({ records }: NotifiedCluster, fields: Partial<TaskRecord>): void {
+  for (const [id, { node, record }] of records)
+    records.set(id, { node, record: { ...record, ...fields } })
+}
+
+const statusOf = (cluster: NotifiedCluster, check: string): string | undefined =>
+  reportOf(cluster)
+    .Checks.filter(({ Name }) => Name === check)
+    .map(describeStatus)[0]
+
+function issue(cluster: NotifiedCluster, id: string, daysLeft: number, days = daysLeft): void {
+  const [CreatedAt, ExpiresAt] = [daysLeft - days, daysLeft].map((offset) =>
+    new Date(cluster.nowMs + offset * dayMs).toISOString(),
+  )
+  cluster.put('user', id, { Name: 'ci', Role: 'deployer', CreatedAt, ExpiresAt })
+}
+
+test('a short-lived user is reported in its last third, and is advised to keep its lifetime', async () => {
+  const cluster = new NotifiedCluster()
+  issue(cluster, 'a', 6)
+  await expectEvents(cluster)
+  await cluster.jump(4 * 86_400)
+  await expectEvents(cluster, /^The certificate of user ci expires at /)
+  assert.match(expiriesOf(cluster.catalog)[0]?.remedy ?? '', /--role deployer --expiry 6d -o/)
+  issue(cluster, 'b', 6)
+  await expectEvents(cluster, /^Resolved: /)
+})
+
 test('a user is reported 30 days ahead and at its expiry, until it is renewed', async () => {
   const cluster = new NotifiedCluster()
-  const issue = (id: string, days: number): void => {
-    const ExpiresAt = new Date(cluster.nowMs + days * dayMs).toISOString()
-    cluster.put('user', id, { Name: 'ci', Role: 'deployer', ExpiresAt })
-  }
-  issue('a', 31)
+  issue(cluster, 'a', 31, 365)
   await expectEvents(cluster)
   await cluster.jump(2 * 86_400)
   await expectEvents(cluster, /^The certificate of user ci expires at /)
   await cluster.jump(30 * 86_400)
   await expectEvents(cluster, /^The certificate of user ci expired at /)
-  issue('b', 365)
+  issue(cluster, 'b', 365)
   await expectEvents(cluster, /^Resolved: /)
   assert.equal(problemsOf(cluster, 'certificates'), '')
 })
@@ -151,4 +175,79 @@ test('the doctor calls a service ok only while a live node reports each of its p
   cluster.addService('worker', { TaskTemplate: { ContainerSpec: { Image: 'broken' } } })
   await cluster.run(60)
   assert.match(problemsOf(cluster, 'services'), /^service worker (keeps crashing|cannot start)/)
+})
+
+test('a port that a node cannot open is reported, until that node says otherwise', async () => {
+  const cluster = new NotifiedCluster()
+  patchRecord(cluster, 'n2', { portConflicts: { 8080: 'in use', '53/udp': 'in use', more: '9' } })
+  await expectEvents(cluster, /^Node n2 cannot open port 8080 and 53\/udp$/)
+  patchRecord(cluster, 'n2', { portConflicts: {} })
+  await expectEvents(cluster, /^Resolved: /)
+})
+
+test('a target port that no task opens is reported, but not a slow start', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addService('web')
+  await cluster.run(10)
+  patchTasks(cluster, { closedPorts: '80' })
+  await expectEvents(cluster)
+  await cluster.run(120)
+  await expectEvents(cluster, /^No task of service web listens on port 80$/)
+})
+
+test('a paused task is reported', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addService('web')
+  await cluster.run(10)
+  patchTasks(cluster, { message: taskPausedMessage, serving: false })
+  await expectEvents(cluster, /^Service web has a paused task on n\d$/)
+  assert.match(problemsOf(cluster, 'services'), /^service web has a paused task/)
+  patchTasks(cluster, { message: 'started', serving: true })
+  await expectEvents(cluster, /^Resolved: /)
+})
+
+test('the doctor reports a global service that fits on some nodes only, or on none', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addNode('large', { memoryBytes: 2 ** 40 })
+  const Resources = { Reservations: { MemoryBytes: 2 ** 39 } }
+  const TaskTemplate = { ContainerSpec: { Image: 'nginx' }, Resources }
+  cluster.addService('big', { Mode: { Global: {} }, TaskTemplate })
+  await cluster.run(10)
+  assert.equal(statusOf(cluster, 'services'), 'warning')
+  cluster.remove('node', idOf('large'))
+  await cluster.run(10)
+  assert.equal(statusOf(cluster, 'services'), 'error')
+  assert.match(
+    problemsOf(cluster, 'services'),
+    /^service big cannot be placed: 3 nodes: .*memory[^\n]*$/,
+  )
+})
+
+test('a job whose node is removed during a run has one finding, which names the constraint', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addNode('w1')
+  cluster.addService('dump', {
+    Mode: { ReplicatedJob: {} },
+    Labels: { 'mesh.schedule': '* * * * *' },
+    TaskTemplate: {
+      ContainerSpec: { Image: 'nginx' },
+      Placement: { Constraints: ['node.hostname==w1'] },
+    },
+  })
+  await cluster.run(70)
+  assert.equal(statusOf(cluster, 'jobs'), 'ok')
+  patchTasks(cluster, { pid: 0 })
+  assert.equal(statusOf(cluster, 'jobs'), 'partly checked')
+  cluster.remove('node', idOf('w1'))
+  await cluster.run(300)
+  const titles = cluster.take().flat().toSorted()
+  assert.deepEqual(titles, [
+    'Job dump is overdue',
+    'Service dump refers to something that does not exist',
+  ])
+  assert.match(
+    problemsOf(cluster, 'jobs'),
+    /^job dump is overdue: .* waits for a node: .*w1[^\n]*$/,
+  )
+  assert.equal(problemsOf(cluster, 'services'), '')
 })

@@ -681,3 +681,13 @@ test('a daemon counts as starting only by its own word, and only while it gossip
     ['starting', undefined, 'starting', 'stuck', undefined],
   )
 })
+
+test('an address to listen on is reported only if every node lacks it', () => {
+  const lacking = { ports: [{ ...webPort, missingAddresses: ['10.0.0.7'] }] }
+  const observations = { n1: lacking, n2: lacking, n3: lacking }
+  assert.deepEqual(findingsOf({ observations }), [
+    'published-ports error: no node has the address 10.0.0.7, so nothing listens there on 80/tcp',
+  ])
+  assert.deepEqual(findingsOf({ observations: { ...observations, n3: { ports: [webPort] } } }), [])
+  assert.doesNotMatch(findingsOf({ observations, results: { n3: silent } }).join(), /10\.0\.0\.7/)
+})
