@@ -16,7 +16,7 @@ const introductions: Readonly<Record<LabelSection, string>> = {
     'A cluster that was created before 0.7 keeps [some earlier defaults](../ingress.md#clusters-from-before-07).',
   Containers: 'A change replaces the tasks. See [Operations](../operations.md#container-labels).',
   Jobs: 'See [Jobs](../jobs.md).',
-  Traffic: 'See [Releases](../releases.md) and [Scaling](../scaling.md).',
+  Traffic: 'See [Canaries](../canaries.md) and [Scaling](../scaling.md).',
   Volumes: 'See [Volumes](../volumes.md).',
   Backups: "They apply to the service's kept volumes. See [Backups](../backup.md).",
 }
