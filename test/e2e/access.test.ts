@@ -202,7 +202,7 @@ test('`user rm` ends open streams and rejects the certificate, also if the name 
   assert.equal((await as('reader2', second, 'info')).code, 0)
 })
 
-test('an expired user is reported, renewed without a gap, and revoked by certificate or by name', async () => {
+test('a user is warned of, renewed without a gap, and revoked by certificate or by name', async () => {
   const [first, second] = nodes
   const add = (folder: string, expiry: string, role = 'deployer') =>
     first.meshctl('user', 'add', 'ci', '--role', role, '--expiry', expiry, '-o', join(dir, folder))
@@ -213,7 +213,7 @@ test('an expired user is reported, renewed without a gap, and revoked by certifi
   await waitFor('it has expired', async () => /user add/.test((await as('ci0', first, 'info')).err))
   assert.match(await doctor(), /^error: the certificate of user ci expired at /m)
   await add('ci1', '10d')
-  assert.doesNotMatch(await doctor(), /user ci/, 'a renewal ends the finding, also a short one')
+  assert.match(await doctor(), /^warning: the certificate of user ci expires at /m)
   assert.equal((await add('other', '90d', 'admin')).code, 4)
   const { stdout } = await add('ci2', '90d')
   assert.doesNotMatch(await doctor(), /user ci/)

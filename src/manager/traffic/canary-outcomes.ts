@@ -47,7 +47,7 @@ export const noCounts: VersionPair = {
 export function outcomesOf(
   count: VersionCount,
   leftOut: ClientRows = [],
-  firstSlow = latencyBuckets,
+  firstSlow: number = latencyBuckets,
 ): OutcomeCounts {
   // A node may report more in a row than in the total.
   const without = (total: number, from: number, to = from + 1): number => {

@@ -13,7 +13,7 @@ export interface Expiry {
   /** Such as `the certificate of user ci`. */
   readonly what: string
   readonly notAfterMs: number
-  /** If it is known, the warning takes at most the last third of it, so that a renewal ends the warning. */
+  /** If it is known, the warning takes the last third of it, but at least 14 days. */
   readonly lifetimeMs?: number
   readonly remedy: string
 }
@@ -32,10 +32,14 @@ export const userExpiriesOf = (catalog: CatalogReader): Expiry[] =>
     remedy: `renew it with \`${renewalCommand(user)}\`, and give that folder to the user; or run \`meshctl user rm ${user.Name}\``,
   }))
 
+/** A shorter notice may pass unseen during a holiday. The edge's own certificates get the same. */
+const minWarnMs = 14 * 86_400_000
+
 /** Reports an expiry that is near as a warning, and one that has passed as an error. */
 export function checkExpiry(expiry: Expiry, nowMs: number): Finding[] {
   const { what, notAfterMs, lifetimeMs = Infinity, remedy } = expiry
-  if (notAfterMs - nowMs >= Math.min(expiryWarnMs, lifetimeMs / 3)) return []
+  const warnMs = Math.min(expiryWarnMs, Math.max(minWarnMs, lifetimeMs / 3))
+  if (notAfterMs - nowMs >= warnMs) return []
   const { Severity, text } = describeExpiry(notAfterMs, nowMs)
   return [{ Severity, Nodes: [], Problem: `${what} ${text}`, Remedy: remedy }]
 }

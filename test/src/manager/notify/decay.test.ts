@@ -53,14 +53,14 @@ function issue(cluster: NotifiedCluster, id: string, daysLeft: number, days = da
   cluster.put('user', id, { Name: 'ci', Role: 'deployer', CreatedAt, ExpiresAt })
 }
 
-test('a short-lived user is reported in its last third, and is advised to keep its lifetime', async () => {
+test('a short-lived user is reported 14 days ahead, and is advised to keep its lifetime', async () => {
   const cluster = new NotifiedCluster()
-  issue(cluster, 'a', 6)
+  issue(cluster, 'a', 30)
   await expectEvents(cluster)
-  await cluster.jump(4 * 86_400)
+  await cluster.jump(17 * 86_400)
   await expectEvents(cluster, /^The certificate of user ci expires at /)
-  assert.match(expiriesOf(cluster.catalog)[0]?.remedy ?? '', /--role deployer --expiry 6d -o/)
-  issue(cluster, 'b', 6)
+  assert.match(expiriesOf(cluster.catalog)[0]?.remedy ?? '', /--role deployer --expiry 30d -o/)
+  issue(cluster, 'b', 30)
   await expectEvents(cluster, /^Resolved: /)
 })
 
