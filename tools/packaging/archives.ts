@@ -196,7 +196,10 @@ export async function buildDeb(
     write(`usr/bin/${name}`, expand('launcher').replace('@PROGRAM@', name))
   }
   write('lib/systemd/system/meshd.service', template('meshd.service'))
-  write('etc/meshd/config.yaml', template('config.yaml'))
+  // postinst copies it to /etc. If it were a conffile, each new text would make dpkg stop the upgrade of a
+  // node that has settings, and ask which file to keep.
+  write('usr/share/meshd/config.yaml', template('config.yaml'))
+  mkdirSync(join(root, 'etc/meshd'), { recursive: true })
   write('etc/logrotate.d/meshd', template('logrotate'))
   for (const [name, path] of Object.entries(firewallProfiles)) write(path, template(name))
   const bytes = globSync('**', { cwd: root }).map((path) => statSync(join(root, path)).size)
@@ -227,16 +230,11 @@ Description: container orchestrator for Docker Swarm users
  with meshctl or with the docker CLI.
 `,
   )
-  write(
-    'DEBIAN/conffiles',
-    `/etc/meshd/config.yaml\n/etc/logrotate.d/meshd\n/${firewallProfiles['ufw-profile']}\n`,
-  )
+  write('DEBIAN/conffiles', `/etc/logrotate.d/meshd\n/${firewallProfiles['ufw-profile']}\n`)
   for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
     write(`DEBIAN/${name}`, expand(name))
   // A copy has the mode of its source, which depends on the umask of the checkout.
   await run('chmod', ['-R', 'u=rwX,go=rX', root])
-  // It may get a join token.
-  await run('chmod', ['600', join(root, 'etc/meshd/config.yaml')])
   const compression = isCompressed ? '-Zxz' : '-Znone'
   await run('dpkg-deb', ['--root-owner-group', compression, '--build', root, archive])
   rmSync(root, { recursive: true })
