@@ -1,4 +1,5 @@
 import { request, type ClientRequest } from 'node:http'
+import { request as requestOverTls } from 'node:https'
 import type { Socket } from 'node:net'
 
 /** A complete HTTP response, as the test clients of this file return it. */
@@ -9,9 +10,14 @@ export interface TestResponse {
   readonly fields: Readonly<Record<string, string>>
 }
 
-/** Sends one GET on a new connection. Rejects on refusal, reset, a truncated body or a timeout. */
+/**
+ * Sends one GET on a new connection, and accepts any certificate. Rejects on refusal, reset, a truncated
+ * body or a timeout.
+ */
 export function get(url: string, timeoutMs = 3000): Promise<TestResponse> {
-  return readResponse(request(url, { agent: false, timeout: timeoutMs }), timeoutMs)
+  const send = url.startsWith('https:') ? requestOverTls : request
+  const options = { agent: false, timeout: timeoutMs, rejectUnauthorized: false }
+  return readResponse(send(url, options), timeoutMs)
 }
 
 /** Sends one GET on a connection that is already open, and closes it afterwards. */

@@ -1,6 +1,5 @@
 // Upgrades three managers on real engines, one after the other, from this version's release to one
-// that is numbered as the next. UPGRADE_FROM names the `meshd` of an earlier release to start from;
-// the upgrade is then to this version.
+// that is numbered as the next.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -21,7 +20,6 @@ import { ok } from '#test/support/meshctl.ts'
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
 const settleMs = discoveryDefaults.restartGraceMs + 1500
-const earlier = process.env['UPGRADE_FROM']
 const [major, minor = 0] = productVersion.split('.').map(Number)
 const versionAfter = (releases: number): string => `${major}.${minor + releases}.0`
 
@@ -95,7 +93,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
 
   before(async () => {
     if (process.env['MESH_TEST_DAEMON'] === undefined) await buildRelease({ directory: base })
-    const program = earlier ?? join(base, 'bin/meshd')
+    const program = join(base, 'bin/meshd')
     const flags = ['--ingress-workers', '2']
     fixture = await EngineFixture.ofEngines(['system', 'system', 'system'], { program, flags })
     await ok(fixture.machines[0], 'network', 'create', '--driver', 'overlay', 'back')
@@ -115,7 +113,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   })
 
   test('is upgraded node by node without a failed request or a closed connection', async () => {
-    const version = earlier === undefined ? versionAfter(1) : productVersion
+    const version = versionAfter(1)
     const program = release(version)
     const { machines } = fixture
     const containers = () => Promise.all(machines.map((it) => fixture.containers(it, 'web')))

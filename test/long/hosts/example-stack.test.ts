@@ -7,16 +7,17 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { productRoot, productVersion } from '#platform/runtime/paths.ts'
 import { exampleImages } from '#test/e2e/stacks/example-images.ts'
-import { eventually, waitFor } from '#test/support/eventually.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
 import {
+  failuresDuring,
   findingsOn,
   firewallScript,
   formCluster,
   installMeshd,
   runOnAll,
 } from '#test/support/hosts/host-cluster.ts'
-import { OpenLoopLoad } from '#test/support/load/open-loop.ts'
+import type { OpenLoopOptions } from '#test/support/load/open-loop.ts'
 import { buildPackages } from '#test/support/package/documents.ts'
 
 const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
@@ -30,26 +31,11 @@ const logScript = `
   done
   journalctl --unit meshd --unit docker --output short-precise --lines 500`
 
-/** Sends requests to `hosts` before, during and after `action`, and returns those that failed. */
-async function failuresDuring(
-  hosts: readonly DebianHost[],
-  action: () => Promise<unknown>,
-): Promise<unknown[]> {
-  const urls = hosts.map(urlOf)
-  const load = new OpenLoopLoad({ urls, periodMs: 200, keepAliveClients: 0, timeoutMs: 30_000 })
-  const sendMore = (): Promise<void> => {
-    const wanted = load.results.length + 10
-    return waitFor('more requests are complete', () => load.results.length >= wanted)
-  }
-  try {
-    await sendMore()
-    await action()
-    await sendMore()
-  } finally {
-    await load.end()
-  }
-  return load.failed
-}
+const loadOn = (hosts: readonly DebianHost[]): OpenLoopOptions => ({
+  urls: hosts.map(urlOf),
+  periodMs: 200,
+  keepAliveClients: 0,
+})
 
 for (const [firewall, suites] of [
   ['firewalld', ['bookworm', 'trixie', 'bookworm']],
@@ -100,7 +86,7 @@ for (const [firewall, suites] of [
 
     test('a restart and an upgrade of each node fail no request on any node', async () => {
       await buildPackages(lan.share, '--no-compress', '--version', nextVersion)
-      const failed = await failuresDuring(lan.hosts, async () => {
+      const failed = await failuresDuring(loadOn(lan.hosts), async () => {
         for (const script of [
           'systemctl restart meshd',
           `apt install --yes ./meshd_${nextVersion}_*.deb`,
@@ -122,7 +108,7 @@ for (const [firewall, suites] of [
         const host = lan.hosts[at] as DebianHost
         const home = await first().run("meshctl volume inspect -f '{{.Home}}' notes_data")
         const others = lan.hosts.filter((other) => other !== host)
-        const failed = await failuresDuring(others, async () => {
+        const failed = await failuresDuring(loadOn(others), async () => {
           await host.shutDown()
           await host.boot()
           await waitUntilHealthy()

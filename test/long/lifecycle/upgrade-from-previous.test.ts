@@ -1,4 +1,4 @@
-// Upgrades clusters of the previous release on real engines.
+// Clusters with nodes of this release and of the previous one. test/long/hosts/upgrade.test.ts has the upgrade under load.
 
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
@@ -11,9 +11,12 @@ import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture
 import { eventually } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
-import { buildPreviousRelease, previousRelease } from '#test/support/package/previous-release.ts'
+import {
+  buildPreviousRelease,
+  previousRelease,
+  previousVersion,
+} from '#test/support/package/previous-release.ts'
 
-const previousVersion = '0.6.0'
 const oldDaemon = join(previousRelease, 'bin/meshd')
 const newDaemon = process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 const timeoutMs = 90_000
@@ -120,10 +123,6 @@ async function replaceTasks(machine: Machine): Promise<void> {
 
 const skip = enginesUnavailable()
 if (!skip) await buildPreviousRelease()
-
-// The upgrade under load, which CI runs between two copies of this version.
-process.env['UPGRADE_FROM'] = oldDaemon
-await import('#test/e2e/lifecycle/upgrade.test.ts')
 
 describe('a cluster of the previous release', { skip }, () => {
   test('runs its stack with a leader of either version, and a node can go back', async () => {

@@ -3,6 +3,8 @@
 import { basename } from 'node:path'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import { packImage, type ImageContents } from '../docker/program-image.ts'
+import { waitFor } from '../eventually.ts'
+import { OpenLoopLoad, type OpenLoopOptions, type RequestResult } from '../load/open-loop.ts'
 import { buildPackages, documentedCommands } from '../package/documents.ts'
 import { hostRange, type DebianHost, type DebianLan } from './debian-hosts.ts'
 
@@ -18,6 +20,14 @@ export async function installMeshd(
   await buildPackages(lan.share, '--no-compress')
   const [install] = documentedCommands('docs/install.md', 'The Debian package')
   await runOnAll(lan, `${install} --yes`)
+  await importImages(lan, images)
+}
+
+/** Imports images, given by their tags, into the engine of every host. */
+export async function importImages(
+  lan: DebianLan,
+  images: Readonly<Record<string, ImageContents>>,
+): Promise<void> {
   for (const [tag, contents] of Object.entries(images)) {
     const { archive, flags } = await packImage(lan.share, contents)
     const quoted = flags.map((flag) => `'${flag}'`).join(' ')
@@ -37,14 +47,37 @@ export function firewallScript(name: 'ufw' | 'firewalld'): string {
     : `apt install --yes firewalld\nsystemctl start firewalld\n${rules}`
 }
 
-/** Makes all hosts managers of one cluster. */
-export async function formCluster({ hosts: [first, ...others] }: DebianLan): Promise<void> {
+/** Makes one cluster of all hosts. Those after the first `managers` are workers. */
+export async function formCluster({ hosts }: DebianLan, managers = hosts.length): Promise<void> {
+  const [first, ...others] = hosts
   if (first === undefined) return
   await first.run(`meshctl swarm init --advertise-addr ${first.address}`)
-  const token = await first.run('meshctl swarm join-token --quiet manager')
   for (const host of others) {
+    const role = hosts.indexOf(host) < managers ? 'manager' : 'worker'
+    const token = await first.run(`meshctl swarm join-token --quiet ${role}`)
     await host.run(`meshctl swarm join --token ${token} ${first.address}:2377`)
   }
+}
+
+/** Sends requests before, during and after `action`, and returns those that failed. */
+export async function failuresDuring(
+  options: OpenLoopOptions,
+  action: () => Promise<unknown>,
+): Promise<RequestResult[]> {
+  const load = new OpenLoopLoad({ timeoutMs: 30_000, ...options })
+  const sendMore = (): Promise<void> => {
+    const wanted = load.results.length + 10
+    return waitFor('more requests are complete', () => load.results.length >= wanted)
+  }
+  try {
+    await sendMore()
+    await action()
+    await sendMore()
+  } finally {
+    await load.end()
+  }
+  console.log(`${load.failed.length} of ${load.sent} requests failed`)
+  return load.failed
 }
 
 /** Returns what `meshctl doctor` finds, apart from this machine's free disk space. */
