@@ -23,6 +23,7 @@ import { ingressCountsSchema } from './ingress-counts.ts'
 import { heldAddressSchema } from './ingress-handover.ts'
 import { startupSettingsSchema } from './ingress-settings.ts'
 import { networkDeltaSchema, networkTableSchema, validItems } from './network-table-schema.ts'
+import { maxAccessTextLength } from './access-text.ts'
 
 /**
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
@@ -38,23 +39,6 @@ export const maxIngressMessageBytes = 16 * 1024 * 1024
 
 /** How long open connections may drain when the ingress shuts down, unless a task allows longer. */
 export const defaultShutdownTimeoutMs = 10_000
-
-/** Whole lines for the edge's access log file. */
-export interface AccessText {
-  readonly text: string
-  /** How many lines were dropped since the previous text, because a queue was full. */
-  readonly dropped: number
-}
-
-/** The most characters of an `AccessText`. */
-export const maxAccessTextLength = 1024 * 1024
-
-/** Counts the lines of an `AccessText`. */
-export function countLines(text: { indexOf(part: string, from?: number): number }): number {
-  let lines = 0
-  for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) lines += 1
-  return lines
-}
 
 /** A DNS query for a server in the network namespace of the process `pid`. */
 export interface ResolverQuery {

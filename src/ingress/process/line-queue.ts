@@ -1,5 +1,5 @@
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
-import { countLines, maxAccessTextLength, type AccessText } from '#wire/ingress-message.ts'
+import { countLines, maxAccessTextLength, type AccessText } from '#wire/access-text.ts'
 
 /** A batch leaves when it has this many characters, or after `batchDelayMs`. */
 const fullBatchLength = 256 * 1024

@@ -8,8 +8,8 @@ import type { AccessBatch } from '../http/exchange/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
+import type { AccessText } from '#wire/access-text.ts'
 import type {
-  AccessText,
   EdgeCredentialsMessage,
   FromIngress,
   WarningFields,

@@ -9,8 +9,8 @@ import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
+import type { AccessText } from '#wire/access-text.ts'
 import type {
-  AccessText,
   EdgeCredentialsMessage,
   TunnelIdentity,
   WarningFields,

@@ -5,7 +5,7 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
-import { countLines } from '#wire/ingress-message.ts'
+import { countLines } from '#wire/access-text.ts'
 
 /** The bounds of an `AccessLogFile`. */
 export interface AccessLogLimits {

@@ -5,7 +5,7 @@ import { LineQueue } from '#ingress/process/line-queue.ts'
 import { readMiddleware } from '#model/edge/traefik/middlewares.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
-import { maxAccessTextLength, type AccessText } from '#wire/ingress-message.ts'
+import { maxAccessTextLength, type AccessText } from '#wire/access-text.ts'
 import {
   accessLinesOf,
   addressOf,
