@@ -63,10 +63,11 @@ export const hostTrafficScenarios: readonly Scenario[] = [
           () => call(second, '127.0.0.1:18733'),
           `alone ${gateway}`,
         ),
+        // The gateway has the scope `link`, so an engine without its proxy masquerades as the host.
         expectResponse(
           'the host reaches the port',
           () => call(second, `${address}:18733`),
-          `alone ${gateway}`,
+          `alone ${address}`,
         ),
         expectResponse(
           'a client reaches the port',
