@@ -41,7 +41,7 @@ let node: Daemon
 
 function write(path: string, text: string): string {
   mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text.replaceAll('/var/log/meshd/access.log', logPath))
+  writeFileSync(path, text.replaceAll('/var/log/meshd', dirname(logPath)))
   return path
 }
 
