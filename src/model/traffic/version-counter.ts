@@ -12,18 +12,7 @@ export type AttemptOutcome = 'ok' | 'redirected' | 'rejected' | 'error' | 'accep
 
 /** A `VersionCount` that grows. `row` is a result of `clientRowOf`, and `count` a number of attempts. */
 export class VersionCounter {
-  readonly #totals = {
-    requests: 0,
-    errors: 0,
-    refused: 0,
-    rejected: 0,
-    noResponse: 0,
-    late: 0,
-    redirected: 0,
-    unfinished: 0,
-    finished: 0,
-    empty: 0,
-  }
+  readonly #totals: Record<keyof typeof clientColumns | 'refused', number> = emptyVersionCount('')
   readonly #latencies = [...emptyVersionCount('').latencies]
   readonly #clients = [...emptyVersionCount('').clients]
 
@@ -45,7 +34,7 @@ export class VersionCounter {
   }
 
   snapshot(id: string): VersionCount {
-    return { id, ...this.#totals, latencies: [...this.#latencies], clients: [...this.#clients] }
+    return { ...this.#totals, id, latencies: [...this.#latencies], clients: [...this.#clients] }
   }
 
   #addToRow(row: number, column: number, count: number): void {
