@@ -92,6 +92,8 @@ interface PeerConnection {
   tunnel: Tunnel | null
   /** Ends the attempts to open it. */
   cancelDial: () => void
+  /** The ways that are being tried. Empty once it has opened. */
+  candidates: readonly Way[]
   way: Way
   /** Set if the peer is a relay, and the way is direct. */
   relay: RelayTunnel | null
@@ -194,6 +196,19 @@ export class PeerLink {
     this.#connect()
   }
 
+  /** Renews the connections if one passes through `relay`, or may still open there. Returns whether it did. */
+  renewThrough(relay: NodeId): boolean {
+    const mayUse = ({ way, candidates }: PeerConnection): boolean =>
+      way === relay || candidates.includes(relay)
+    if (this.#probe !== null && mayUse(this.#probe)) {
+      this.#probe.cancelDial()
+      this.#probe = null
+    }
+    const isAffected = this.ways.current === relay || this.#currentConnections().some(mayUse)
+    if (isAffected) this.renew()
+    return isAffected
+  }
+
   /** The peer has connected to this node, so it is up again. Skips the remaining back-off. */
   notifyInbound(): void {
     if (this.#cancelRedial === null) return
@@ -226,6 +241,7 @@ export class PeerLink {
     const connection: PeerConnection = {
       tunnel: null,
       cancelDial: () => {},
+      candidates: ways,
       way: 'direct',
       relay: null,
       hasResponded: false,
@@ -247,6 +263,7 @@ export class PeerLink {
           connection.notAfterMs = notAfterMs
           const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
           connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
+          connection.candidates = []
           connection.way = way
           if (connection === this.#probe) this.#adoptProbe(connection)
           this.#startTunnel(connection, channel, (handler) => connect(way, handler, bulkProtocol))

@@ -63,9 +63,9 @@ export class TunnelPool {
 
   /** Replaces the tunnels that pass through `relay`, and returns their peers. */
   renewThrough(relay: NodeId): NodeId[] {
-    const affected = [...this.#links].filter(([, link]) => link.ways.current === relay)
-    for (const [, link] of affected) link.renew()
-    return affected.map(([node]) => node)
+    const affected: NodeId[] = []
+    for (const [node, link] of this.#links) if (link.renewThrough(relay)) affected.push(node)
+    return affected
   }
 
   countStreamsTo(node: NodeId): number {

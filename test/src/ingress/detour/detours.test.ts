@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import { connectThrough } from '#mesh/transport/detours.ts'
 import { encodePreface } from '#wire/detour-preface.ts'
@@ -172,6 +173,21 @@ test('detours leave a relay that stops, and it waits for their connections', asy
   assert.equal(hasFinished(), false)
   client.destroy()
   await eventually(() => assert.equal(hasFinished(), true))
+})
+
+test('a tunnel that is being opened leaves a relay that stops, too', async () => {
+  const [a, b, first, second] = [await open(), await open(), await open(), await open()]
+  const relays = [first.peer, second.peer]
+  const ends = [a.peer, b.peer]
+  route(a, b, [[closed(b), ...relays], [closed(a), ...relays], ends, ends])
+  // The relay has joined the two connections, and their handshake takes several more iterations.
+  while (first.worker.openConnections + second.worker.openConnections === 0) await setImmediate()
+  const [used, other] = first.worker.openConnections > 0 ? [first, second] : [second, first]
+  used.broker.stop()
+  used.worker.receive({ kind: 'finish' })
+  await eventually(() => assert.ok(used.messages.some(({ kind }) => kind === 'finished')))
+  await waitForWay(a, b, other.id)
+  await waitForWay(b, a, other.id)
 })
 
 test('detours leave a drained relay for another one, and use it if there is no other', async () => {
