@@ -1,4 +1,5 @@
 // The URL of a receiver that gets e-mail: `smtp://USER:PASSWORD@HOST:PORT?to=ADDRESS&from=ADDRESS`.
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 
 /** Where and how a message is submitted. */
@@ -60,7 +61,7 @@ export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
     return { why: 'it needs both a user and a password, or neither', hint: form }
   const isImplicitTls = url.protocol === 'smtps:'
   return {
-    host: url.hostname.replace(/^\[|\]$/g, ''),
+    host: withoutBrackets(url.hostname),
     port: Number(url.port) || (isImplicitTls ? 465 : 587),
     isImplicitTls,
     login: user === '' ? null : { user, pass: decodeURIComponent(url.password) },
@@ -78,4 +79,6 @@ const parseQuery = (search: string): (readonly [name: string, value: string])[] 
 
 /** Whether a host, with or without brackets, is the sender's own machine. */
 export const isLoopbackHost = (host: string): boolean =>
-  /^(?:localhost|127\.[\d.]+|\[?::1\]?)$/.test(host)
+  host === 'localhost' || isLoopbackIp(withoutBrackets(host))
+
+const withoutBrackets = (host: string): string => host.replace(/^\[|\]$/g, '')
