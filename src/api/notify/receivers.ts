@@ -6,13 +6,12 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { sampleEvent } from '#manager/alerts/message.ts'
 import { generateSigningKey, sendMessage } from '#manager/notify/send.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById } from '#model/node.ts'
 import { alertStateOf, alertStateWriter } from '#model/notify/alert.ts'
 import { withOutcome } from '#model/notify/delivery.ts'
 import { messageFormats, receiverKind, receiverNamePattern } from '#model/notify/receiver.ts'
 import { receiverByName, receiversOf } from '#model/notify/receiver.ts'
-import type { MessageFormat, NotifyReceiver } from '#model/notify/receiver.ts'
+import type { NotifyReceiver } from '#model/notify/receiver.ts'
 import { reportAlerts, reportReceivers } from '#model/notify/report.ts'
 import type { AddedReceiver, NotifyReport } from '#model/notify/report.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -20,6 +19,7 @@ import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.t
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkReceiverType } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
 const maxReceivers = 16
@@ -69,7 +69,7 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
     const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
     return sendJson<AddedReceiver>(request, 200, { ...result, HasExisted: true })
   }
-  requireManagersFor(catalog, Format)
+  checkReceiverType(catalog, Format)
   const { Name = freeName(catalog, Format), CaPem } = wanted
   const receiver: NotifyReceiver = {
     ID: generateId(context.deps.random),
@@ -109,13 +109,6 @@ function withOtherCa(
       it.Name === (Name ?? it.Name),
   )
   return existing === undefined ? null : { ...existing, CaPem }
-}
-
-/** A leader of 0.6 has only three formats, and would send nothing. */
-function requireManagersFor(catalog: CatalogReader, format: MessageFormat): void {
-  const [older] = nodesOlderThan(catalog, '0.7', 'manager')
-  if (older === undefined || ['json', 'slack', 'ntfy'].includes(format)) return
-  throw conflict(`the type ${format} needs meshd 0.7`, older, 'upgrade all managers first')
 }
 
 function freeName(catalog: CatalogReader, stem: string): string {

@@ -8,7 +8,27 @@ import type { LabelValues } from '#model/labels/label-row.ts'
 import { labelRowOf } from '#model/labels/mesh-labels.ts'
 import { isExtendedPattern } from '#model/labels/schedule-labels.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
+import type { MessageFormat } from '#model/notify/receiver.ts'
 import { conflict } from './api-error.ts'
+
+interface Requirement {
+  readonly version?: string
+  /** Without it, every node must have the version. */
+  readonly role?: 'manager'
+  readonly hint?: string
+}
+
+/** @throws ApiError 409 that names `feature`, and the first node that is too old for it. */
+function requireVersion(
+  catalog: CatalogReader,
+  feature: string,
+  { version = '0.7', role, hint = 'upgrade that node' }: Requirement = {},
+): void {
+  const [older] = nodesOlderThan(catalog, version, role)
+  if (older === undefined) return
+  const what = `${feature} needs meshd ${version} on every ${role ?? 'node'}`
+  throw conflict(what, `node ${older}`, hint)
+}
 
 /** The labels that accept days since 0.7, and the edge's timeouts, which share their parsers. */
 const takesDaysSince07 =
@@ -25,13 +45,9 @@ export function checkDays(catalog: CatalogReader, settings: readonly [string, st
   const found = settings.find(
     ([name, value]) => takesDaysSince07.test(name) && /[\d.]d/.test(value),
   )
-  const older = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
-  if (older.length === 0) return
-  throw conflict(
-    `${found?.join('=')} needs meshd 0.7 on every node`,
-    `node ${older[0]}`,
-    'write the duration in hours, or upgrade that node',
-  )
+  if (found === undefined) return
+  const hint = 'write the duration in hours, or upgrade that node'
+  requireVersion(catalog, found.join('='), { hint })
 }
 
 /** The labels that are new or accept `none` since 0.7, and the limit of the edge that `none` changes. */
@@ -50,16 +66,12 @@ export function checkSpellings(
   settings: readonly [string, string][],
 ): void {
   const found = settings.find((setting) => spellingsOf07.test(setting.join('=')))
-  const [older] = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
-  if (found === undefined || older === undefined) return
-  const [name, value] = found
+  if (found === undefined) return
+  const [name] = found
   const { formerName, formerNone } = labelRowOf(name) ?? limitRows.get(name) ?? {}
   const former = formerName ?? (formerNone && `${name}=${formerNone}`)
-  throw conflict(
-    `${name}=${value} needs meshd 0.7 on every node`,
-    `node ${older}`,
-    `upgrade that node, and until then ${former === undefined ? 'leave it out' : `write ${former}`}`,
-  )
+  const hint = `upgrade that node, and until then ${former === undefined ? 'leave it out' : `write ${former}`}`
+  requireVersion(catalog, found.join('='), { hint })
 }
 
 /**
@@ -70,9 +82,7 @@ export function checkSpellings(
  */
 export function checkOutageTimeout(catalog: CatalogReader, labels: LabelValues | undefined): void {
   const label = Object.keys(labels ?? {}).find((name) => /^mesh\..*\.outage-timeout$/.test(name))
-  const [older] = label === undefined ? [] : nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
-  throw conflict(`${label} needs meshd 0.7 on every node`, `node ${older}`, 'upgrade that node')
+  if (label !== undefined) requireVersion(catalog, label)
 }
 
 /**
@@ -82,13 +92,8 @@ export function checkOutageTimeout(catalog: CatalogReader, labels: LabelValues |
  * @throws ApiError 409
  */
 export function checkUserRenewal(catalog: CatalogReader): void {
-  const [older] = nodesOlderThan(catalog, '0.7', 'manager')
-  if (older === undefined) return
-  throw conflict(
-    'the renewal of a user needs meshd 0.7 on every manager',
-    `node ${older}`,
-    'upgrade that node, or add a user with another name',
-  )
+  const hint = 'upgrade that node, or add a user with another name'
+  requireVersion(catalog, 'the renewal of a user', { role: 'manager', hint })
 }
 
 /**
@@ -99,13 +104,7 @@ export function checkUserRenewal(catalog: CatalogReader): void {
  */
 export function checkSites(catalog: CatalogReader, labels: LabelValues | undefined): void {
   const prefer = readLabel(labels, 'mesh.prefer') ?? 'any'
-  const [older] = typeof prefer === 'string' ? [] : nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
-  throw conflict(
-    'a node label in mesh.prefer needs meshd 0.7 on every node',
-    `node ${older}`,
-    'upgrade that node',
-  )
+  if (typeof prefer !== 'string') requireVersion(catalog, 'a node label in mesh.prefer')
 }
 
 /**
@@ -116,13 +115,9 @@ export function checkSites(catalog: CatalogReader, labels: LabelValues | undefin
  */
 export function checkSchedules(catalog: CatalogReader, ...patterns: (string | undefined)[]): void {
   const found = patterns.find((pattern) => pattern !== undefined && isExtendedPattern(pattern))
-  const [older] = found === undefined ? [] : nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
-  throw conflict(
-    `the schedule ${found} needs meshd 0.7 on every node`,
-    `node ${older}`,
-    'write it as cron fields with a separate time zone, or upgrade that node',
-  )
+  if (found === undefined) return
+  const hint = 'write it as cron fields with a separate time zone, or upgrade that node'
+  requireVersion(catalog, `the schedule ${found}`, { hint })
 }
 
 /**
@@ -132,13 +127,7 @@ export function checkSchedules(catalog: CatalogReader, ...patterns: (string | un
  * @throws ApiError 409
  */
 export function checkFloatingAddress(catalog: CatalogReader): void {
-  const [older] = nodesOlderThan(catalog, '0.7')
-  if (older === undefined) return
-  throw conflict(
-    'a floating address needs meshd 0.7 on every node',
-    `node ${older}`,
-    'upgrade that node',
-  )
+  requireVersion(catalog, 'a floating address')
 }
 
 /**
@@ -149,11 +138,18 @@ export function checkFloatingAddress(catalog: CatalogReader): void {
  */
 export function checkClientAuth(catalog: CatalogReader, settings: EdgeSettings): void {
   const [options] = clientAuthOptionsOf(settings)
-  const [older] = options === undefined ? [] : nodesOlderThan(catalog, clientAuthSince)
-  if (older === undefined) return
-  throw conflict(
-    `the clientAuth of tls.options.${options?.name} needs meshd ${clientAuthSince} on every node`,
-    `node ${older}`,
-    'upgrade that node',
-  )
+  if (options === undefined) return
+  const feature = `the clientAuth of tls.options.${options.name}`
+  requireVersion(catalog, feature, { version: clientAuthSince })
+}
+
+/**
+ * Refuses a new type of receiver while a manager runs 0.6. As the leader, that version would send nothing.
+ * Delete this guard in 0.9.
+ *
+ * @throws ApiError 409
+ */
+export function checkReceiverType(catalog: CatalogReader, format: MessageFormat): void {
+  if (['json', 'slack', 'ntfy'].includes(format)) return
+  requireVersion(catalog, `the type ${format}`, { role: 'manager' })
 }
