@@ -103,6 +103,13 @@ test('a failing receiver is a notice, and the doctor page has the alerts', async
   await page.getByRole('group', { name: 'Alerts' }).getByText('waiting cannot be placed').waitFor()
 })
 
+test('the doctor page has the settings that are not defaults', async () => {
+  await showPage(page, '#/doctor', 'Doctor')
+  const settings = page.getByRole('group', { name: 'Settings' })
+  await settings.getByText('websecure=18143/tcp').waitFor()
+  assert.equal(await settings.getByText('task-history-limit').count(), 0)
+})
+
 test('a route is a link to its entry point', async () => {
   await showPage(page, '#/services', 'Stacks and services')
   const link = page.getByRole('link', { name: 'web.localhost' })

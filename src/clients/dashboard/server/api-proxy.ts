@@ -19,7 +19,7 @@ const name = String.raw`\w[\w-]*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})$`)
 
 const documentPaths = anyOf(
-  `mesh/(?:ingress|addresses|routes|certificates|volumes|images|backups|notifications|stats|stats/services/${name})`,
+  `mesh/(?:ingress|addresses|routes|certificates|volumes|images|backups|notifications|settings|stats|stats/services/${name})`,
   `services/${name}/(?:explanation|traffic)`,
 )
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)

@@ -8,6 +8,7 @@ import { getText } from '../api.ts'
 import { countOf, formatClock } from '../logic/format.ts'
 import type { HealthLabel } from '../logic/health.ts'
 import type { Polled } from '../polling.ts'
+import { caller } from '../store.ts'
 import {
   Health,
   Loaded,
@@ -20,6 +21,7 @@ import {
 } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
 import { NotifyPanel } from './notify-panel.tsx'
+import { SettingsPanel } from './settings-panel.tsx'
 
 /** The doctor takes up to 20 s. */
 const timeoutMs = 45_000
@@ -86,6 +88,7 @@ export function DoctorPage(): JSX.Element {
         )}
       </Loaded>
       <NotifyPanel />
+      {caller.value?.Role === 'admin' && <SettingsPanel />}
     </>
   )
 }
