@@ -4,7 +4,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
-import { formerSpellingsIn } from '#model/labels/mesh-labels.ts'
+import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { cronPattern, scheduleLabel } from '#model/labels/schedule-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
@@ -27,7 +27,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
-    ...formerLabelWarnings(catalog, service),
+    ...deprecationWarnings(catalog, service),
     ...taskWarnings(service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
@@ -47,10 +47,10 @@ export function imageWarnings(
   return pushed === undefined ? [] : [pushedImageNotice(image, pushed.PushedAt, nowMs)]
 }
 
-function formerLabelWarnings(catalog: CatalogReader, { labels }: ServiceView): string[] {
-  return formerSpellingsIn(labels).map(([former, replacement]) => {
+function deprecationWarnings(catalog: CatalogReader, { labels }: ServiceView): string[] {
+  return formerLabelWarnings(labels).map((warning) => {
     const when = nodesOlderThan(catalog, '0.7').length > 0 ? ' once every node runs meshd 0.7' : ''
-    return `the label ${former} is deprecated; use ${replacement}${when}`
+    return warning + when
   })
 }
 

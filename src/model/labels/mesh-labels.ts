@@ -128,6 +128,12 @@ export const formerSpellingsIn = (labels: LabelValues): [former: string, replace
     return isFormerNone(labelRowOf(label), value) ? [[`${label}=${value}`, `${label}=none`]] : []
   })
 
+/** Returns a warning for each name and value of 0.6 among the labels. */
+export const formerLabelWarnings = (labels: LabelValues): string[] =>
+  formerSpellingsIn(labels).map(
+    ([former, replacement]) => `the label ${former} is deprecated; use ${replacement}`,
+  )
+
 /** Splits the name of a published port's label. Returns null for any other label. */
 function splitPortLabel(label: string): { readonly port: number; readonly option: string } | null {
   const [, digits, option] = ingressPattern.exec(label) ?? []

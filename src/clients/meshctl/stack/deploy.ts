@@ -15,6 +15,7 @@ import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { pushedImageNotice } from '#model/images/image.ts'
 import { findListedImage } from '#model/images/report.ts'
+import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
@@ -63,11 +64,13 @@ export async function deployStack(
   await validatePlan(session, plan, prunes)
   for (const { Spec } of prunes ? [] : plan.orphans)
     io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
-  // For a service that is submitted, the API gives this warning.
-  await warnOfPushedImages(
-    session,
-    plan.services.filter(({ action }) => isDryRun || action === 'keep'),
-  )
+  // For a service that is submitted, the API gives these warnings.
+  const unsubmitted = plan.services.filter(({ action }) => isDryRun || action === 'keep')
+  await warnOfPushedImages(session, unsubmitted)
+  for (const { spec } of unsubmitted) {
+    for (const warning of formerLabelWarnings(spec.Labels ?? {}))
+      io.err(`warning: ${spec.Name}: ${warning}\n`)
+  }
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
   if (isDryRun) return
