@@ -190,7 +190,7 @@ export async function openTargetSession(
     },
     signal: stop.signal,
   })
-  const errors = exit.then(({ errors }) => lastErrorOf(errors)).catch(() => '')
+  const errors = exit.then(({ errors }) => firstErrorOf(errors)).catch(() => '')
   void errors.then(() => theirs.end())
   return new TargetSession(ours, scope.move(), async () => {
     // rclone exits at the end of its input, unless it is still connecting.
@@ -289,12 +289,14 @@ async function sftpRemote(
   }
 }
 
+/** These say nothing about the target. rclone 1.53 logs the second at each start without a home folder. */
+const harmlessError = /directory not found|error reading available plugins/
+
 /** Returns rclone's most useful error. That is the first, because a later one is only a dump of a Go value. */
-function lastErrorOf(errors: string): string {
+function firstErrorOf(errors: string): string {
   const entries = errors.split(/^(?=\d{4}\/\d\d\/\d\d |Error: )/m)
   const entry =
-    entries.find((it) => /ERROR|Failed|^Error: /.test(it) && !it.includes('directory not found')) ??
-    ''
+    entries.find((it) => /ERROR|Failed|^Error: /.test(it) && !harmlessError.test(it)) ?? ''
   const text = entry.replace(/^[\d/: ]*(?:ERROR|CRITICAL|NOTICE)?[ :]*/, '').replaceAll(/\s+/g, ' ')
   return text && `rclone: ${text.trim().slice(0, maxErrorLength)}`
 }
