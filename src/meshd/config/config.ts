@@ -11,6 +11,7 @@ import { keyValueMap } from '#model/formats/key-value.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import type { GivenSetting } from '#model/responses/settings.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
+import { formerSettingWarnings, withCurrentSpellings } from './former-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
@@ -39,7 +40,9 @@ export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSe
   readonly file: RawSettings
   /** The settings that do not come from a default, for `meshctl cluster settings`. It has no secret. */
   readonly given: readonly GivenSetting[]
-  /** The path of that file, if it has a join token and other users can read it. */
+  /** A warning for each spelling of 0.6 among the flags, the variables and the file. */
+  readonly deprecations: readonly string[]
+  /** The path of the file, if it has a join token and other users can read it. */
   readonly exposedTokenFile: string | null
   readonly socketPath: string
   readonly maxRaftBytes: number
@@ -213,14 +216,15 @@ const neverEmptyNames: ReadonlySet<string> = new Set(['config', 'dataDir', 'join
  * @throws MeshError `config/invalid`
  */
 export function parseConfig(sources: ConfigSources): Config {
-  const typed = explicitSettings(sources)
+  const flags = withCurrentSpellings(sources.flags)
+  const typed = { ...withCurrentSpellings(fromEnvironment(sources.env)), ...flags }
   const isCleared = (key: string): boolean => String(typed[key]) === '' && !neverEmptyNames.has(key)
   const withoutCleared = (values: RawSettings = {}): RawSettings =>
     Object.fromEntries(Object.entries(values).filter(([key]) => !isCleared(key)))
   const explicit = withoutCleared(typed)
   const isReset = toggle.safeParse(explicit['resetSettings']).data === true
   const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
-  const file = withoutCleared(sources.file)
+  const file = withoutCleared(withCurrentSpellings(sources.file))
   const inherited = Object.fromEntries(saved.filter(([key]) => !(key in typed || key in file)))
   const result = settings.safeParse({ ...inherited, ...file, ...explicit })
   if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
@@ -229,7 +233,7 @@ export function parseConfig(sources: ConfigSources): Config {
     port: controlPort,
     join,
     label,
-    maxLogBytes,
+    maxLogBytes: _former,
     resetSettings: _,
     ...values
   } = result.data
@@ -252,10 +256,11 @@ export function parseConfig(sources: ConfigSources): Config {
     explicit,
     inherited,
     file,
-    given: listGiven(sources.flags, { explicit, file, inherited }, values.config),
+    given: listGiven(flags, { explicit, file, inherited }, values.config),
+    deprecations: formerSettingWarnings({ ...sources.file, ...explicitSettings(sources) }),
     exposedTokenFile: sources.exposedTokenFile ?? null,
     socketPath: socket,
-    maxRaftBytes: values.maxRaftBytes ?? maxLogBytes ?? 64 << 20,
+    maxRaftBytes: values.maxRaftBytes ?? 64 << 20,
     controlPort,
     join: join === null ? null : parseJoin(join),
     labels: keyValueMap(label),

@@ -10,6 +10,7 @@ import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 import * as z from 'zod'
+import { withCurrentSpellings, withFormerSpellings } from './former-settings.ts'
 
 const path = 'settings.json'
 
@@ -66,7 +67,7 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: pickSavable(saved.flags) }
+  if (!isRefused(saved)) return { ...saved, flags: pickSavable(withCurrentSpellings(saved.flags)) }
   const hint = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, hint })
 }
@@ -75,9 +76,9 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
 export async function saveSettings(disk: Disk, startup: Startup, log: Log): Promise<void> {
   const settings = settingsToSave(startup)
   if (jsonEqual(settings, startup.saved)) return
-  await disk
-    .replace(path, encodeJson(settings))
-    .catch((error: unknown) => log.warn({ err: error }, 'cannot save the settings'))
+  await writeSettings(disk, settings).catch((error: unknown) =>
+    log.warn({ err: error }, 'cannot save the settings'),
+  )
 }
 
 /** The settings that `swarm init` and `swarm join` choose anew. */
@@ -91,8 +92,11 @@ export async function saveStandbySettings(disk: Disk): Promise<void> {
   const kept = Object.entries(saved?.flags ?? {}).filter(([name]) => !addressNames.has(name))
   const flags = { ...Object.fromEntries(kept), standby: true }
   const last = saved?.last ?? { name: '', logFormat: '', logLevel: '' }
-  await disk.replace(path, encodeJson({ flags, preferredAddress: null, last }))
+  await writeSettings(disk, { flags, preferredAddress: null, last })
 }
+
+const writeSettings = (disk: Disk, settings: SavedSettings): Promise<void> =>
+  disk.replace(path, encodeJson({ ...settings, flags: withFormerSpellings(settings.flags) }))
 
 const pickSavable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
   Object.fromEntries(
@@ -140,7 +144,7 @@ export interface StartState {
 /** Returns warnings about the flags of this start that have no effect or change a saved setting. */
 export function settingWarnings(startup: Startup, state: StartState): string[] {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
-  const warnings: string[] = []
+  const warnings = [...config.deprecations]
   const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
   warnIf(
     runtime === 'process' && 'dockerSocket' in config.explicit,
@@ -149,14 +153,6 @@ export function settingWarnings(startup: Startup, state: StartState): string[] {
   warnIf(
     !state.hasPublishAddr,
     `this machine does not have the address ${config.publishAddr} of --publish-addr: published ports stay closed and host-mode tasks fail until it does; --publish-addr :: selects all addresses`,
-  )
-  warnIf(
-    'maxLogBytes' in config.explicit || 'maxLogBytes' in config.file,
-    '--max-log-bytes is deprecated; use --max-raft-bytes',
-  )
-  warnIf(
-    (config.explicit['imageKeep'] ?? config.file['imageKeep']) === 'forever',
-    '--image-keep forever is deprecated; use --image-keep unlimited',
   )
   if (!state.isResumed) return warnings
   warnIf(

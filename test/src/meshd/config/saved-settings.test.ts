@@ -88,6 +88,30 @@ test('the former name of a limit keeps its effect, with a warning', async () => 
   assert.equal((await start(disk, { maxRaftBytes: '30000000' })).config.maxRaftBytes, 30_000_000)
 })
 
+test('the two names of a limit are one setting', async () => {
+  const disk = new MemoryDisk()
+  await start(disk, { maxLogBytes: '20000000' })
+  const changed = await start(disk, { maxRaftBytes: '30000000' })
+  assert.deepEqual(changed.warnings, ['--max-raft-bytes changes from 20000000 to 30000000'])
+  const limits = changed.config.given.filter(({ Name }) => Name.endsWith('-bytes'))
+  assert.deepEqual(
+    limits.map(({ Place }) => Place),
+    ['meshd up --max-raft-bytes'],
+  )
+  await start(disk, { maxRaftBytes: '' })
+  assert.equal((await start(disk, {})).config.maxRaftBytes, 64 << 20)
+})
+
+test('the saved file has the spellings of 0.6, so that a node can go back', async () => {
+  const disk = new MemoryDisk()
+  await start(disk, { maxRaftBytes: '30000000', imageKeep: 'unlimited' })
+  const { flags } = JSON.parse(
+    new TextDecoder().decode((await disk.read('settings.json')) ?? assert.fail()),
+  )
+  assert.deepEqual(flags, { maxLogBytes: '30000000', imageKeep: 'forever', runtime: 'docker' })
+  assert.deepEqual((await start(disk, {})).warnings, [])
+})
+
 test('does not save one-time flags such as the join token', async () => {
   const disk = new MemoryDisk()
   await start(disk, { join: 'SECRET@10.0.0.1', availability: 'drain', logLevel: 'debug' })
