@@ -5,7 +5,7 @@ import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '../../api-client/requests.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
-import { edgeChangeOf } from './settings-flags.ts'
+import { edgeChangeOf, withFormerEmptyValues } from './settings-flags.ts'
 import {
   printListing,
   printObjects,
@@ -18,7 +18,8 @@ import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** `edge enable`. */
 export async function enableEdge(session: Session, options: object): Promise<void> {
-  await changeEdge(session, { Enabled: true, ...(await edgeChangeOf(options, session.io)) })
+  const change = await edgeChangeOf(withFormerEmptyValues(options), session.io)
+  await changeEdge(session, { Enabled: true, ...change })
 }
 
 /**

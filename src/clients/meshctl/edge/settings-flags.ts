@@ -149,6 +149,25 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   }
 }
 
+/**
+ * Makes an empty value of `edge enable` mean what it meant in 0.6. There it is usually a variable that a
+ * script lacks, so it must not remove a constraint or a limit.
+ *
+ * @throws CommandError (usage) for an empty value that 0.6 refused.
+ */
+export const withFormerEmptyValues = (options: object): object =>
+  Object.fromEntries(
+    Object.entries(options).filter(([flag, value]) => {
+      if (flag.startsWith('acme-')) return value !== ''
+      if (flag === 'network' || flag === 'ping' || ![value].flat().includes('')) return true
+      throw invalidValue(
+        `--${flag}`,
+        '',
+        'give a value; only `edge update` returns a setting to its default',
+      )
+    }),
+  )
+
 function withMergedFlags(options: object): object {
   const lists: Record<string, readonly string[]> = { ...options }
   for (const [former, flag, prefix] of mergedFlags) {

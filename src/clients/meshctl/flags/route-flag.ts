@@ -12,7 +12,11 @@ export const routeFlags: FlagSpec = {
     verb === 'create'
       ? [repeatedOption(`--route ${syntax}`, 'Serve a target port at this name through the edge')]
       : [
-          formerOption(repeatedOption(`--route ${syntax}`, 'Replace all routes'), '--route-add'),
+          formerOption(
+            repeatedOption(`--route ${syntax}`, 'Replace all routes'),
+            '--route-add',
+            'That keeps the other routes, which --route-rm removes.',
+          ),
           repeatedOption(`--route-add ${syntax}`, 'Add a route, or change its port'),
           repeatedOption('--route-rm <host[/prefix]>', 'Remove a route'),
         ],

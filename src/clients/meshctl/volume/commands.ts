@@ -55,10 +55,20 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     withRestoreFlags(backup.command('restore <volume>', { hidden: true })).action(
       withSession(restoreVolume),
     )
-  formerCommand(volume, 'adopt <volume> [node]', 'volume restore --only --from NODE')
+  formerCommand(
+    volume,
+    'adopt <volume> [node]',
+    'volume restore --only --from NODE',
+    'That takes --empty in place of --from, and asks first unless it has --yes.',
+  )
     .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
     .action(withSession(adoptVolume))
-  formerCommand(volume, 'failover <volume> [node]', 'volume restore --node NODE')
+  formerCommand(
+    volume,
+    'failover <volume> [node]',
+    'volume restore --node NODE',
+    'That also returns to a backup while the home is up, so a script must first check that the home is down.',
+  )
     .option('--at <time>', backupTimeHelp)
     .option('--target <name>', 'Only from this backup target')
     .option('-y, --yes', 'Do not ask for confirmation')

@@ -107,6 +107,32 @@ test('a former command or flag works, and warns with its replacement', async () 
   assert.doesNotMatch((await run('swarm update --help')).out, /rebalance/)
 })
 
+test('the replacement of a switch that is turned off also turns it off', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  for (const [line, replacement] of [
+    ['swarm update --allow-privileged=false', 'cluster update --allow-privileged=false'],
+    ['swarm update --rebalance false', 'cluster update --rebalance=false'],
+    ['edge enable --insecure-skip-verify=0', 'edge update --insecure-skip-verify=false'],
+    ['edge enable --tls-default=true', 'edge update --tls-default'],
+  ] as const) {
+    const { err } = await meshctl(api.socketPath, line.split(' '))
+    assert.deepEqual(err.match(/(?<=use `meshctl ).*(?=`)/g), [replacement])
+  }
+})
+
+test('an empty variable in a script of 0.6 removes no setting of the edge', async () => {
+  await using api = await startApi({}, { nodes: ['n1'] })
+  const enable = (...flags: string[]) => meshctl(api.socketPath, ['edge', 'enable', ...flags])
+  const acme = ['--acme-email', 'a@example.com', '--acme-directory', 'https://ca.example.com/']
+  await enable('--constraint', 'node.role==manager', '--max-body-size', '5m', ...acme)
+  const before = (await api.call('GET', '/mesh/edge')).json
+  assert.partialDeepStrictEqual(before, { Constraints: ['node.role==manager'] })
+  for (const flag of ['--constraint', '--max-body-size', '--trust', '--http-port'])
+    assert.match((await enable(flag, '')).err, /give a value/)
+  assert.equal((await enable('--acme-email', '', '--acme-directory', '')).code, 0)
+  assert.deepEqual((await api.call('GET', '/mesh/edge')).json, before)
+})
+
 /** Runs command lines on a new cluster, and returns their warnings and the settings of its edge. */
 async function edgeAfter(...lines: string[]) {
   await using api = await startApi({}, { nodes: ['n1'] })
