@@ -78,11 +78,13 @@ export class Nemesis {
     await waitFor(
       `${daemon.options.name} is up again`,
       () => {
-        if (!daemon.isRunning) throw new Error(`it ended:\n${daemon.log().slice(-2000)}`)
+        if (!daemon.isRunning) throw new Error('it ended')
         return this.#options.isActive(daemon)
       },
       upWithinMs,
-    )
+    ).catch((cause: unknown) => {
+      throw new Error(`a manager did not return:\n${daemon.log().slice(-4000)}`, { cause })
+    })
   }
 
   /** The pause can outlast an election, so that a stale leader resumes. */
