@@ -158,10 +158,14 @@ function compare(proxy: ProxyResult, reference: ParseResult): void {
   }
 }
 
+/** Like Traefik, the proxy passes bytes above 0x7f in a query. llhttp refuses such a request as a whole. */
+const withAsciiQuery = (message: string): string =>
+  message.replace(/(?<=^[A-Z]+ [^ ?]*\?)[^ ]*/, (query) => query.replaceAll(/[\x80-\xff]/g, 'x'))
+
 /** Asserts that llhttp reads the forwarded bytes as one message with the same body. */
 function checkForwarded(forwarded: ForwardedMessage, llhttp: Llhttp): void {
   if (!forwarded.isComplete) return
-  const { messages, isRejected } = llhttp.read(ascii(forwarded.forwarded))
+  const { messages, isRejected } = llhttp.read(ascii(withAsciiQuery(forwarded.forwarded)))
   assert.equal(
     isRejected,
     false,
@@ -236,6 +240,7 @@ function target(
 const requests = [
   'GET / HTTP/1.1\r\nHost: web\r\n\r\n',
   'GET /a?b HTTP/1.1\r\nHost: web\r\nAccept: */*\r\nCookie: a=b; c=d\r\n\r\nGET /2 HTTP/1.1\r\nHost: web\r\n\r\n',
+  'GET /a?b=\xc3\xa4 HTTP/1.1\r\nHost: web\r\n\r\n',
   'POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 5\r\n\r\nhelloGET / HTTP/1.1\r\nHost: web\r\n\r\n',
   'PUT /p HTTP/1.1\r\nHost: web\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n6;x=y\r\n world\r\n0\r\n\r\n',
   'PUT /p HTTP/1.1\r\nHost: web\r\nTransfer-Encoding: chunked\r\nTrailer: A\r\n\r\na\r\n0123456789\r\n0\r\nA: b\r\n\r\nGET / HTTP/1.1\r\nHost: web\r\n\r\n',
