@@ -55,7 +55,7 @@ export async function measureWake({ rounds }: { readonly rounds: number }): Prom
   )
   const isAsleep = async (): Promise<boolean> =>
     (await client.service('web')).Traffic?.IsAsleep === true &&
-    (await engine.docker('ps', '-aq')).trim() === ''
+    (await engine.docker('ps', '-q')).trim() === ''
   const ours = [] as number[]
   const theirs = [] as number[]
   // Round 0 warms both up.
