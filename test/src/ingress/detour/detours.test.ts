@@ -176,7 +176,10 @@ test('detours leave a relay that stops, and it waits for their connections', asy
 })
 
 test('a tunnel that is being opened leaves a relay that stops, too', async () => {
-  const [a, b, first, second] = [await open(), await open(), await open(), await open()]
+  const a = await open()
+  const b = await open()
+  const first = await open()
+  const second = await open()
   const relays = [first.peer, second.peer]
   const ends = [a.peer, b.peer]
   route(a, b, [[closed(b), ...relays], [closed(a), ...relays], ends, ends])
