@@ -72,6 +72,16 @@ export interface Fault {
   readonly [fact: string]: unknown
 }
 
+/** What is wrong and what to do about it, as the operator reads it. */
+export interface Problem {
+  /** What is wrong, in meshd's own words. */
+  readonly what: string
+  /** The cause. It may quote a container, a worker, an engine or an outside program. */
+  readonly why?: string | undefined
+  /** What to try. It comes only from meshd's own code, because an admin will run what it says. */
+  readonly hint?: string | undefined
+}
+
 /** The exception that carries a `Fault`. Its message is the code, followed by the details. */
 export class MeshError<F extends Fault = Fault> extends Error {
   /** Without this, `instanceof` narrows to `MeshError<any>`, whose code is not checked. */
