@@ -64,6 +64,8 @@ export const pureFolders: readonly string[] = [
   'src/ingress/balancing',
   'src/manager/alerts',
   'src/manager/allocator',
+  'src/manager/backup/planning',
+  'src/manager/health',
   'src/manager/homes',
   'src/manager/orchestrator',
   'src/manager/scheduler',

@@ -1,5 +1,5 @@
+import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { backupReportsOf } from '#model/backup/planning/status.ts'
 import { lastBackupOf, lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
 import type { Metric } from '../server/exposition.ts'

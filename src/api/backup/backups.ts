@@ -1,4 +1,7 @@
 // Handlers for `/mesh/backups`.
+import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
+import { obstacleOf, withRequest } from '#manager/backup/planning/plan.ts'
+import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
 import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
@@ -6,10 +9,7 @@ import {
   putRepository,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
-import { skippedMountsOf } from '#model/backup/planning/gaps.ts'
-import { obstacleOf, withRequest } from '#model/backup/planning/plan.ts'
 import { stateRepositoryName, type BackupAction } from '#model/backup/repository.ts'
-import { backupReportsOf, reportOf } from '#model/backup/planning/status.ts'
 import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'

@@ -1,24 +1,24 @@
-import { servicesCheck } from '#manager/alerts/services-check.ts'
-import { trafficCheck } from '#manager/traffic/findings.ts'
-import { addressesCheck } from '#model/addresses/findings.ts'
-import { backupsCheck } from '#model/diagnosis/backup-rules.ts'
-import type { DoctorCheck } from '#model/diagnosis/check.ts'
-import { certificatesCheck, raftCheck } from '#model/diagnosis/cluster-rules.ts'
-import { confinementCheck } from '#model/diagnosis/confinement-rules.ts'
-import { imagesCheck } from '#model/diagnosis/image-rules.ts'
-import { jobsCheck } from '#model/diagnosis/job-rules.ts'
+import { addressesCheck } from '#manager/health/address-rules.ts'
+import { backupsCheck } from '#manager/health/backup-rules.ts'
+import type { DoctorCheck } from '#manager/health/check.ts'
+import { certificatesCheck, raftCheck } from '#manager/health/cluster-rules.ts'
+import { confinementCheck } from '#manager/health/confinement-rules.ts'
+import { imagesCheck } from '#manager/health/image-rules.ts'
+import { jobsCheck } from '#manager/health/job-rules.ts'
 import {
   clocksCheck,
   diskCheck,
   engineCheck,
   kernelCheck,
   nodesCheck,
-} from '#model/diagnosis/node-rules.ts'
-import { notificationsCheck } from '#model/diagnosis/notify-rules.ts'
-import { processesCheck } from '#model/diagnosis/process-rules.ts'
-import { clusterPortsCheck } from '#model/diagnosis/reachability-rules.ts'
-import { routesCheck } from '#model/diagnosis/route-rules.ts'
-import { networksCheck, publishedPortsCheck } from '#model/diagnosis/traffic-rules.ts'
+} from '#manager/health/node-rules.ts'
+import { notificationsCheck } from '#manager/health/notify-rules.ts'
+import { processesCheck } from '#manager/health/process-rules.ts'
+import { clusterPortsCheck } from '#manager/health/reachability-rules.ts'
+import { routesCheck } from '#manager/health/route-rules.ts'
+import { servicesCheck } from '#manager/health/services-check.ts'
+import { trafficCheck } from '#manager/health/traffic-control-rules.ts'
+import { networksCheck, publishedPortsCheck } from '#manager/health/traffic-rules.ts'
 import { volumesCheck } from '../volumes/volume-status.ts'
 
 /** All checks of the doctor, in the order of the report. */

@@ -1,6 +1,6 @@
 // `GET /mesh/backups/passwords`: what an operator needs for a restore with restic alone.
+import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import { parseTargetAddress, repositoryUrl } from '#model/backup/address.ts'
-import { backupReportsOf } from '#model/backup/planning/status.ts'
 import { foldersOf } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import type { RepositoryPassword } from '#model/responses/recovery.ts'

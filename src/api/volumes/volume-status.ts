@@ -1,6 +1,6 @@
 // The volumes as operators see them, with the reasons that only the scheduler's rules know.
+import { gapOf, type DoctorCheck } from '#manager/health/check.ts'
 import { findVolumeProblem } from '#manager/homes/locate.ts'
-import { gapOf, type DoctorCheck } from '#model/diagnosis/check.ts'
 import { countOf, namesOf } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { ClusterView } from '#model/observed.ts'

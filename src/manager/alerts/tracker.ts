@@ -4,7 +4,7 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Alert, AlertChange, AlertState } from '#model/notify/alert.ts'
 import { hasPassed } from '#model/notify/delivery.ts'
-import type { AlertCondition, AlertProblem } from './condition.ts'
+import type { AlertCondition, AlertProblem } from '../health/condition.ts'
 import { byteLength } from './message.ts'
 
 /** How long a condition has been seen. A new leader starts from zero, which only delays an event. */

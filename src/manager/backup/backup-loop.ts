@@ -3,11 +3,11 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { planGrants, type DerivePassword } from '#model/backup/planning/grants.ts'
-import { planBackups } from '#model/backup/planning/plan.ts'
 import { runRecordPrefix, type RunRecord } from '#model/backup/run-record.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
 import { whileLeader, type LeaderTerm, type WhileLeaderDeps } from '../leader/while-leader.ts'
+import { planBackups } from './planning/plan.ts'
 
 /** What the loop needs of the daemon. */
 export interface BackupLoopDeps extends WhileLeaderDeps {

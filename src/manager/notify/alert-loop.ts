@@ -7,9 +7,9 @@ import { dueEvents, withOutcome, withReceivers } from '#model/notify/delivery.ts
 import type { AlertEvent, DeliveryOutcome } from '#model/notify/delivery.ts'
 import type { NotifyReceiver } from '#model/notify/receiver.ts'
 import type { Controller } from '#platform/runtime/controller.ts'
-import type { AlertCondition } from '../alerts/condition.ts'
 import { toNotifyEvent, type NotifyEvent } from '../alerts/message.ts'
 import { advanceTimers, trackAlerts, type ConditionTimers } from '../alerts/tracker.ts'
+import type { AlertCondition } from '../health/condition.ts'
 
 /** The state at the start of a pass. */
 export interface StoredAlerts {

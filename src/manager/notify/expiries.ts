@@ -5,11 +5,12 @@ import { backupTargetsOf } from '#model/backup/target.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { certificatesOf, type StoredCertificate } from '#model/certificates/certificate.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
-import { userExpiriesOf, type Expiry } from '#model/diagnosis/expiry-rules.ts'
+import type { Expiry } from '#model/diagnosis/observations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
 import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
 import { dataByName, type DataView } from '#model/secrets/data-object.ts'
+import { userExpiriesOf } from '../health/expiry-rules.ts'
 
 /** Lists them for the doctor and for notifications. It needs a manager's catalog, and parses each object once. */
 export function expiriesOf(catalog: CatalogReader): Expiry[] {

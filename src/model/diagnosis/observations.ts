@@ -4,12 +4,10 @@
 import type { ProgramProblems } from '../backup/programs.ts'
 import type { CertificateReport } from '../certificates/certificate-report.ts'
 import type { Node } from '../docker.ts'
-import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
-import type { Expiry } from './expiry-rules.ts'
-import type { RoutingFault } from './routing-rules.ts'
 import type { ManagerInventory } from '../images/report.ts'
-import type { ApiImage } from '../responses/images.ts'
 import { nodeById } from '../node.ts'
+import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
+import type { ApiImage } from '../responses/images.ts'
 import { servicesOf } from '../service.ts'
 import { tasksOfService } from '../task.ts'
 import { countOf, namesOf } from './report.ts'
@@ -162,6 +160,10 @@ export interface ProcessObservation {
   /** The files that it maps although they were replaced. Null if its mappings cannot be read. */
   readonly replaced: readonly string[] | null
 }
+
+/** Whether a restart would replace the process, because it maps a replaced file. */
+export const needsRestart = ({ name, replaced }: ProcessObservation): boolean =>
+  name !== 'old ingress' && replaced !== null && replaced.length > 0
 
 /**
  * The measurements that a node can fail to take.
@@ -317,6 +319,33 @@ export interface RouteExamination {
   readonly labelledContainers: readonly string[]
   /** The nodes whose version cannot check the edge's client certificates, each as `NAME runs VERSION`. */
   readonly withoutClientAuth?: Readonly<Record<'managers' | 'workers', readonly string[]>>
+}
+
+/** Something that stops working at a known time. */
+export interface Expiry {
+  /** Unique in the cluster, and the same after a renewal. */
+  readonly key: string
+  /** The name of its user, receiver or other owner. */
+  readonly subject: string
+  /** Such as `the certificate of user ci`. */
+  readonly what: string
+  readonly notAfterMs: number
+  /** If it is known, the warning takes the last third of it, but at least 14 days. */
+  readonly lifetimeMs?: number
+  readonly remedy: string
+}
+
+/**
+ * What one node observes on one overlay network.
+ *
+ * - `gateway-needed`: the gateway's address is also that of the node, a router or a name server.
+ * - `gateway-on-link`: it lies in the subnet of one of the node's other interfaces.
+ * - `misrouted`: the kernel does not route the network's packets to its bridge.
+ */
+export interface RoutingFault {
+  readonly kind: 'gateway-needed' | 'gateway-on-link' | 'misrouted'
+  readonly network: string
+  readonly gateway: string
 }
 
 /** The input of the checks. A check that needs only the catalog or the nodes' records reads `view`. */

@@ -1,8 +1,7 @@
 // Looks for the doctor's findings that a change of the host causes, so that they are also notified.
 import { readFile } from 'node:fs/promises'
 import type { Clock } from '#mesh/base/clock.ts'
-import type { ProcessObservation } from '#model/diagnosis/observations.ts'
-import { needsRestart } from '#model/diagnosis/process-rules.ts'
+import { needsRestart, type ProcessObservation } from '#model/diagnosis/observations.ts'
 import { hostFaults, type HostFault } from '#model/observed.ts'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'

@@ -1,7 +1,7 @@
 // Asks the kernel where overlay networks and the host's own traffic get in each other's way.
 import { networkInterfaces } from 'node:os'
 import { isInCidr } from '#mesh/base/ipv4.ts'
-import type { RoutingFault } from '#model/diagnosis/routing-rules.ts'
+import type { RoutingFault } from '#model/diagnosis/observations.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { readHostRoutes } from '#platform/runtime/host-routes.ts'
 import { readNameServers } from '#platform/runtime/name-servers.ts'

@@ -1,8 +1,8 @@
 // The catalog that the hostile worker attacks, and the rules for its volumes.
+import { withRequest } from '#manager/backup/planning/plan.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
-import { withRequest } from '#model/backup/planning/plan.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { targetKind } from '#model/backup/target.ts'
 import { toJson } from '#model/catalog-object.ts'

@@ -143,7 +143,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   },
   {
     name: 'a volume stays held after its backup',
-    file: 'src/model/backup/planning/plan.ts',
+    file: 'src/manager/backup/planning/plan.ts',
     find: 'if (IsHeldForBackup === held.has(volume.id)) return []',
     replace: 'if (IsHeldForBackup || !held.has(volume.id)) return []',
     isAboutBackups: true,

@@ -1,11 +1,11 @@
 // The catalog of a cluster with backups, in which a test plays the leader's loop and the nodes.
 import assert from 'node:assert/strict'
+import { planBackups, withRequest } from '#manager/backup/planning/plan.ts'
+import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
 import { planGrants } from '#model/backup/planning/grants.ts'
-import { planBackups, withRequest } from '#model/backup/planning/plan.ts'
-import { backupReportsOf } from '#model/backup/planning/status.ts'
 import { repositoriesOf, type BackupAction } from '#model/backup/repository.ts'
 import type { BackupRepository } from '#model/backup/repository.ts'
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'

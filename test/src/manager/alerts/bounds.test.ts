@@ -1,11 +1,11 @@
 // The sizes of the stored state and of messages, and text that comes from workers.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SeededRandom } from '#mesh/base/random.ts'
-import { present } from '#manager/alerts/condition.ts'
 import { renderMessage } from '#manager/alerts/formats.ts'
 import { toNotifyEvent } from '#manager/alerts/message.ts'
 import { advanceTimers, maxAlerts, trackAlerts } from '#manager/alerts/tracker.ts'
+import { present } from '#manager/health/condition.ts'
+import { SeededRandom } from '#mesh/base/random.ts'
 import { noAlerts, type AlertState } from '#model/notify/alert.ts'
 import { dueEvents } from '#model/notify/delivery.ts'
 import type { WebhookFormat } from '#model/notify/receiver.ts'

@@ -1,10 +1,10 @@
 // Ids, grouping, flapping, retries, leader changes and the loss of the quorum.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkReceiver } from '#model/diagnosis/notify-rules.ts'
+import { checkReceiver } from '#manager/health/notify-rules.ts'
+import { silentLog } from '#mesh/base/log.ts'
 import { alertStateOf, noAlerts } from '#model/notify/alert.ts'
 import { maxAttempts } from '#model/notify/delivery.ts'
-import { silentLog } from '#mesh/base/log.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { NotifiedCluster } from './notified-cluster.ts'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findUnevenServices } from '#manager/traffic/findings.ts'
+import { findUnevenServices } from '#manager/health/traffic-control-rules.ts'
 import { storeTrafficState } from '#model/traffic/state.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withStoredCount } from '#api/traffic/replicas.ts'
-import { serviceConditions } from '#manager/alerts/service-conditions.ts'
+import { serviceConditions } from '#manager/health/service-conditions.ts'
+import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
+import { defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { withReplicas } from '#model/service.ts'
@@ -14,11 +16,9 @@ import {
   sleepersWithoutContainer,
   volumesOfSleepers,
 } from '#model/traffic/sleep.ts'
+import { reportVolumes } from '#model/volumes/report.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
-import { defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
-import { reportVolumes } from '#model/volumes/report.ts'
-import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 
 const sleepy = (labels: Record<string, string> = {}): TrafficCluster =>

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { checkBackup } from '#manager/health/backup-rules.ts'
 import { lastBackupOf, type Backup, type BackupRepository } from '#model/backup/repository.ts'
 import { expiredBackups } from '#model/backup/retention.ts'
 import { cutBackups, maxListedBackups, runRecordKey } from '#model/backup/run-record.ts'
 import { withAcceptedSize, withSizeCheck } from '#model/backup/size-check.ts'
-import { checkBackup } from '#model/diagnosis/backup-rules.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 
 const MB = 1_000_000

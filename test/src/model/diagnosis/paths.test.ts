@@ -1,13 +1,13 @@
 // What `node ls`, the dashboard and the doctor say about detours.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
+import { clusterPortsCheck, judgeReachability } from '#manager/health/reachability-rules.ts'
 import {
   clusterPortKinds,
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
-import { clusterPortsCheck, judgeReachability } from '#model/diagnosis/reachability-rules.ts'
+import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
 import type { NodeRecord } from '#model/observed.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DnsZone } from '#ingress/dns/dns-zone.ts'
-import { trafficFindings } from '#manager/traffic/findings.ts'
+import { trafficFindings } from '#manager/health/traffic-control-rules.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { scopeOf } from '#model/cluster/projection.ts'
 import { project } from '#model/kinds.ts'

@@ -1,0 +1,86 @@
+// Decides which backups of a run are dumps, and wakes the sleeping services that need one.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { decidingUsers, type BackupSubject } from '#model/backup/planning/coverage.ts'
+import { isDumped } from '#model/backup/planning/included-mounts.ts'
+import { isShrunken, type BackupRun } from '#model/backup/repository.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import type { ServiceView } from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import { hasJustWoken, planWake } from '#model/traffic/sleep.ts'
+import { isAsleep, trafficStateOf } from '#model/traffic/state.ts'
+import type { VolumeUse } from '#model/volumes/users.ts'
+import { volumesOfTask } from '#model/volumes/volume.ts'
+
+/** The dumps of one run. */
+export interface DumpPlan {
+  /** The other subjects get a backup of their files, which do not change while no task runs. */
+  readonly dumps: ReadonlyMap<BackupSubject, NonNullable<BackupRun['Dump']>>
+  /** They belong in the transaction that starts the run, which keeps the services awake. */
+  readonly wakes: readonly Change[]
+}
+
+/** The leader learns of traffic in rounds of this length. */
+const idleMarginMs = 2000
+
+const idOf = (change: Change): string => ('object' in change ? change.object.id : '')
+
+const commandOf = ({ service }: VolumeUse): string | null => backupSettingsOf(service.labels).dump
+
+const dumpingUsers = ({ users }: BackupSubject): VolumeUse[] =>
+  decidingUsers(users).filter(isDumped)
+
+/** Plans the dumps of the subjects that are backed up together. A stopped service is not asleep, and never wakes. */
+export function planDumps(
+  group: readonly BackupSubject[],
+  catalog: CatalogReader,
+  nowMs: number,
+): DumpPlan {
+  const woken = new Set<ServiceView>()
+  for (const subject of group) {
+    const user = dumpingUsers(subject).find((it) => needsWake(subject, it, catalog))
+    if (user !== undefined) woken.add(user.service)
+  }
+  const dumps = new Map<BackupSubject, NonNullable<BackupRun['Dump']>>()
+  for (const subject of group) {
+    const user = dumpingUsers(subject).find(
+      (it) => (woken.has(it.service) && getsTask(it)) || hasTask(subject, it, catalog),
+    )
+    if (user === undefined) continue
+    const { Sleep } = trafficStateOf(catalog, user.service.id)
+    const isWaking = woken.has(user.service) || (Sleep !== undefined && hasJustWoken(Sleep, nowMs))
+    const dump = { ServiceID: user.service.id, Command: commandOf(user) ?? '' }
+    dumps.set(subject, isWaking ? { ...dump, IsWaking: true } : dump)
+  }
+  const wakes = [...woken].flatMap((it) => planWake(catalog, it, 'for a backup', nowMs))
+  // Two services may need the same third one.
+  return { dumps, wakes: [...new Map(wakes.map((it) => [idOf(it), it])).values()] }
+}
+
+/** A service that scales by load wakes with its fewest slots, so the volume of a slot may get no task. */
+const getsTask = ({ service, mount }: VolumeUse): boolean =>
+  !mount.isPerSlot || service.mesh.traffic.scale === null
+
+/** Whether a service sleeps, and no good dump has begun since its last traffic. */
+function needsWake({ body }: BackupSubject, user: VolumeUse, catalog: CatalogReader): boolean {
+  const state = trafficStateOf(catalog, user.service.id)
+  if (state.Sleep === undefined || !isAsleep(state, user.service) || !getsTask(user)) return false
+  const dump = body.Backups.find(({ IsDump }) => IsDump)
+  if (dump === undefined || isShrunken(dump) || dump.MissingSinceMs !== undefined) return true
+  const { At, IdleSince = At } = state.Sleep
+  return dump.AtMs <= (parseRfc3339(IdleSince) ?? Infinity) + idleMarginMs
+}
+
+/** The tasks of a service that has just fallen asleep are about to stop. */
+const hasTask = (
+  { volume, body }: BackupSubject,
+  { service }: VolumeUse,
+  catalog: CatalogReader,
+): boolean =>
+  !isAsleep(trafficStateOf(catalog, service.id), service) &&
+  tasksOfService(catalog, service.id).some(
+    (task) =>
+      task.isRunnable &&
+      (task.node === body.Mount?.Node ||
+        volumesOfTask(catalog, task).some(({ id }) => id === volume?.id)),
+  )

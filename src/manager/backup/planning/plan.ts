@@ -1,0 +1,501 @@
+// The leader's decisions about backups: when a run starts, on which node, and what its end changes.
+import { isInFuture } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import {
+  backupScheduleOf,
+  backupSubjectsOf,
+  decidingUsers,
+  nextBackupMs,
+  putRepository,
+} from '#model/backup/planning/coverage.ts'
+import type { BackupSubject } from '#model/backup/planning/coverage.ts'
+import { restoreGrantsOf } from '#model/backup/planning/grants.ts'
+import { isDumped } from '#model/backup/planning/included-mounts.ts'
+import {
+  folderOf,
+  hasFolder,
+  isShrunken,
+  repositoriesOf,
+  repositoryId,
+  repositoryKind,
+  updateRepository,
+  trialSettings,
+} from '#model/backup/repository.ts'
+import type {
+  Backup,
+  BackupAction,
+  BackupRepository,
+  BackupRun,
+  TrialCheck,
+} from '#model/backup/repository.ts'
+import { hasExpiredBackups } from '#model/backup/retention.ts'
+import { cutBackups, runRecordKey } from '#model/backup/run-record.ts'
+import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
+import { withAddedBackup, withSizeCheck } from '#model/backup/size-check.ts'
+import { explainRemovedStore, planStoreNodes } from '#model/backup/store-node.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
+import { explainOldNode } from '#model/backup/upgrade.ts'
+import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { containerOptionsOf } from '#model/labels/container-options.ts'
+import { correctedDueMs } from '#model/labels/schedule-labels.ts'
+import { nodeById } from '#model/node.ts'
+import type { VolumeUse } from '#model/volumes/users.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { planDumps } from './dumps.ts'
+import { isStateDue } from './state-backups.ts'
+
+/** What the leader knows. */
+export interface BackupPlanInput {
+  readonly catalog: CatalogReader
+  readonly leader: NodeId
+  readonly nowMs: number
+  /** Looks up a node's gossiped record by its key. */
+  readonly recordOf: (node: NodeId, key: string) => RunRecord | undefined
+  readonly newRunId: () => string
+}
+
+const minuteMs = 60_000
+const dayMs = 24 * 60 * minuteMs
+/** Lets the operator read what a new target will pause. */
+const firstBackupDelayMs = 15_000
+/** Lets a new volume receive its first data. */
+const minVolumeAgeMs = minuteMs
+/** After these, a failed backup waits for its schedule, because each attempt may pause a task. */
+const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
+const firstTrialDelayMs = 2 * minuteMs
+const trialIntervalMs = 7 * dayMs
+const maxRunMs = 2 * dayMs
+/** A backup that is due on another target this soon joins a run, so that its tasks are paused once. */
+const maxAdvanceMs = minuteMs
+/** The managers run a program for each node that has a run. */
+const maxRunningNodes = 8
+
+/**
+ * Returns the next transactions. Runs start only once nothing else is left to write, so each
+ * decision rests on stored state.
+ */
+export function planBackups(input: BackupPlanInput): Change[][] {
+  const first = [...planStoreNodes(input.catalog, input.nowMs), ...endRestores(input)]
+  if (first.length > 0) return first.map((change) => [change])
+  const subjects = backupSubjectsOf(input.catalog)
+  const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
+  const updates = subjects.map((subject) => {
+    const isStateStale = !subject.volume && isStateDue(subject, subjects, input, hasStored)
+    const body = withNextTime(subject, withEndedRun(subject, input), input)
+    return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
+  })
+  const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
+  if (changes.length === 0) return startRuns(subjects, input)
+  return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
+}
+
+/** Adds an operator's request for a run. */
+export const withRequest = (body: BackupRepository, action: BackupAction): BackupRepository =>
+  body.Requested?.includes(action)
+    ? body
+    : { ...body, Requested: [...(body.Requested ?? []), action] }
+
+/** Returns why no run of a volume can start or go on now, or null. */
+export function obstacleOf(
+  { volume, target }: BackupSubject,
+  catalog: CatalogReader,
+): string | null {
+  if (target.IsReadOnly) {
+    return withRemedy(
+      `target ${target.Name} is read-only, because it came from another cluster`,
+      `meshctl cluster recover ${target.Address}, if that cluster is gone`,
+    )
+  }
+  const noStore = explainRemovedStore(catalog, target)
+  if (volume === null || noStore !== null) return noStore
+  const home = nodeById(catalog, volume.home ?? '')
+  if (home === undefined) return 'its home was removed from the cluster'
+  if (home.state === 'down') return `its home ${home.name} is down`
+  if (volume.body.Transfer !== undefined) return 'it is being moved or restored'
+  const tooOld = explainOldNode(home)
+  if (tooOld !== null) return withRemedy(`its home ${tooOld}`, `upgrade ${home.name}`)
+  return volume.body.Setup === undefined ? null : `its home ${home.name} has not set it up yet`
+}
+
+const recordOfRun = (
+  body: BackupRepository,
+  { recordOf }: BackupPlanInput,
+): RunRecord | undefined => body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
+
+/** Whether a restore reads this repository. Retention could remove its backup, or move its data. */
+const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>
+  restoreGrantsOf(catalog).some(([, folder]) => hasFolder(body, folder))
+
+function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRepository {
+  const { catalog, nowMs } = input
+  const { volume } = subject
+  const { Run: run, Requested, ...idle } = subject.body
+  const isBlocked = !subject.isCovered || obstacleOf(subject, catalog) !== null
+  const body = isBlocked || !Requested ? idle : { ...idle, Requested }
+  if (run === undefined) return isBlocked && Requested ? body : subject.body
+  // A leader of 0.6 has started it. The backup stays due.
+  if (run.Folder === undefined) return body
+  const fail = (Error: string): BackupRepository =>
+    withResult({ ...subject, body }, run, { Result: 'failed', Error }, nowMs)
+  const record = recordOfRun(subject.body, input)
+  const hasEnded = record !== undefined && record.Result !== 'needs-stop'
+  if (!hasEnded && Math.abs(nowMs - run.StartedAtMs) > maxRunMs) {
+    return fail('the run did not end within two days')
+  }
+  if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
+  if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
+  // The backup stays due, and starts again after the move.
+  if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
+  const node = nodeById(catalog, run.Node)
+  if (node === undefined || node.state === 'down') {
+    return fail(`node ${node?.name ?? run.Node} was lost during the run`)
+  }
+  return subject.body
+}
+
+/**
+ * Applies the report of the node that has the data, which may be a hostile worker. It can add one backup,
+ * at a time within its run, or mark the newest one as verified. It cannot change the list otherwise.
+ */
+function afterReport(
+  subject: BackupSubject,
+  run: BackupRun,
+  record: RunResult | StoredSnapshot,
+  { catalog, leader, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const { body } = subject
+  const end = (result: RunResult, Backups = body.Backups): BackupRepository =>
+    withResult({ ...subject, body: { ...body, Backups } }, run, result, nowMs)
+  const invalid = { Result: 'failed', Error: 'the node has not reported a valid result' } as const
+  if (record.Result !== 'stored') {
+    const { Upload, Error = invalid.Error } = record
+    const canFreeSpace = Upload === 'full' || hasExpiredBackups(body)
+    if (run.Action === 'backup' && Upload !== undefined && canFreeSpace) {
+      const { Dump: _, ...step } = run
+      return { ...body, Run: { ...step, Node: leader, Pruning: { Error, Upload } } }
+    }
+    if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
+    if (run.Action === 'backup') return end(invalid)
+    const mark = record.IsVerified && !isShrunken(body.Backups[0]) && { VerifiedAtMs: nowMs }
+    const marked = body.Backups.map((it, index) => (index === 0 ? { ...it, ...mark } : it))
+    return end(record, marked)
+  }
+  const { ID, Bytes, Error } = record
+  if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
+  const { Dump, Folder = body.Name, ...step } = run
+  const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
+  if (Error !== undefined) return { ...body, Run }
+  const added = {
+    ID,
+    AtMs: Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
+    ...(Folder !== body.Name && { Folder }),
+    ...(Bytes !== undefined && { Bytes }),
+    ...(Dump && { IsDump: true }),
+  }
+  const checked = withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
+  return { ...body, Backups: cutBackups(withAddedBackup(checked, body.Backups)), Run }
+}
+
+/**
+ * The backups with which a new one is compared: those of its repository, then those on the other targets, and for an
+ * included mount those of an earlier node of the same name. After an operator has started a volume empty, an empty
+ * backup is not compared with those of earlier epochs.
+ */
+function predecessorsOf(
+  { volume, body, folder }: BackupSubject,
+  added: Backup,
+  catalog: CatalogReader,
+): Backup[] {
+  const isSame = ({ Name, Volume }: BackupRepository): boolean =>
+    Name === body.Name || (body.Mount !== undefined && Volume?.Name === body.Volume?.Name)
+  const others = repositoriesOf(catalog).flatMap((it) => (isSame(it) ? it.Backups : []))
+  const isStartedEmpty = added.Bytes === 0 && !body.Mount && volume?.body.HasHadData !== true
+  return [...body.Backups, ...others].filter(
+    (it) => !isStartedEmpty || folderOf(body, it) === folder,
+  )
+}
+
+/** Applies the report of the manager that prunes. The leader takes the place of one that is lost. */
+function afterPruning(
+  subject: BackupSubject,
+  run: BackupRun,
+  record: RunRecord | undefined,
+  { catalog, leader, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const end = (body: BackupRepository, result: RunResult): BackupRepository => {
+    const Error = run.Pruning?.Error
+    const ending: RunResult = Error === undefined ? result : { Result: 'failed', Error }
+    return withResult({ ...subject, body }, run, ending, nowMs)
+  }
+  const node = nodeById(catalog, run.Node)
+  if (node?.role !== 'manager' || node.state === 'down') {
+    return { ...subject.body, Run: { ...run, Node: leader } }
+  }
+  if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
+    const isRead = isBeingRead(subject.body, catalog)
+    const Run: BackupRun = isRead ? { ...run, Pruning: { ...run.Pruning, IsReadOnly: true } } : run
+    return { ...subject.body, Run }
+  }
+  if (run.Pruning?.Upload !== undefined) return afterFreeingSpace(subject, run, record, nowMs)
+  const { Removed = [], Missing, Unreadable, Found } = record
+  const { RecoveredFolders: _, ...complete } = subject.body
+  const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
+    if (Missing === undefined) return backup
+    const { MissingSinceMs = nowMs, IsUnreadable: _was, ...present } = backup
+    const cause = Unreadable?.includes(backup.ID) && ({ IsUnreadable: true } as const)
+    return Missing.includes(backup.ID) ? { ...present, MissingSinceMs, ...cause } : present
+  })
+  if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
+  const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
+  return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)
+}
+
+/** Repeats the backup at once if backups were removed. The list shrinks each time, so that ends. */
+function afterFreeingSpace(
+  subject: BackupSubject,
+  run: BackupRun,
+  { Removed = [], Error: cleanup }: RunResult,
+  nowMs: number,
+): BackupRepository {
+  const { body } = subject
+  const Backups = body.Backups.filter(({ ID }) => !Removed.includes(ID))
+  if (Backups.length < body.Backups.length) return withRequest({ ...body, Backups }, 'backup')
+  const [reason, hint] = splitRemedy(run.Pruning?.Error ?? '')
+  const Error = withRemedy(
+    cleanup === undefined ? reason : `${reason}; ${splitRemedy(cleanup)[0]}`,
+    hint,
+  )
+  return withResult(subject, run, { Result: 'failed', Error }, nowMs)
+}
+
+/** Stores how the restores of included mounts have ended. Their reports change no list. */
+function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
+  return repositoriesOf(catalog).flatMap(({ Restore: run, ...body }): Change[] => {
+    if (run === undefined) return []
+    const record = recordOf(run.Node, runRecordKey(run, body))
+    const isLost = (nodeById(catalog, run.Node)?.state ?? 'down') === 'down'
+    const isLate = Math.abs(nowMs - run.StartedAtMs) > maxRunMs
+    if (record === undefined && !isLost && !isLate) return []
+    const silence = isLost ? 'its node was lost' : 'its node has not reported a result'
+    const result =
+      record?.Result === 'succeeded'
+        ? ({ Result: 'succeeded', Failures: 0 } as const)
+        : ({
+            Result: 'failed',
+            Failures: 1,
+            Error: (record?.Result === 'failed' && record.Error) || silence,
+          } as const)
+    const Outcomes = { ...body.Outcomes, restore: { ...result, RunID: run.ID, EndedAtMs: nowMs } }
+    return [updateRepository(catalog, { ...body, Outcomes })]
+  })
+}
+
+function withResult(
+  subject: BackupSubject,
+  run: BackupRun,
+  { Result, Error }: RunResult,
+  nowMs: number,
+): BackupRepository {
+  const { NextAtMs: _due, ...body } = subject.body
+  const Failures = Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
+  const result = { Result, ...(Error !== undefined && { Error }) }
+  const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
+  const Outcomes = { ...body.Outcomes, [run.Action]: outcome }
+  if (run.Action === 'verify') return { ...subject.body, Outcomes }
+  const retryAtMs = nowMs + (retryDelaysMs[Failures - 1] ?? Infinity)
+  const NextAtMs = Math.min(nextBackupMs(subject, nowMs), retryAtMs)
+  return { ...body, Outcomes, ...(NextAtMs < Infinity && { NextAtMs }) }
+}
+
+function withNextTime(
+  subject: BackupSubject,
+  body: BackupRepository,
+  { catalog, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const { NextAtMs: storedMs, ...unscheduled } = body
+  // A new cluster that is about to be restored must not add its empty state to the target.
+  const isBlank =
+    !subject.volume &&
+    body.Backups.length === 0 &&
+    catalog.list('service').length === 0 &&
+    volumesOf(catalog).length === 0
+  if (!subject.isCovered || isBlank) return storedMs === undefined ? body : unscheduled
+  if (storedMs !== undefined && storedMs <= nowMs) return body
+  const bornMs = Math.min(nowMs, subject.volume?.createdAtMs ?? 0)
+  const firstMs = Math.max(nowMs + firstBackupDelayMs, bornMs + minVolumeAgeMs)
+  // A stored time after the next one comes from another schedule, or from a clock that was ahead.
+  const NextAtMs = correctedDueMs(backupScheduleOf(subject), storedMs ?? firstMs, nowMs)
+  return NextAtMs === storedMs ? body : { ...body, NextAtMs }
+}
+
+/** The repository of a removed volume stays listed while it has backups and a target. */
+function settleOrphans(subjects: readonly BackupSubject[], { catalog }: BackupPlanInput): Change[] {
+  const current = new Set(subjects.map(({ id }) => id))
+  return repositoriesOf(catalog).flatMap(({ Run, Requested, NextAtMs, ...body }): Change[] => {
+    const ref = { kind: repositoryKind, id: repositoryId(body.Target, body.Name) }
+    if (current.has(ref.id)) return []
+    const ifVersion = catalog.get(ref.kind, ref.id)?.version ?? null
+    if (body.Backups.length === 0 || backupTargetByName(catalog, body.Target) === undefined) {
+      return [{ kind: 'delete', ref, ifVersion }]
+    }
+    if ((Run ?? Requested ?? NextAtMs) === undefined) return []
+    return [updateRepository(catalog, body)]
+  })
+}
+
+/** A volume is held for exactly as long as the node of a current run asks for it. */
+function updateHolds(input: BackupPlanInput): Change[] {
+  const requests = repositoriesOf(input.catalog).filter(
+    (body) => body.Run?.Action === 'backup' && recordOfRun(body, input)?.Result === 'needs-stop',
+  )
+  const held = new Set(requests.map(({ Volume }) => Volume?.ID))
+  return volumesOf(input.catalog).flatMap((volume) => {
+    const { IsHeldForBackup = false, ...body } = volume.body
+    if (IsHeldForBackup === held.has(volume.id)) return []
+    return updateVolume(volume, IsHeldForBackup ? body : { ...body, IsHeldForBackup: true })
+  })
+}
+
+/** When the next trial restore is due. A time that lies in the future counts as long ago. */
+function trialDueMs({ body, stored }: BackupSubject, nowMs: number): number {
+  if (body.Backups.length === 0) return Infinity
+  const past = (atMs = 0): number => (isInFuture(atMs, nowMs) ? 0 : atMs)
+  const { verify } = body.Outcomes
+  if (verify === undefined) return past(stored?.createdAtMs) + firstTrialDelayMs
+  if (verify.Failures === 0 && isUntriedDump(body.Backups, verify.EndedAtMs)) return nowMs
+  const retryMs = retryDelaysMs[verify.Failures] ?? dayMs
+  return past(verify.EndedAtMs) + (verify.Failures === 0 ? trialIntervalMs : retryMs)
+}
+
+/**
+ * Whether the newest backup is a dump after backups of files, and no dump of the week before it is verified.
+ * A service that mostly sleeps has few dumps, and the weekly trial restore would miss them all.
+ */
+function isUntriedDump(backups: readonly Backup[], lastTrialMs: number): boolean {
+  const [newest, previous] = backups
+  if (!newest?.IsDump || previous === undefined || previous.IsDump) return false
+  const isRecent = ({ IsDump, VerifiedAtMs = -Infinity }: Backup): boolean =>
+    IsDump === true && VerifiedAtMs > newest.AtMs - trialIntervalMs
+  return lastTrialMs < newest.AtMs && !backups.some(isRecent)
+}
+
+interface DueRun {
+  readonly subject: BackupSubject
+  readonly action: BackupAction
+  readonly dueMs: number
+}
+
+function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
+  const { NextAtMs = Infinity, Requested = [] } = subject.body
+  const times = { backup: NextAtMs, verify: trialDueMs(subject, nowMs) }
+  return (['backup', 'verify'] as const)
+    .map((action) => ({ subject, action, dueMs: Requested.includes(action) ? -1 : times[action] }))
+    .filter(({ dueMs }) => dueMs <= nowMs)
+}
+
+/**
+ * A node performs one run at a time, so only one can create a repository. The same holds for a
+ * service, so that its replicas are never paused together.
+ */
+function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): Change[][] {
+  const { catalog, leader, nowMs } = input
+  const nodeOf = ({ volume }: BackupSubject): NodeId => volume?.home ?? leader
+  const locksOf = (it: BackupSubject): string[] =>
+    it.volume ? [nodeOf(it), ...it.users.map(({ service }) => service.id)] : ['state']
+  const running = subjects.filter(({ body }) => body.Run !== undefined)
+  const locks = new Set(running.flatMap(locksOf))
+  const homes = new Set(running.flatMap(({ volume }) => volume?.home ?? []))
+  const ready = subjects
+    .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
+    .filter(({ body }) => !isBeingRead(body, catalog))
+  const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
+  return due.flatMap(({ subject, action }) => {
+    if (locksOf(subject).some((lock) => locks.has(lock))) return []
+    if (subject.volume && homes.size >= maxRunningNodes) return []
+    const group =
+      action === 'backup'
+        ? groupOnAllTargets(subject, ready, nowMs)
+        : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
+    if (group.flatMap(locksOf).some((lock) => locks.has(lock))) return []
+    for (const lock of group.flatMap(locksOf)) locks.add(lock)
+    if (subject.volume) homes.add(nodeOf(subject))
+    const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
+    const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)
+    const start = (member: BackupSubject): Change[] => {
+      const { Requested: all = [], ...body } = member.body
+      const Requested = all.filter((other) => other !== action)
+      const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
+      const Dump = dumps.get(member)
+      const Run = {
+        ...run,
+        Folder,
+        ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
+      }
+      return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
+    }
+    return [[...group.flatMap(start), ...wakes]]
+  })
+}
+
+const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>
+  member.users.some((user) => user.service === service)
+
+/** The volumes of one target and home that a chain of services connects with `first`. */
+function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): BackupSubject[] {
+  const near = subjects.filter(
+    ({ target, volume }) => target === first.target && volume?.home === first.volume?.home,
+  )
+  const group = new Set([first])
+  // A set also iterates over what is added meanwhile.
+  for (const member of group) {
+    for (const other of near) if (other.users.some((user) => isUser(member, user))) group.add(other)
+  }
+  return [...group]
+}
+
+/** Adds to the group of `first` those on the other targets for which one of its volumes is due. */
+function groupOnAllTargets(
+  first: BackupSubject,
+  subjects: readonly BackupSubject[],
+  nowMs: number,
+): BackupSubject[] {
+  const group = new Set(groupOf(first, subjects))
+  const due = subjects.filter(
+    ({ volume, body: { NextAtMs = Infinity, Requested } }) =>
+      volume !== null && (NextAtMs <= nowMs + maxAdvanceMs || Requested?.includes('backup')),
+  )
+  for (const { volume } of group) {
+    const others = due.filter((it) => it.volume?.id === volume?.id && !group.has(it))
+    for (const member of others.flatMap((it) => groupOf(it, subjects))) group.add(member)
+  }
+  return [...group]
+}
+
+function checksOf({ users }: BackupSubject): Pick<BackupRun, 'Checks'> {
+  const labelled = decidingUsers(users).map((user) => ({
+    ...user,
+    ...backupSettingsOf(user.service.labels),
+  }))
+  const IsDump = labelled.some(isDumped)
+  const Checks = labelled.flatMap((it) =>
+    it.verify === null ? [] : checkOf(it, it.verify, IsDump),
+  )
+  return Checks.length > 0 ? { Checks } : {}
+}
+
+function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean): TrialCheck {
+  const container = service.body.Spec.TaskTemplate.ContainerSpec
+  const { Image, Env = [], User = '', Dir = '' } = container ?? { Image: '' }
+  const { limits, settings } = service.template
+  const Limits = {
+    Resources: limits,
+    Settings: Object.fromEntries(
+      trialSettings.flatMap((key) => (settings[key] === undefined ? [] : [[key, settings[key]]])),
+    ),
+    SecurityOptions: containerOptionsOf(service.labels).securityOptions ?? [],
+  }
+  const Target = mount.target
+  return { ServiceID: service.id, Command, IsDump, Target, Image, Env, User, Dir, Limits }
+}

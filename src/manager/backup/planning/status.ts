@@ -1,0 +1,151 @@
+// The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
+import { withRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import {
+  backupSubjectsOf,
+  keptVolumesOf,
+  nextBackupMs,
+  type BackupSubject,
+} from '#model/backup/planning/coverage.ts'
+import { includedMountsOf, isDumped } from '#model/backup/planning/included-mounts.ts'
+import { repositoriesOf, repositoryId, type BackupRepository } from '#model/backup/repository.ts'
+import { explainShrinkage } from '#model/backup/size-check.ts'
+import { explainRemovedStore } from '#model/backup/store-node.ts'
+import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
+import { explainOldNode, targetsToRotate } from '#model/backup/upgrade.ts'
+import { backupSettingsOf, isBackupLabel } from '#model/labels/backup-labels.ts'
+import { nodeById } from '#model/node.ts'
+import type { BackupOverview, BackupReport } from '#model/responses/backups.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
+import { classifyMounts } from '#model/volumes/mounts.ts'
+import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
+import { skippedMountsOf } from './gaps.ts'
+import { obstacleOf } from './plan.ts'
+
+/** A backup is overdue once it is late by its own interval, within these bounds. */
+const minGraceMs = 30_000
+const maxGraceMs = 3_600_000
+
+/** Reports on every repository. Those of removed volumes come last. */
+export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupReport[] {
+  const subjects = backupSubjectsOf(catalog)
+  const current = new Set(subjects.map(({ id }) => id))
+  const removed = repositoriesOf(catalog).filter(
+    (it) => !current.has(repositoryId(it.Target, it.Name)),
+  )
+  return [
+    ...subjects.map((subject) => reportOf(subject, catalog, nowMs)),
+    ...removed.map((body) => ({
+      ...publicFields(body),
+      Services: [],
+      Status: body.Mount ? ('off' as const) : ('removed' as const),
+    })),
+  ]
+}
+
+/** Adds to the reports what is less protected than its operator may think. */
+export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
+  const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
+  const storedAtHome = [...Map.groupBy(covered, (it) => it.volume)].flatMap(([volume, subjects]) =>
+    volume && subjects.every(({ target }) => target.StoreNode === volume.home)
+      ? (subjects[0]?.body.Volume?.Name ?? [])
+      : [],
+  )
+  const hasTarget = backupTargetsOf(catalog).length > 0
+  const isServed = (service: ServiceView): boolean =>
+    covered.some(({ users }) => users.some((user) => user.service.id === service.id)) ||
+    includedMountsOf(service).length > 0 ||
+    classifyMounts(service.body.Spec).some(
+      (it) =>
+        it.class === 'kept' &&
+        !volumesNamed(catalog, it.source).some(({ body }) => isOnSharedStorage(body)),
+    )
+  const unserved = servicesOf(catalog)
+    .filter(
+      ({ labels }) => !backupSettingsOf(labels).isOff && Object.keys(labels).some(isBackupLabel),
+    )
+    .flatMap((service) => (hasTarget && isServed(service) ? [] : service.name))
+  const reports = backupReportsOf(catalog, nowMs)
+  const keptVolumes = keptVolumesOf(catalog).length
+  const skipped = skippedMountsOf(catalog)
+  return {
+    reports,
+    keptVolumes,
+    skipped,
+    unserved,
+    storedAtHome,
+    toRotate: targetsToRotate(catalog),
+  }
+}
+
+/** A run has the environment of a service, which readers must not see. */
+function publicFields(repository: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
+  const { Restore, Run = Restore, Labels: _, ...body } = repository
+  return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
+}
+
+/** Reports on one repository. */
+export function reportOf(
+  subject: BackupSubject,
+  catalog: CatalogReader,
+  nowMs: number,
+): BackupReport {
+  const { volume, users, settings } = subject
+  const home = nodeById(catalog, volume?.home ?? '')
+  const tooOld = home && subject.isCovered ? explainOldNode(home) : null
+  return {
+    ...publicFields(subject.body),
+    ...(home && { Node: home.name }),
+    ...(tooOld !== null && { Waiting: `its home ${tooOld}` }),
+    Services: users.map(({ service }) => service.name),
+    ...(volume && {
+      Method:
+        settings.dump !== null && (users.length === 0 || users.some(isDumped))
+          ? 'dump'
+          : settings.method,
+    }),
+    ...statusOf(subject, catalog, nowMs),
+  }
+}
+
+function statusOf(
+  subject: BackupSubject,
+  catalog: CatalogReader,
+  nowMs: number,
+): Pick<BackupReport, 'Status' | 'Problem'> {
+  const { isOff, targets } = subject.settings
+  if (!isOff && targets?.every((name) => backupTargetByName(catalog, name) === undefined)) {
+    const Problem = withRemedy(
+      'mesh.backup.target names no existing target',
+      `correct the label, or add ${targets.join(', ')}`,
+    )
+    return { Status: 'failed', Problem }
+  }
+  if (!subject.isCovered) return { Status: 'off' }
+  const noStore = explainRemovedStore(catalog, subject.target)
+  if (noStore !== null) return { Status: 'failed', Problem: noStore }
+  const { Outcomes, Backups } = subject.body
+  const { backup, verify } = Outcomes
+  if (backup?.Error !== undefined) {
+    return { Status: backup.Result === 'empty' ? 'empty' : 'failed', Problem: backup.Error }
+  }
+  if (isOverdue(subject, catalog, nowMs)) {
+    const Problem = obstacleOf(subject, catalog) ?? 'no run has ended since it was due'
+    return { Status: 'overdue', Problem }
+  }
+  const shrinkage = explainShrinkage(subject.body)
+  if (shrinkage !== undefined) return { Status: 'shrunken', Problem: shrinkage }
+  if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
+  return { Status: Backups.length === 0 ? 'pending' : 'ok' }
+}
+
+/** While its node works on a run, a backup has until the following one is due. */
+function isOverdue(subject: BackupSubject, catalog: CatalogReader, nowMs: number): boolean {
+  const { NextAtMs: dueMs = Infinity, Run } = subject.body
+  if (nowMs < dueMs + minGraceMs) return false
+  const followingMs = nextBackupMs(subject, dueMs)
+  const graceMs = Math.min(maxGraceMs, nextBackupMs(subject, followingMs) - followingMs)
+  const home = subject.volume?.home ?? null
+  const isBusy = Run !== undefined || repositoriesOf(catalog).some((it) => it.Run?.Node === home)
+  return nowMs >= (isBusy ? followingMs : dueMs) + graceMs
+}

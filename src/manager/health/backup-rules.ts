@@ -1,0 +1,161 @@
+// The rules for backups.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { relevantProblems } from '#model/backup/programs.ts'
+import { maxMissingDays } from '#model/backup/run-record.ts'
+import { backupTargetsOf, missingRemedy } from '#model/backup/target.ts'
+import type { Examination } from '#model/diagnosis/observations.ts'
+import {
+  toFinding,
+  type CausedFinding,
+  countOf,
+  listOf,
+  type Finding,
+} from '#model/diagnosis/report.ts'
+import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
+import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
+
+const problems: Partial<Record<BackupStatus, string>> = {
+  failed: 'failed',
+  empty: 'failed',
+  shrunken: 'has lost most of its size',
+  overdue: 'is overdue',
+  unrestorable: 'failed its trial restore',
+}
+
+const warning = (names: readonly string[], Problem: string, Remedy: string): Finding[] =>
+  names.length === 0 ? [] : [{ Severity: 'warning', Nodes: [], Problem, Remedy }]
+
+/** Reports backups that failed, were empty, are overdue or cannot be restored, and volumes at risk. */
+export const backupsCheck: DoctorCheck = {
+  name: 'backups',
+  needsManager: true,
+  findings: ({ view, nowMs, nodes }) => [
+    ...checkBackups(backupOverviewOf(view.catalog, nowMs)),
+    ...checkNodes(view.catalog, nodes),
+  ],
+  needsNodes: true,
+  gaps({ view, nowMs }) {
+    const pending = backupReportsOf(view.catalog, nowMs).filter((it) => it.Status === 'pending')
+    const names = pending.map(({ Volume }) => Volume?.Name ?? 'the state')
+    return gapOf('', names, 'no backup has been taken yet; run `meshctl backup run`')
+  },
+  summary: ({ view, nowMs }) => summarize(backupOverviewOf(view.catalog, nowMs)),
+}
+
+function checkBackups({
+  reports,
+  skipped,
+  unserved,
+  storedAtHome,
+  toRotate,
+}: BackupOverview): Finding[] {
+  const addTarget = '`meshctl backup target add`'
+  return [
+    ...reports.flatMap(checkBackup).map(toFinding),
+    ...reports.flatMap(checkMissing),
+    // Without a target, the summary names them.
+    ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
+      warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
+    ),
+    ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
+      const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
+      const Problem = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
+      return node === undefined ? [] : warning(names, Problem, `upgrade ${node}`)
+    }),
+    ...toRotate.flatMap(({ target, secret }) =>
+      warning(
+        [target],
+        `workers had the credentials of backup target ${target} under meshd 0.6, and can delete its backups with them`,
+        `once every manager is upgraded, create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
+      ),
+    ),
+    ...warning(
+      unserved,
+      `the mesh.backup labels of ${listOf(unserved)} have no effect`,
+      reports.length === 0
+        ? `add a target with ${addTarget}`
+        : 'they apply only to kept volumes, and to the mounts that mesh.backup.include lists',
+    ),
+    ...warning(
+      storedAtHome,
+      `the only backups of ${listOf(storedAtHome)} are on the same node as the data`,
+      `add a target elsewhere with ${addTarget}`,
+    ),
+  ]
+}
+
+/** Reports the listed backups that the target lacked at the last backup. */
+function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): Finding[] {
+  // Only a further backup would end the warning.
+  if (Status === 'off' || Status === 'removed') return []
+  // An unreadable one is the error of each run.
+  const ids = Backups.flatMap((it) =>
+    it.MissingSinceMs === undefined || it.IsUnreadable ? [] : it.ID,
+  )
+  const name = Volume?.Name ?? Name
+  return warning(
+    ids,
+    `target ${Target} lacks ${countOf(ids.length, 'backup')} of ${name}`,
+    `${missingRemedy}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
+  )
+}
+
+/** Reports the managers that cannot reach a target, and the nodes without a supported program that they need. */
+function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Finding[] {
+  const observed = nodes.flatMap(({ result, ...node }) =>
+    result.kind === 'observed' ? { ...node, observation: result.observation } : [],
+  )
+  const reports = new Map(
+    observed.map((it) => [it.id as NodeId, it.observation.programProblems ?? {}]),
+  )
+  const ofPrograms = relevantProblems(catalog, backupTargetsOf(catalog), reports)
+  const problems = observed.flatMap(({ id, name, role, observation }) =>
+    [
+      ...ofPrograms.flatMap(({ node, text }) => (node === id ? text : [])),
+      ...((role === 'manager' && observation.backupProblems) || []),
+    ].map((text) => ({ name, text })),
+  )
+  return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
+    const Nodes = affected.map(({ name }) => name)
+    const [reason, Remedy] = splitRemedy(text, 'check the secret, and the route to the target')
+    return { Severity: 'warning', Nodes, Problem: `on ${listOf(Nodes)}, ${reason}`, Remedy }
+  })
+}
+
+/** Reports the problem of one repository, if it has one. */
+export function checkBackup(report: BackupReport): CausedFinding[] {
+  const { Status, Problem: text, Volume, Name, Target, Node } = report
+  if (text === undefined) return []
+  const name = Volume?.Name ?? Name
+  const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
+  const [cause, remedy] = splitRemedy(text, 'correct the cause')
+  const subject = Volume ? `volume ${name}` : "the cluster's state"
+  const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}`
+  const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``
+  const Nodes = Node === undefined ? [] : [Node]
+  return [{ Severity: 'error', Nodes, Problem, cause, Remedy, followsOutage: Status === 'overdue' }]
+}
+
+const countVolumes = (some: BackupReport[]): number =>
+  new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size
+
+/** Counts what is backed up. A cluster without a target is not unhealthy, so it has no finding. */
+function summarize({ reports, keptVolumes, skipped }: BackupOverview): CheckSummary {
+  const targets = new Set(reports.map(({ Target }) => Target)).size
+  if (targets === 0) {
+    const mounts = skipped.map(({ Service, Mount }) => `${Mount} of ${Service}`)
+    const notes = [
+      ...(keptVolumes > 0 ? [`${countOf(keptVolumes, 'kept volume')} without a backup`] : []),
+      ...(mounts.length > 0 ? [`no backup holds ${mounts.join(', ')}`] : []),
+    ]
+    const note = `; ${notes.join('; ')}; see \`meshctl backup target add\``
+    return { skipped: `no target${notes.length > 0 ? note : ''}` }
+  }
+  const covered = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
+  const mounts = countVolumes(covered.filter(({ Mount }) => Mount !== undefined))
+  const included = mounts > 0 ? `, ${countOf(mounts, 'included mount')}` : ''
+  return `the state${included} and ${countVolumes(covered) - mounts} of ${countOf(keptVolumes, 'kept volume')}, on ${countOf(targets, 'target')}`
+}

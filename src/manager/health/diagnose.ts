@@ -1,0 +1,106 @@
+// Runs the checks of the doctor, and assembles their report.
+import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
+import { namesOf } from '#model/diagnosis/report.ts'
+import type {
+  CheckResult,
+  DoctorReport,
+  Finding,
+  ReportedFinding,
+} from '#model/diagnosis/report.ts'
+import { gapOf, skippedOnWorker, type DoctorCheck, type Gap, type Reachability } from './check.ts'
+import { judgeReachability } from './reachability-rules.ts'
+
+type CheckFinding = Finding & Pick<ReportedFinding, 'Check'>
+
+/** Applies the checks to an examination. The report keeps their order, with errors first. */
+export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
+  const reachability = judgeReachability(examination)
+  const results = checks.map((check) => runCheck(check, examination, reachability))
+  const all = joinConsequences(
+    results.flatMap(({ findings }) => findings),
+    outagesOf(examination, reachability),
+  )
+  return {
+    Status: statusOf(all),
+    Checks: results.map(({ result }) => result),
+    Findings: [...all.filter(isError), ...all.filter((finding) => !isError(finding))],
+    Nodes: examination.nodes.map(({ id, name, result }) => {
+      return { ID: id, Name: name, IsChecked: result.kind === 'observed' }
+    }),
+  }
+}
+
+function runCheck(
+  check: DoctorCheck,
+  examination: Examination,
+  reachability: Reachability,
+): { readonly result: CheckResult; readonly findings: readonly CheckFinding[] } {
+  const isApplicable = check.needsManager !== true || examination.hasQuorum !== null
+  const findings = isApplicable ? check.findings(examination, reachability) : []
+  const summary = isApplicable ? check.summary(examination) : skippedOnWorker
+  const isChecked = typeof summary === 'string'
+  const gaps = isChecked ? gapsOf(check, examination, findings) : []
+  const unchecked = gaps.map(({ what, why }) => `${what} (${why})`).join('; ')
+  const isSkipped = findings.length === 0 && (!isChecked || gaps.length > 0)
+  const result: CheckResult = {
+    Name: check.name,
+    Status: isSkipped ? 'skipped' : statusOf(findings),
+    Summary: isChecked ? summary + (unchecked && `; not checked: ${unchecked}`) : summary.skipped,
+    ...(isSkipped && isChecked && { IsPartial: true }),
+  }
+  return { result, findings: findings.map((finding) => ({ Check: check.name, ...finding })) }
+}
+
+function gapsOf(check: DoctorCheck, examination: Examination, findings: readonly Finding[]): Gap[] {
+  const { nodes, hasQuorum } = examination
+  const missing = nodes.filter(({ result }) => check.needsNodes && result.kind !== 'observed')
+  const isStale = check.needsManager === true && hasQuorum === false
+  return [
+    ...gapOf('', namesOf(missing), hasQuorum === null ? 'needs a manager' : 'no response'),
+    ...(isStale ? [{ what: 'recent changes', why: 'no quorum' }] : []),
+    ...(check.gaps?.(examination, findings) ?? []),
+  ]
+}
+
+/** Returns the names of the nodes that can run no task, each with the check that says why. */
+function outagesOf(examination: Examination, { down }: Reachability): ReadonlyMap<string, string> {
+  const withoutEngine = observedNodes(examination).filter((it) => it.observation.engine?.error)
+  return new Map([
+    ...withoutEngine.map(({ name }) => [name, 'engine'] as const),
+    ...examination.nodes.flatMap(({ id, name }) =>
+      down.has(id) ? [[name, 'nodes'] as const] : [],
+    ),
+  ])
+}
+
+/** Adds what follows from the outage of a node to the finding about that outage. */
+function joinConsequences(
+  findings: readonly CheckFinding[],
+  outages: ReadonlyMap<string, string>,
+): ReportedFinding[] {
+  const causeOf = ({ followsOutage, Nodes }: Finding): CheckFinding | undefined => {
+    const [node = ''] = Nodes
+    if (followsOutage !== true || !Nodes.every((name) => outages.has(name))) return undefined
+    return findings.find((it) => it.Check === outages.get(node) && it.Nodes.includes(node))
+  }
+  const byCause = Map.groupBy(findings, causeOf)
+  return (byCause.get(undefined) ?? []).map((finding) => {
+    const effects = byCause.get(finding) ?? []
+    const join = (field: 'Problem' | 'Remedy', separator: string): string =>
+      [...new Set([finding, ...effects].map((it) => it[field]))].join(separator)
+    return {
+      Check: finding.Check,
+      Severity: effects.some(isError) ? 'error' : finding.Severity,
+      Nodes: finding.Nodes,
+      Problem: join('Problem', '; meanwhile, '),
+      Remedy: join('Remedy', '; or else, '),
+    }
+  })
+}
+
+const isError = ({ Severity }: Finding): boolean => Severity === 'error'
+
+function statusOf(findings: readonly Finding[]): DoctorReport['Status'] {
+  if (findings.some(isError)) return 'error'
+  return findings.length > 0 ? 'warning' : 'ok'
+}

@@ -1,0 +1,56 @@
+// The rules for the receivers of notifications.
+import { countOf, type Finding } from '#model/diagnosis/report.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { reportReceivers, type ReceiverReport } from '#model/notify/report.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
+
+/** A receiver that fails for this long is not merely restarting. */
+const maxOutageMs = 10 * 60_000
+/** A URL can be revoked, and only a message shows that. */
+const maxSilenceDays = 30
+
+/** Checks every receiver. A cluster without one is not unhealthy, so it has no finding. */
+export const notificationsCheck: DoctorCheck = {
+  name: 'notifications',
+  needsManager: true,
+  findings: ({ view, clusterId, nowMs }) =>
+    reportReceivers(view.catalog, clusterId).flatMap((it) => checkReceiver(it, nowMs)),
+  gaps({ view, clusterId, nowMs }) {
+    const silent = reportReceivers(view.catalog, clusterId).filter(
+      ({ Status, SentAtMs = 0 }) =>
+        Status === 'untested' ||
+        (Status === 'ok' && nowMs - SentAtMs > maxSilenceDays * 86_400_000),
+    )
+    const why = `no message in the last ${maxSilenceDays} days; run \`meshctl notify test\``
+    const names = silent.map(({ Name }) => Name)
+    return gapOf('delivery to', names, why)
+  },
+  summary({ view, clusterId }) {
+    const { length } = reportReceivers(view.catalog, clusterId)
+    return length > 0
+      ? countOf(length, 'receiver')
+      : { skipped: 'no receiver, see `meshctl notify add`' }
+  },
+}
+
+/** Reports a receiver that gets no messages. */
+export function checkReceiver(receiver: ReceiverReport, nowMs: number): Finding[] {
+  const { Name, Address, Status, Pending, Failure } = receiver
+  const replace = `replace it with \`meshctl notify rm ${Name}\` and \`meshctl notify add\``
+  if (Status === 'inactive') {
+    const Problem = `receiver ${Name} was restored from another cluster, and gets no messages from this one`
+    return [{ Nodes: [], Severity: 'warning', Problem, Remedy: replace }]
+  }
+  if (Failure === undefined) return []
+  const since = formatRfc3339(Failure.SinceMs).replace(/\.\d+/, '')
+  const backlog = Pending === 0 ? '' : `; it has missed ${countOf(Pending, 'event')}`
+  const end = Status === 'given up' ? ', and is not retried until the next one' : ''
+  return [
+    {
+      Nodes: [],
+      Severity: nowMs - Failure.SinceMs < maxOutageMs ? 'warning' : 'error',
+      Problem: `messages to receiver ${Name} (${Address}) fail since ${since}: ${Failure.Error}${backlog}${end}`,
+      Remedy: `check that it runs and that every manager reaches it, then run \`meshctl notify test ${Name}\`; or ${replace}`,
+    },
+  ]
+}

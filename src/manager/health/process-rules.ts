@@ -1,0 +1,55 @@
+// The check `processes`: whether an update of the host has reached meshd's own processes.
+import {
+  countObserved,
+  needsRestart,
+  nodesWhere,
+  observedNodes,
+} from '#model/diagnosis/observations.ts'
+import { listOf, mergeProblems, type NodeProblem } from '#model/diagnosis/report.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
+
+/** What to do about a process that maps a replaced file. */
+export const restartRemedy =
+  'run `systemctl restart meshd` there, which keeps the connections of published ports; then unlock a manager with autolock'
+
+/** Reports the processes that still run the code from before an update. */
+export const processesCheck: DoctorCheck = {
+  name: 'processes',
+  needsNodes: true,
+  findings: (examination) =>
+    mergeProblems(
+      observedNodes(examination).flatMap(({ name: node, observation }): NodeProblem[] => {
+        const stale = (observation.processes ?? []).filter(needsRestart)
+        if (stale.length === 0) return []
+        const files = listOf(stale.flatMap(({ replaced }) => replaced ?? []))
+        const names = listOf(stale.map(({ name }) => `the ${name}`))
+        const Problem = `an update has replaced ${files}, but has not reached ${names}`
+        const isRelayLeft = stale.every(({ name }) => name === 'socket relay')
+        const Remedy = isRelayLeft
+          ? `${restartRemedy}; without root or Linux 5.6, drain the node and reboot it`
+          : restartRemedy
+        return [{ node, Severity: 'warning', Problem, Remedy }]
+      }),
+    ),
+  gaps: (examination) => [
+    ...gapOf(
+      '',
+      nodesWhere(examination, ({ processes }) => processes === undefined),
+      'an earlier version of meshd',
+    ),
+    ...gapOf(
+      'a process on',
+      nodesWhere(examination, ({ processes }) => processes?.some((it) => it.replaced === null)),
+      'its mappings cannot be read',
+    ),
+  ],
+  summary(examination) {
+    const draining = listOf(
+      nodesWhere(examination, ({ processes }) =>
+        processes?.some((it) => it.name === 'old ingress'),
+      ),
+    )
+    const note = draining && `; an old ingress still has connections on ${draining}`
+    return `the programs and libraries of meshd on ${countObserved(examination)}${note}`
+  },
+}

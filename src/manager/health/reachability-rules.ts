@@ -1,0 +1,478 @@
+// Nodes that do not respond, and cluster ports that are blocked.
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import { nodeId } from '#mesh/base/ids.ts'
+import {
+  clusterAddressOf,
+  countObserved,
+  nodesWhere,
+  observedNodes,
+  type ClusterPortKind,
+  type DaemonTransition,
+  type Examination,
+  type ExaminedNode,
+  type ObservedNode,
+  type PeerProbe,
+} from '#model/diagnosis/observations.ts'
+import {
+  describePathsTo,
+  explainCutOff,
+  findUnreachableManagers,
+  formatPath,
+  isDetour,
+  isOutboundOnly,
+  pathOf,
+} from '#model/diagnosis/paths.ts'
+import {
+  distinct,
+  groupBySuspect,
+  listOf,
+  type Finding,
+  type NodeProblem,
+} from '#model/diagnosis/report.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
+import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
+import { clusterPortRemedies } from './firewall-remedies.ts'
+import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
+
+/** A probe of a node that gave no observation. `sender` is an id. */
+interface ReceivedProbe extends PeerProbe {
+  readonly sender: string
+}
+
+/** `from` and `to` are names. */
+interface FailedProbe {
+  readonly from: string
+  readonly to: string
+  readonly kind: ClusterPortKind
+  readonly port: string
+  readonly error: string
+  /** The way that the traffic takes instead, such as `through n1`. Null if there is none. */
+  readonly detour: string | null
+}
+
+const uses: Readonly<Record<ClusterPortKind, string>> = {
+  control: 'joins, certificate renewals, logs and forwarded commands',
+  'gossip-tcp': 'Raft, task assignments and gossip',
+  'gossip-udp': 'failure detection',
+  'data-path': 'published ports and overlay networks',
+}
+
+/** Further nodes with detours are left to `node ls`. */
+const maxDescribedNodes = 4
+
+const readLog = 'read `journalctl -u meshd` there'
+const reduceLoad =
+  'check the CPU load, the free memory and the disk of the machine; its tasks keep running'
+/** A daemon that stops for this long may miss all pings of a probe. */
+const minPauseMs = 2000
+
+/** Reports the cluster ports that are blocked, and the paths that lose large packets. */
+export const clusterPortsCheck: DoctorCheck = {
+  name: 'cluster-ports',
+  needsNodes: true,
+  gaps(examination, findings) {
+    const closed = new Set(
+      observedNodes(examination).flatMap(({ observation }) =>
+        observation.peers.flatMap(({ node, error }) => (error === null ? [] : node)),
+      ),
+    )
+    const silent = (isStarting: boolean): string[] =>
+      nodesWhere(examination, (_, it) => closed.has(it.id) && !!it.transition === isStarting)
+    return [
+      ...gapOf('the ports of', silent(true), 'meshd was starting or stopping'),
+      ...gapOf('the ports of', findings.length > 0 ? [] : silent(false), explainedElsewhere),
+    ]
+  },
+  findings: (_examination, { pathFindings }) => pathFindings,
+  summary(examination) {
+    const probes = observedNodes(examination).reduce(
+      (sum, { observation: { peers, ownPorts = [] } }) => sum + peers.length + ownPorts.length,
+      0,
+    )
+    if (probes === 0) return { skipped: 'no node has an address to probe' }
+    const paths = examination.nodes.flatMap(({ id, name }) => {
+      const text = describePathsTo(examination.view, nodeId(id))
+      return text === '' ? [] : `${name} is ${text.startsWith('from') ? 'reached ' : ''}${text}`
+    })
+    const more = paths.length > maxDescribedNodes ? ['`meshctl node ls` shows the others'] : []
+    return [
+      `${probes} probes from ${countObserved(examination)}`,
+      ...paths.slice(0, maxDescribedNodes),
+      ...more,
+    ].join('; ')
+  },
+}
+
+/** Judges the probes between nodes. */
+export function judgeReachability(examination: Examination): Reachability {
+  const observed = observedNodes(examination)
+  const { view } = examination
+  const observedIds = new Set(observed.map(({ id }) => id))
+  // A healthy cluster of 100 nodes has 40,000 probes, so they are filtered before they are copied.
+  const byTarget = Map.groupBy(
+    observed.flatMap(({ id: sender, observation: { peers } }) =>
+      peers.filter(({ node }) => !observedIds.has(node)).map((probe) => ({ sender, ...probe })),
+    ),
+    ({ node }) => node,
+  )
+  const lossy = lossyPathsOf(examination)
+  const isLossy = (one: string, other: string): boolean =>
+    lossy.some(({ ids }) => ids.includes(one) && ids.includes(other))
+  const problems: NodeProblem[] = []
+  const down = new Set<string>()
+  for (const node of examination.nodes) {
+    const received = byTarget.get(node.id) ?? []
+    const outage = node.result.kind === 'observed' ? null : explainOutage(node, received, view)
+    if (outage !== null) down.add(node.id)
+    const isExplained =
+      isLossy(examination.self, node.id) ||
+      isCutOff(view, node.id) ||
+      (isCutOff(view, examination.self) && isOutboundOnly(view, node.id))
+    const problem = outage ?? (isExplained ? null : explainUnchecked(node, received, examination))
+    if (problem !== null) problems.push({ node: node.name, ...problem })
+  }
+  const withoutIngress = new Set(
+    observed.filter(({ observation }) => observation.ports === null).map(({ id }) => id),
+  )
+  const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
+  const unbound = new Map(
+    observed.map((node) => [
+      node.id,
+      unboundPortsOf(node, observed, examination.nodes.length === 1),
+    ]),
+  )
+  const slow = new Set(
+    examination.nodes.flatMap(({ id, result }) =>
+      result.kind === 'silent' && result.isSlow ? [id] : [],
+    ),
+  )
+  const changing = new Set(observed.flatMap(({ id, transition }) => (transition ? id : [])))
+  const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
+  for (const { name: node, observation } of paused.values()) {
+    const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
+    const Problem = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
+    problems.push({ node, Severity: 'warning', Problem, Remedy: reduceLoad })
+  }
+  const failed: FailedProbe[] = []
+  const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
+  for (const { id, name: from, observation } of observed) {
+    const own = observation.peers.filter(({ error }) => error !== null)
+    const detourTo = (node: string): string | null => {
+      const path = pathOf(view, nodeId(id), nodeId(node))
+      return isDetour(path) ? formatPath(path) : null
+    }
+    // What fails although a detour works is not explained by a blocked port.
+    const blocking = own.filter(({ node }) => detourTo(node) === null)
+    failedBySender.set(
+      id,
+      Map.groupBy(blocking, ({ node }) => node),
+    )
+    for (const { node, kind, port, error } of own) {
+      if (down.has(node) || changing.has(node)) continue
+      if (kind === 'data-path' && withoutIngress.has(node)) continue
+      if (kind === 'data-path' && isCutOff(view, id)) continue
+      if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
+      if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
+      failed.push({
+        from,
+        to: names.get(node) ?? node,
+        kind,
+        port,
+        error: error ?? '',
+        detour: detourTo(node),
+      })
+    }
+  }
+  const hasFailed = (kind: ClusterPortKind, from: string, to: string): boolean =>
+    failedBySender
+      .get(from)
+      ?.get(to)
+      ?.some((probe) => probe.kind === kind) === true ||
+    (isOutboundOnly(view, to) && pathOf(view, nodeId(from), nodeId(to))?.kind === 'none')
+  return {
+    nodeProblems: problems,
+    pathFindings: [
+      ...observed.flatMap((node) => describeUnbound(node, unbound.get(node.id) ?? [], examination)),
+      ...blockedPorts(
+        failed.filter(({ detour }) => detour === null),
+        examination,
+      ),
+      ...describeCutOff(examination),
+      ...examination.nodes.flatMap((node) => describeMissingDetours(node, view)),
+      ...blockedPorts(
+        failed.filter(({ detour }) => detour !== null),
+        examination,
+      ),
+      ...describeLossyPaths(lossy),
+    ],
+    down,
+    isBlocked: (kind, one, other) =>
+      hasFailed(kind, one, other) || hasFailed(kind, other, one) || isLossy(one, other),
+  }
+}
+
+/**
+ * Lists the ports that answer neither the node itself at its advertised address, nor another node. Only a
+ * refusal shows that nothing listens. Silence is a firewall, which the other nodes report, if there are any.
+ */
+function unboundPortsOf(
+  { id, observation }: ObservedNode,
+  all: readonly ObservedNode[],
+  isAlone: boolean,
+): PeerProbe[] {
+  const isReached = (kind: ClusterPortKind): boolean =>
+    all.some((other) =>
+      other.observation.peers.some((it) => it.node === id && it.kind === kind && it.error === null),
+    )
+  const { ownPorts = [], ports, pausedMs = 0 } = observation
+  const isExplained = (kind: ClusterPortKind): boolean =>
+    (kind === 'data-path' && ports === null) || (kind === 'gossip-udp' && pausedMs >= minPauseMs)
+  const isRefused = (kind: ClusterPortKind): boolean =>
+    ownPorts.some((it) => it.kind === kind && it.error === 'ECONNREFUSED')
+  return ownPorts
+    .filter(({ kind }) => isAlone || isRefused(kind === 'gossip-udp' ? 'gossip-tcp' : kind))
+    .filter(({ kind, error }) => error !== null && !isExplained(kind) && !isReached(kind))
+}
+
+function describeUnbound(
+  { id, name }: ObservedNode,
+  probes: readonly PeerProbe[],
+  { view }: Examination,
+): Finding[] {
+  if (probes.length === 0) return []
+  const mesh = nodeById(view.catalog, id)?.mesh
+  const hosts = probes.flatMap(
+    ({ kind }) => (mesh && parseHostPort(clusterAddressOf(mesh, kind))?.host) ?? [],
+  )
+  return [
+    {
+      Severity: 'error',
+      Nodes: [name],
+      Problem: `${name} advertises ${listOf(hosts) || 'an address'}, but does not answer there on ${listOf(distinct(probes, 'port'))} (${listOf(probes.map(({ error }) => error ?? ''))}), even to itself`,
+      Remedy:
+        'restart meshd with an --advertise-addr that --listen-addr covers, or with --listen-addr 0.0.0.0; if they agree, check the firewall of the machine',
+    },
+  ]
+}
+
+/** Returns the nodes whose own pause explains an unanswered ping, which is then no sign of a firewall. */
+function pausedNodesOf(observed: readonly ObservedNode[]): Map<string, ObservedNode> {
+  const hasMissedPing = (id: string): boolean =>
+    observed.some(({ observation: { peers } }) =>
+      peers.some(({ node, kind, error }) => node === id && kind === 'gossip-udp' && error !== null),
+    )
+  const paused = observed.filter(
+    ({ id, observation: { pausedMs = 0 } }) => pausedMs >= minPauseMs && hasMissedPing(id),
+  )
+  return new Map(paused.map((node) => [node.id, node]))
+}
+
+type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
+
+const outageOf = (Problem: string, Remedy: string): Explanation => {
+  return { Severity: 'error', Problem, Remedy }
+}
+
+const stoppedDaemon = outageOf(
+  'the machine responds, but meshd does not: it is stopped, only just starting, locked or in no cluster',
+  'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
+)
+
+const transitions: Readonly<Record<DaemonTransition, Explanation>> = {
+  starting: {
+    Severity: 'warning',
+    Problem: 'meshd is starting, and has not opened all its ports yet',
+    Remedy: 'run `meshctl doctor` again in a minute',
+  },
+  stopping: {
+    Severity: 'warning',
+    Problem: 'meshd is stopping or restarting, and has closed its ports',
+    Remedy: 'run `meshctl doctor` again in a minute',
+  },
+  stuck: outageOf('meshd is starting, but has not finished after five minutes', readLog),
+}
+
+/** Distinguishes a machine that is off from a daemon that is stopped, and from one that hangs. */
+function explainOutage(
+  node: ExaminedNode,
+  received: readonly ReceivedProbe[],
+  view: ClusterView,
+): Explanation | null {
+  if (node.transition && node.result.kind === 'silent') return transitions[node.transition]
+  // Only a running daemon gossips, whatever its ports say.
+  if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
+  if (isOutboundOnly(view, node.id)) {
+    return view.observed.dataPath.get(nodeId(node.id)) === true
+      ? stoppedDaemon
+      : outageOf(
+          'it is outbound only, and has no connection to the cluster: the machine is off, meshd is stopped, or it cannot reach the managers',
+          'run `meshctl doctor` there; if it is gone for good, remove it with `meshctl node rm`',
+        )
+  }
+  const daemonProbes = received.filter(({ kind }) => kind !== 'data-path')
+  if (daemonProbes.length === 0) return null
+  if (daemonProbes.every((probe) => probe.error !== null)) {
+    const isMachineUp = received.some((it) => it.error === null || it.error === 'ECONNREFUSED')
+    return isMachineUp
+      ? stoppedDaemon
+      : outageOf(
+          'no response on any cluster port: the machine is off, or cut off from the network',
+          'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
+        )
+  }
+  // A new daemon answers pings before it has announced itself, and before it opens its TCP ports.
+  const isStarting =
+    daemonProbes.some(({ kind, error }) => kind === 'gossip-udp' && error === null) &&
+    daemonProbes.every(({ kind, error }) => kind !== 'control' || error === 'ECONNREFUSED')
+  if (isStarting && node.result.kind === 'silent') return transitions.starting
+  // The kernel completes TCP handshakes for a process that does not run. A ping needs the process.
+  const isHung =
+    node.result.kind === 'silent' &&
+    daemonProbes.every(({ kind, error }) => (kind === 'gossip-udp') === (error !== null))
+  if (!isHung) return null
+  return outageOf(
+    'meshd accepts connections but does not respond: it is suspended, or the machine is overloaded',
+    `check the load and free memory of the machine, ${readLog}, and restart meshd`,
+  )
+}
+
+function explainUnchecked(
+  { id, result }: ExaminedNode,
+  received: readonly ReceivedProbe[],
+  { self, view }: Examination,
+): Explanation | null {
+  const isControlBlocked = received.some(
+    ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
+  )
+  const hasDetour = isDetour(pathOf(view, nodeId(self), nodeId(id)))
+  if (result.kind !== 'silent' || (isControlBlocked && !hasDetour)) return null
+  if (result.isSlow) {
+    const Problem =
+      'not checked, because the machine is overloaded: meshd runs, but did not answer in time'
+    return { Severity: 'error', Problem, Remedy: reduceLoad }
+  }
+  return {
+    Severity: 'error',
+    Problem: `not checked, because it ${result.error}`,
+    Remedy: `run \`meshctl doctor\` there, which checks its certificate, and compare its clock`,
+  }
+}
+
+const isCutOff = (view: ClusterView, id: string): boolean =>
+  explainCutOff(view, nodeId(id)) !== null
+
+/** Reports the outbound-only nodes that reach no manager. They all miss the same ports, so it is one finding. */
+function describeCutOff({ nodes, view }: Examination): Finding[] {
+  const cutOff = nodes.filter(({ id }) => isCutOff(view, id))
+  const [first] = cutOff
+  const explanation = first && explainCutOff(view, nodeId(first.id))
+  if (!explanation) return []
+  const names = cutOff.map(({ name }) => name)
+  const managers = findUnreachableManagers(view, nodeId(first.id))
+  return [
+    {
+      Severity: 'error',
+      Nodes: [...managers.map(({ name }) => name), ...names],
+      Problem: `${listOf(names)} ${explanation.problem}; an outbound-only node needs that for logs, exec, ${uses['data-path']}`,
+      Remedy: explanation.remedy,
+    },
+  ]
+}
+
+/** Reports the nodes that have no path to an outbound-only one. Its ports are not probed. */
+function describeMissingDetours({ id, name }: ExaminedNode, view: ClusterView): Finding[] {
+  if (!isOutboundOnly(view, id) || isCutOff(view, id)) return []
+  const nodes = nodesOf(view.catalog)
+  const from = nodes
+    .filter((it) => pathOf(view, it.id, nodeId(id))?.kind === 'none' && !isCutOff(view, it.id))
+    .map((it) => it.name)
+  if (from.length === 0) return []
+  const managers = nodes.filter(({ role }) => role === 'manager')
+  const workers = [name, ...from].filter((each) => !managers.some((it) => it.name === each))
+  const ports = managers.map((it) => `${it.name} at ${it.mesh.DataPathAddress}/tcp`)
+  return [
+    {
+      Severity: 'error',
+      Nodes: [name, ...from],
+      Problem: `${name} is outbound only, and there is no detour to it from ${listOf(from)}; needed for ${uses['data-path']}`,
+      Remedy: `let ${listOf(workers)} dial ${listOf(ports) || 'the managers'}, and check that all run the same version`,
+    },
+  ]
+}
+
+/** @param failed - Either all have a detour, which makes them a warning, or none has. */
+function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): Finding[] {
+  const groups = [...Map.groupBy(failed, ({ kind }) => kind)].flatMap(([kind, ofKind]) => {
+    const byFirewall = groupBySuspect(ofKind, ({ from, to }) => [`>${to}`, `<${from}`])
+    // Firewalls that block one direction among the same nodes probably have the same rules.
+    const alike = Map.groupBy(byFirewall, ([suspect, probes]) => {
+      const names = new Set([...distinct(probes, 'from'), ...distinct(probes, 'to')])
+      return `${suspect[0]}${[...names].sort().join()}`
+    })
+    return [...alike.values()].map((same) => {
+      const probes = same.flatMap(([, each]) => each)
+      const ports = distinct(probes, 'port')
+      const errors = distinct(probes, 'error')
+      const detours = probes.flatMap(({ detour }) => detour ?? [])
+      return {
+        kind,
+        from: distinct(probes, 'from'),
+        to: distinct(probes, 'to'),
+        ports,
+        errors,
+        detours,
+      }
+    })
+  })
+  // One firewall often blocks several ports between the same nodes.
+  const byNodes = Map.groupBy(groups, ({ from, to }) => `${from.join()} ${to.join()}`)
+  // It may also block the same ports in both directions.
+  const byFirewall = Map.groupBy(byNodes.values(), (same) => {
+    const sides = [same[0]?.from, same[0]?.to].map(String).sort()
+    return [...sides, ...same.map(({ kind }) => kind).sort()].join(' ')
+  })
+  return [...byFirewall.values()].map(([same = [], reverse]) => {
+    const { from = [], to = [] } = same[0] ?? {}
+    const all = [...new Set([...to, ...from])]
+    const isMutual = reverse !== undefined || from.join() === to.join()
+    const ways = isMutual
+      ? `into and out of ${listOf(all)}`
+      : `into ${listOf(to)} and out of ${listOf(from)}`
+    const ports = [...new Set(same.flatMap((group) => group.ports))]
+    const errors = listOf(same.flatMap((group) => group.errors))
+    const purposes = same.map(({ kind }) => uses[kind]).join('; ')
+    const verb = ports.length === 1 ? 'is' : 'are'
+    const detours = listOf(same.flatMap((group) => group.detours))
+    const isOnlyUdp = same.every(({ kind }) => kind === 'gossip-udp')
+    const instead = isOnlyUdp
+      ? 'failure detection uses TCP instead'
+      : detours && `traffic takes a detour, ${detours}`
+    return {
+      Severity: instead === '' ? 'error' : 'warning',
+      Nodes: all,
+      Problem: `${listOf(ports)} ${verb} blocked ${describeDirection(from, to)}${reverse ? ' and back' : ''} (${errors}); ${instead || `needed for ${purposes}`}`,
+      Remedy: [
+        `allow ${listOf(ports)} ${ways}, in the firewalls of the machines and of your provider`,
+        ...clusterPortRemedies(
+          nodes.filter(({ name }) => (isMutual ? all : to).includes(name)),
+          ports,
+        ),
+      ].join('; '),
+    }
+  })
+}
+
+/** Words a direction so that no node is on both sides of a `from … to …`. */
+function describeDirection(from: readonly string[], to: readonly string[]): string {
+  const both = from.filter((name) => to.includes(name))
+  if (both.length === 0) return `from ${listOf(from)} to ${listOf(to)}`
+  const [senders = '', receivers = ''] = [from, to].map((side) =>
+    listOf(side.filter((name) => !both.includes(name))),
+  )
+  return [
+    `between ${listOf(both)}`,
+    ...(senders ? [`to them from ${senders}`] : []),
+    ...(receivers ? [`from them to ${receivers}`] : []),
+  ].join(', and ')
+}

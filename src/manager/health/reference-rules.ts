@@ -1,0 +1,57 @@
+// What a service names although it no longer exists, where no failing task shows that.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
+import { siteOf } from '#model/cluster/sites.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
+import { nodesOf } from '#model/node.ts'
+import type { ServiceView } from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import { findNeeded } from '#model/traffic/sleep.ts'
+
+type ReferenceProblem = Pick<Finding, 'Problem' | 'Remedy'>
+
+/**
+ * Reports constraints that no node meets, of a service that has no task to wait for one: a global or a
+ * sleeping service. A scheduled job is reported also while a run waits, so that its alert does not end then.
+ */
+export function unknownNode(catalog: CatalogReader, service: ServiceView): ReferenceProblem | null {
+  const { id, name, mode, mesh, template } = service
+  const { constraints } = template
+  const wantsTasks =
+    mode.kind === 'replicated'
+      ? mode.replicas > 0
+      : mode.kind === 'global' || mesh.schedule !== null
+  if (constraints.length === 0 || !wantsTasks) return null
+  const hasTask = tasksOfService(catalog, id).some(
+    ({ isRunnable, hasEnded, node }) =>
+      isRunnable && !hasEnded && (node !== null || mesh.schedule === null),
+  )
+  if (hasTask) return null
+  if (nodesOf(catalog).some((node) => findUnsatisfied(node, constraints) === undefined)) return null
+  return {
+    Problem: `no node meets the constraints of service ${name}, ${constraints.join(' and ')}`,
+    Remedy: `give a node the label with \`meshctl node update\`, or run \`meshctl service update --constraint-rm CONSTRAINT ${name}\``,
+  }
+}
+
+/** Reports a service in `mesh.sleep.needs` that does not exist. */
+export function unknownNeed(catalog: CatalogReader, service: ServiceView): ReferenceProblem | null {
+  const name = service.mesh.traffic.sleep?.needs.find((one) => !findNeeded(catalog, service, one))
+  if (name === undefined) return null
+  const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
+  return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
+}
+
+/** Reports a node label in `mesh.prefer` that no node has. */
+export function unknownSite(
+  catalog: CatalogReader,
+  { name, mesh }: ServiceView,
+): ReferenceProblem | null {
+  const label = mesh.siteLabel
+  if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined))
+    return null
+  return {
+    Problem: `${name} prefers tasks by the node label ${label}, but no node has that label`,
+    Remedy: `run \`meshctl node update --label-add ${label}=VALUE NODE\`, or correct its label mesh.prefer`,
+  }
+}

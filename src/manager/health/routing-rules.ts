@@ -1,0 +1,29 @@
+// The rules for overlay networks and the routing of their hosts.
+import type { RoutingFault } from '#model/diagnosis/observations.ts'
+import type { NodeProblem } from '#model/diagnosis/report.ts'
+import { overlayRoutingTable } from '#model/network.ts'
+
+/** Words a fault of the node with the given name. */
+export function routingProblem(
+  node: string,
+  { kind, network, gateway }: RoutingFault,
+): NodeProblem {
+  const Remedy = 'create the network again with another --subnet or --gateway'
+  switch (kind) {
+    case 'gateway-needed': {
+      const Problem = `the gateway ${gateway} of ${network} is also an address, a router or a name server of the node`
+      return { node, Severity: 'error', Problem, Remedy }
+    }
+    case 'gateway-on-link': {
+      const Problem = `the gateway ${gateway} of ${network} is in a local subnet, so the node cannot reach a machine with that address`
+      return { node, Severity: 'warning', Problem, Remedy: `if there is one, ${Remedy}` }
+    }
+    case 'misrouted':
+      return {
+        node,
+        Severity: 'error',
+        Problem: `the packets of ${network} are not routed to its bridge`,
+        Remedy: `look at \`ip rule\`: the rules for table ${overlayRoutingTable} are missing, or another one precedes them; stop the program that deletes them, or give its rule a preference above 80`,
+      }
+  }
+}
