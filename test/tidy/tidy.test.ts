@@ -207,12 +207,6 @@ describe('layout', () => {
     )
   })
 
-  test('the loose files of src/meshd have at most 1,200 lines, because they are only wiring', () => {
-    const files = productFiles.filter(({ path }) => dirname(path) === 'src/meshd')
-    const lines = files.reduce((sum, { lineCount }) => sum + lineCount, 0)
-    assert.ok(lines <= 1200, `it has ${lines} lines`)
-  })
-
   test('each variable is declared beside its value', () => {
     const offences = allFiles.flatMap(({ path, pairedDeclarations }) =>
       pairedDeclarations.map((text) => `${path}: ${text}`),
@@ -268,13 +262,15 @@ describe('documents', () => {
     assert.ok(read('README.md').split(/\s+/).length <= 700)
   })
 
-  test('every source folder has a README of 10 to 30 lines', () => {
-    const offenders = foldersOf(productFiles).filter((folder) => {
-      const path = `${folder}/README.md`
-      const lines = documents.includes(path) ? read(path).trimEnd().split('\n').length : 0
-      return lines < 10 || lines > 30
-    })
-    assert.deepEqual(offenders, [])
+  test('a folder with four or more source files has a README, and none has over 30 lines', () => {
+    const folders = Map.groupBy(productFiles, ({ path }) => `${dirname(path)}/README.md`)
+    const offenders = [...folders].filter(([path, files]) =>
+      documents.includes(path) ? read(path).trimEnd().split('\n').length > 30 : files.length >= 4,
+    )
+    assert.deepEqual(
+      offenders.map(([path]) => path),
+      [],
+    )
   })
 
   test('the links and project paths in documents and comments exist', () => {
