@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { importTable, layers, pureFolders, purePackages } from './import-table.ts'
 import { allFiles, productFiles, root, type SourceFile } from './sources.ts'
-import { findBannedWords, personalPronouns, wireNames } from './vocabulary.ts'
+import { bannedWords, findBannedWords } from './vocabulary.ts'
 
 /** The folder that has a subpath of its own: `src/api` or `mesh`. */
 const groupOf = (path: string): string => path.split('/', path.startsWith('src/') ? 2 : 1).join('/')
@@ -65,7 +65,7 @@ test('the checks see the sources, and detect what they look for', () => {
   assert.deepEqual(findSiblingCycles([...files, { path: 'a/c/x.ts', imports: ['a/b/y.ts'] }]), [
     'a/b → a/c → a/b',
   ])
-  assert.deepEqual(findBannedWords('startCrewTask'), ['"crew" in startCrewTask: use worker pool'])
+  assert.deepEqual(findBannedWords('nextSeatId'), ['"seat" in nextSeatId: use slot'])
 })
 
 describe('imports', () => {
@@ -220,12 +220,12 @@ describe('layout', () => {
 })
 
 describe('names and text', () => {
-  test('file names and identifiers use standard terms', () => {
+  test('file names and identifiers use the terms of the glossary', () => {
+    const architecture = read('docs/architecture.md')
+    for (const term of Object.values(bannedWords))
+      assert.match(architecture, new RegExp(`^\\| ${term} `, 'im'))
     const offences = allFiles.flatMap(({ path, identifiers }) =>
-      [path, ...identifiers]
-        .filter((name) => !wireNames.includes(name))
-        .flatMap(findBannedWords)
-        .map((offence) => `${path}: ${offence}`),
+      [path, ...identifiers].flatMap(findBannedWords).map((offence) => `${path}: ${offence}`),
     )
     assert.deepEqual(offences, [])
   })
@@ -248,6 +248,9 @@ describe('names and text', () => {
   })
 
   test('comments, messages and test names do not refer to software as a person', () => {
+    // The account in a line of `/etc/passwd` is no pronoun.
+    const personalPronouns =
+      /\b(?:who|whom|whoever|somebody|nobody(?!:x:)|anybody|everybody|he|him|his)\b/i
     const offences = allFiles.flatMap(({ path, prose }) =>
       prose.filter((text) => personalPronouns.test(text)).map((text) => `${path}: ${text}`),
     )
