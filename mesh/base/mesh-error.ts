@@ -82,6 +82,9 @@ export interface Problem {
   readonly hint?: string | undefined
 }
 
+/** The part of a `Problem` that a caught error or a node's record gives. */
+export type Cause = { readonly why: string; readonly hint?: string }
+
 /** The exception that carries a `Fault`. Its message is the code, followed by the details. */
 export class MeshError<F extends Fault = Fault> extends Error {
   /** Without this, `instanceof` narrows to `MeshError<any>`, whose code is not checked. */
@@ -115,15 +118,18 @@ function formatFault(fault: Fault): string {
 export const errorMessage = (error: unknown): string =>
   error instanceof Error ? error.message : String(error)
 
-/**
- * Returns the operator's text for a caught value: a fault's reason and hint, joined by `withRemedy`.
- * An error without a reason gives its message. Add context in front, so that the hint stays last.
- */
-export function describeFault(error: unknown): string {
-  if (!(error instanceof MeshError)) return errorMessage(error)
-  const { hint, ...fault } = error.fault
-  return withRemedy(fault.reason ?? formatFault(fault), hint)
+/** Returns the cause of a caught value. Only a `MeshError` has a hint; no message is searched for one. */
+export function causeOf(error: unknown, fallbackHint = ''): Required<Cause> {
+  if (!(error instanceof MeshError)) return { why: errorMessage(error), hint: fallbackHint }
+  const { hint = fallbackHint, ...fault } = error.fault
+  return { why: fault.reason ?? formatFault(fault), hint }
 }
+
+/**
+ * Returns a caught value as one string, for a log or a record: a fault's reason and hint, joined by
+ * `withRemedy`. Add context in front, so that the hint stays last.
+ */
+export const describeFault = (error: unknown): string => formatCause(causeOf(error))
 
 /**
  * Joins a problem and its remedy as `problem (try: remedy)`. This form is for places that hold only
@@ -132,9 +138,34 @@ export function describeFault(error: unknown): string {
 export const withRemedy = (problem: string, remedy = ''): string =>
   remedy === '' ? problem : `${problem} (try: ${remedy})`
 
+/** Returns a problem as one string, in the form of `withRemedy`. */
+export const formatProblem = ({ what, why, hint }: Problem): string =>
+  withRemedy(why ? `${what}: ${why}` : what, hint)
+
+/** Returns a cause as one string, in the form of `withRemedy`. */
+export const formatCause = ({ why, hint }: Cause): string => withRemedy(why, hint)
+
+/** Returns the entry of `known` that a text of `withRemedy` ends with, if any, and the rest of the text. */
+export function selectRemedy(text: string, known: readonly string[]): Cause {
+  const hint = known.find((remedy) => remedy !== '' && text.endsWith(withRemedy('', remedy)))
+  if (hint === undefined) return { why: text }
+  return { why: text.slice(0, -withRemedy('', hint).length), hint }
+}
+
+/** Changes a text from outside meshd so that no part of it has the form of a remedy. */
+export const asData = (text: string): string => text.replaceAll(/\(try:/gi, '(quoted:')
+
+/** Replaces control characters, line separators and changes of the writing direction by spaces. */
+export const printable = (text: string): string =>
+  text.replaceAll(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu, ' ')
+
+/** Returns a text from outside meshd as a quotation on one line, which the text cannot close. */
+export const quote = (text: string): string => JSON.stringify(printable(text))
+
 /**
  * Splits a text of `withRemedy`. A text that does not end with a remedy gets `fallback`. A remedy
- * may contain one level of parentheses.
+ * may contain one level of parentheses. The remedy is not checked, so it must not become a hint if
+ * the text comes from another node or quotes another program; `selectRemedy` is for such a text.
  */
 export function splitRemedy(text: string, fallback = ''): [problem: string, remedy: string] {
   const [, problem = text, remedy = fallback] =

@@ -1,11 +1,12 @@
 // Asks the nodes whether they have the programs that a backup target needs.
 import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { formatCause } from '#mesh/base/mesh-error.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { proxyNeedOf, relevantProblems, type ProgramProblems } from '#model/backup/programs.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
 import { managersOf, nodeById } from '#model/node.ts'
+import { readDataError } from '#model/node-errors.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -44,7 +45,7 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
   )
   const obstacles = managersOf(catalog).map(({ id }) => reports.get(id)?.[proxyNeedOf(target)])
   if (hasWorker && target.StoreNode === undefined && !obstacles.includes(undefined)) {
-    const [why, hint] = splitRemedy(obstacles[0] ?? '')
+    const { why, hint } = readDataError(obstacles[0] ?? '', 'install rclone')
     throw badRequest(
       `no manager can pass the backups of workers to ${target.Address}`,
       why,
@@ -52,6 +53,6 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
     )
   }
   return relevantProblems(catalog, [target], reports).map(
-    ({ node, text }) => `on ${nodeById(catalog, node)?.name}, ${text}`,
+    ({ node, text }) => `on ${nodeById(catalog, node)?.name}, ${formatCause(readDataError(text))}`,
   )
 }

@@ -4,7 +4,7 @@ import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { withRequest } from '#manager/backup/planning/plan.ts'
 import { reportOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { describeFault, isFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, causeOf, isFault, MeshError, quote } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
@@ -272,14 +272,14 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
     }
     const isTimedOut = error instanceof DeadlineError
     if (!isTimedOut && !(error instanceof MeshError)) throw error
+    const { why, hint } = causeOf(error)
+    const usualHint = why.includes('unknown authority')
+      ? "append the certificate of the server's CA to the secret, in PEM format"
+      : 'check the address and the secret, and that the leader can reach the server'
     throw badRequest(
       `cannot use ${Address} for backups`,
-      ...splitRemedy(
-        isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : describeFault(error),
-        describeFault(error).includes('unknown authority')
-          ? "append the certificate of the server's CA to the secret, in PEM format"
-          : 'check the address and the secret, and that the leader can reach the server',
-      ),
+      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : quote(asData(why)),
+      hint || usualHint,
     )
   }
 }

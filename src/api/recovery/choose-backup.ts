@@ -1,7 +1,7 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { describeFault, isFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import {
   epochFolder,
@@ -13,13 +13,15 @@ import {
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
 import { describeShrinkage, withSizeCheck } from '#model/backup/size-check.ts'
-import { backupTargetByName, missingRemedy } from '#model/backup/target.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { repositoriesFor } from '#model/volumes/copies.ts'
 import { volumeById } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { readDataError } from '#model/node-errors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -173,11 +175,11 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
   const failed = unrestorableOf(repository)
   if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
   const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`
-  const [reason] = splitRemedy(repository.Outcomes.verify?.Error ?? '')
+  const { why } = readDataError(repository.Outcomes.verify?.Error ?? '')
   const verified = backups.find((it) => it.VerifiedAtMs !== undefined && it.ID !== failed.ID)
   const remedy =
     verified && `. The last verified backup is that of --at ${formatRfc3339(verified.AtMs)}`
-  return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${reason}${remedy ?? ''}`
+  return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${why}${remedy ?? ''}`
 }
 
 /** After a recovery, a snapshot that is not listed may be the newest backup. Returns why the first cannot be read. */
@@ -270,13 +272,13 @@ export async function chooseBackup(
       ])
       .concat(unknown)
     if (unread !== undefined) {
-      const [why, hint] = splitRemedy(unread, 'see `meshctl doctor`')
+      const { why, hint } = readDataError(unread, dataRemedies.seeDoctor)
       throw unavailable(`cannot read the backups of ${owner.name}`, why, hint)
     }
     const lacking = repositories.find(({ Backups }) => Backups.some(matches))
     if (lacking !== undefined) {
       const why = `they are listed, but target ${lacking.Target} does not have them now`
-      throw unavailable(`cannot find the backups of ${owner.name}`, why, missingRemedy)
+      throw unavailable(`cannot find the backups of ${owner.name}`, why, dataRemedies.mountTarget)
     }
     const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
     throw new ApiError({

@@ -1,7 +1,7 @@
 // `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
-import { describeFault, isFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, causeOf, isFault, quote } from '#mesh/base/mesh-error.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { unlistedBackups } from '#model/backup/retention.ts'
@@ -155,11 +155,11 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       const hint = 'use the one that `meshctl backup target add` printed'
       throw badRequest(`the password does not open the backups at ${Address}`, undefined, hint)
     }
-    const hint = 'check the address and the credentials, and that this manager can reach the server'
-    throw badRequest(
-      `cannot read the backups at ${Address}`,
-      ...splitRemedy(describeFault(error), hint),
+    const { why, hint } = causeOf(
+      error,
+      'check the address and the credentials, and that this manager can reach the server',
     )
+    throw badRequest(`cannot read the backups at ${Address}`, quote(asData(why)), hint)
   }
 }
 

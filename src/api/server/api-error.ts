@@ -1,4 +1,4 @@
-import { describeFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { causeOf, MeshError } from '#mesh/base/mesh-error.ts'
 import type { ErrorParts, ErrorResponse } from '#model/responses/system.ts'
 import { engineError, invalidArgument, rpcError, type SwarmError } from './swarm-errors.ts'
 
@@ -91,7 +91,8 @@ export function toErrorBody(error: unknown): ErrorBody | null {
   const { code, reason: _reason, hint: _hint, ...details } = error.fault
   // A reason such as `EIO` means little without the other details, which only the message has.
   const hasDetails = Object.keys(details).length > 0
-  const [what, hint] = splitRemedy(hasDetails ? error.message : describeFault(error))
+  const { why, hint } = causeOf(error)
+  const what = hasDetails ? error.message : why
   return knownErrorBody(error) ?? { status: 500, code, what, ...(hint && { hint }) }
 }
 

@@ -3,7 +3,7 @@ import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod'
-import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { causeOf, describeFault } from '#mesh/base/mesh-error.ts'
 import type { TaskAccess, TaskCommand } from '#node/containers/task-access.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
@@ -90,7 +90,7 @@ export function toApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error
   if (isEngineFault(error) && error.fault.code === 'engine/no-such-container')
     return notRunning(`${what}: it is not running`)
-  const [why, hint] = splitRemedy(describeFault(error))
+  const { why, hint } = causeOf(error)
   if (isUnreachable(error))
     return unavailable(
       what,

@@ -6,6 +6,7 @@ import { closeSync, existsSync, openSync, readFileSync, realpathSync, statSync }
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { errorMessage, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import {
   changeUser,
   includesCapability,
@@ -110,7 +111,8 @@ function becomeUser(user: UserIds): string | null {
   const missing = (['CAP_SETUID', 'CAP_SETGID', 'CAP_KILL'] as const).filter(
     (name) => !includesCapability(permitted, name),
   )
-  if (missing.length > 0) return withRemedy(`meshd lacks ${missing.join(' and ')}`, 'grant that')
+  if (missing.length > 0)
+    return withRemedy(`meshd lacks ${missing.join(' and ')}`, hostRemedies.grantCapability)
   try {
     const unreachable = exposeFiles(user)
     if (unreachable !== null) return unreachable
@@ -118,8 +120,10 @@ function becomeUser(user: UserIds): string | null {
     changeUser(user)
     return null
   } catch (cause) {
-    const remedy = 'choose a user that exists in this user namespace, with --ingress-user'
-    return withRemedy(`it cannot become user ${user.uid}: ${errorMessage(cause)}`, remedy)
+    return withRemedy(
+      `it cannot become user ${user.uid}: ${errorMessage(cause)}`,
+      hostRemedies.chooseUser,
+    )
   }
 }
 
@@ -153,14 +157,10 @@ function exposeFiles(user: UserIds): string | null {
   return withFileAccessOf(user, () => {
     const path = needed.find((each) => !canOpen(each, 'r'))
     if (path !== undefined) {
-      const remedy = 'chmod -R o+rX that path, and chmod o+x the folders above it'
-      return withRemedy(`user ${user.uid} cannot read ${path}`, remedy)
+      return withRemedy(`user ${user.uid} cannot read ${path}`, hostRemedies.openPath)
     }
     if (!needsTun || canOpen(tunDevice, 'r+')) return null
-    return withRemedy(
-      `user ${user.uid} cannot open ${tunDevice}`,
-      `chmod 666 ${tunDevice}, as udev does`,
-    )
+    return withRemedy(`user ${user.uid} cannot open ${tunDevice}`, hostRemedies.openTun)
   })
 }
 

@@ -14,6 +14,7 @@ import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { WorkerDetours } from '../detour/worker-detours.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
@@ -516,10 +517,7 @@ export class IngressWorker {
       const listener = this.#routes.listener(port, protocol)?.config
       if (listener === undefined) return
       const message = errorMessage(cause)
-      const error = withRemedy(
-        `cannot be set up: ${message}`,
-        "check the port's mesh.ingress labels",
-      )
+      const error = withRemedy(`cannot be set up: ${message}`, hostRemedies.checkPortLabels)
       this.#deps.send({ kind: 'listener-failed', listener, error })
     }
   }

@@ -1,10 +1,9 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { relevantProblems } from '#model/backup/programs.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
-import { backupTargetsOf, missingRemedy } from '#model/backup/target.ts'
+import { backupTargetsOf } from '#model/backup/target.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import {
   toFinding,
@@ -14,6 +13,9 @@ import {
   type Finding,
 } from '#model/diagnosis/report.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { readDataError } from '#model/node-errors.ts'
+import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 
@@ -99,7 +101,7 @@ function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): 
   return warning(
     ids,
     `target ${Target} lacks ${countOf(ids.length, 'backup')} of ${name}`,
-    `${missingRemedy}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
+    `${dataRemedies.mountTarget}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
   )
 }
 
@@ -120,7 +122,10 @@ function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Findin
   )
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const Nodes = affected.map(({ name }) => name)
-    const [reason, Remedy] = splitRemedy(text, 'check the secret, and the route to the target')
+    const { why: reason, hint: Remedy } = readDataError(
+      text,
+      'check the secret, and the route to the target',
+    )
     return { Severity: 'warning', Nodes, Problem: `on ${listOf(Nodes)}, ${reason}`, Remedy }
   })
 }
@@ -131,7 +136,7 @@ export function checkBackup(report: BackupReport): CausedFinding[] {
   if (text === undefined) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
-  const [cause, remedy] = splitRemedy(text, 'correct the cause')
+  const { why: cause, hint: remedy } = readBackupProblem(report, 'correct the cause')
   const subject = Volume ? `volume ${name}` : "the cluster's state"
   const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}`
   const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``

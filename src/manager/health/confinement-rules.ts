@@ -1,5 +1,5 @@
 // The rules for the privileges of each node's ingress process, and of its programs for volumes.
-import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import { nodesWhere, observedNodes } from '#model/diagnosis/observations.ts'
 import type {
   Examination,
@@ -7,6 +7,7 @@ import type {
   NodeObservation,
 } from '#model/diagnosis/observations.ts'
 import { listOf, mergeProblems, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import { readHostError } from '#model/node-errors.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 
 const privilegesOf = (examination: Examination) =>
@@ -42,7 +43,10 @@ function checkConfinement(examination: Examination): Finding[] {
   const failed = privilegesOf(examination).filter((it) => it.isMeantConfined && it.uid === 0)
   return mergeProblems(
     failed.map(({ name, error }) => {
-      const [reason, remedy] = splitRemedy(error ?? 'no reason is known', 'read the log of meshd')
+      const { why: reason, hint: remedy } = readHostError(
+        error ?? 'no reason is known',
+        'read the log of meshd',
+      )
       return {
         node: name,
         Severity: 'warning',
@@ -72,7 +76,7 @@ function checkTokens(examination: Examination): Finding[] {
   return mergeProblems(
     observedNodes(examination).flatMap(({ name, observation: { exposedTokenFile } }) => {
       if (exposedTokenFile === undefined) return []
-      const [Problem, Remedy] = splitRemedy(exposedTokenProblem(exposedTokenFile), '')
+      const { what: Problem, hint: Remedy = '' } = exposedTokenProblem(exposedTokenFile)
       return { node: name, Severity: 'warning', Problem, Remedy }
     }),
   )
@@ -141,8 +145,7 @@ function describe(ingress: IngressPrivileges): string {
 }
 
 /** Returns the problem of a configuration file whose join token is not private, with its remedy. */
-export const exposedTokenProblem = (path: string): string =>
-  withRemedy(
-    `other users can read the join token in ${path}`,
-    `chmod 600 ${path} and restart meshd; if they may have read it, run meshctl swarm join-token --rotate`,
-  )
+export const exposedTokenProblem = (path: string): Problem => ({
+  what: `other users can read the join token in ${path}`,
+  hint: `chmod 600 ${path} and restart meshd; if they may have read it, run meshctl swarm join-token --rotate`,
+})

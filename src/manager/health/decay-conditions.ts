@@ -1,5 +1,4 @@
 // The conditions that arise without a deploy: an expiry, a removal elsewhere, or a change of a host.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import type { Expiry } from '#model/diagnosis/observations.ts'
@@ -8,6 +7,7 @@ import { nodesOf, type NodeView } from '#model/node.ts'
 import { hostFaults, isPresent, presenceOf } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
+import { readHostError } from '#model/node-errors.ts'
 import { defaultHoldMs, maintenanceMs, present, textOf, undecided } from './condition.ts'
 import type { AlertCondition } from './condition.ts'
 import { checkExpiry } from './expiry-rules.ts'
@@ -96,7 +96,7 @@ function closedPorts(view: ClusterView, node: NodeView): AlertCondition[] {
   const { more: _count, ...reasons } = record.portConflicts
   const [first] = Object.values(reasons)
   if (first === undefined) return []
-  const [Detail, Remedy] = splitRemedy(first, 'see `meshctl ingress ls` there')
+  const { why: Detail, hint: Remedy } = readHostError(first, 'see `meshctl ingress ls` there')
   const condition = present(id, {
     Kind: 'port-closed',
     Subject: node.name,

@@ -1,6 +1,5 @@
 // The checks of each node: its presence, engine, kernel, disk and clock.
 import { nodeId } from '#mesh/base/ids.ts'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
 import { describeRefusedName } from '#model/cluster/node-names.ts'
 import {
@@ -24,6 +23,7 @@ import {
 } from '#model/diagnosis/report.ts'
 import { describeDiskPressure, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { nodeStoppingMessage } from '#model/observed.ts'
+import { readHostError } from '#model/node-errors.ts'
 import { gapOf, type DoctorCheck } from './check.ts'
 
 const mebibyte = 2 ** 20
@@ -253,7 +253,7 @@ function* engineProblems(node: ObservedNode, { view }: Examination): Generator<P
     const Remedy = 'read `journalctl -u docker -u containerd` there'
     return yield { Severity: 'error', Problem: `it takes no tasks, because ${message}`, Remedy }
   }
-  const [reason, Remedy] = splitRemedy(
+  const { why: reason, hint: Remedy } = readHostError(
     engine.error,
     'read `journalctl -u docker` there, and run `systemctl restart docker`',
   )
@@ -285,12 +285,18 @@ function* standaloneProblems({ observation }: ObservedNode): Generator<Problem> 
 function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Problem> {
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   if (overlayError !== null && !hasBrokenEngine(observation)) {
-    const [reason, Remedy] = splitRemedy(overlayError, 'read `journalctl -u meshd` there')
+    const { why: reason, hint: Remedy } = readHostError(
+      overlayError,
+      'read `journalctl -u meshd` there',
+    )
     const Severity = hasOverlays ? 'error' : 'warning'
     yield { Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }
   }
   if (secretsError !== null) {
-    const [reason, Remedy] = splitRemedy(secretsError, 'start meshd with --secrets-dir on a tmpfs')
+    const { why: reason, hint: Remedy } = readHostError(
+      secretsError,
+      'start meshd with --secrets-dir on a tmpfs',
+    )
     const Problem = `tasks with secrets or configs cannot run: ${reason}`
     yield { Severity: 'warning', Problem, Remedy }
   }

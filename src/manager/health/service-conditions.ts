@@ -1,5 +1,5 @@
 // The conditions of services and jobs.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { selectRemedy } from '#mesh/base/mesh-error.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { countOf } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
@@ -348,9 +348,9 @@ function waiting(
     return waitedMs >= defaultHoldMs - assignmentMs
   })
   if (overdue === undefined) return pending.length > 0 ? 'recent' : null
-  const hint = explanations.get(overdue.id)?.hint ?? ''
-  const [reason, Remedy] = splitRemedy(overdue.body.Status.Err ?? '', hint)
-  return { Detail: `${countOf(pending.length, 'task')}: ${reason}`, Remedy, holdMs: assignmentMs }
+  const Remedy = explanations.get(overdue.id)?.hint ?? ''
+  const { why } = selectRemedy(overdue.body.Status.Err ?? '', [Remedy])
+  return { Detail: `${countOf(pending.length, 'task')}: ${why}`, Remedy, holdMs: assignmentMs }
 }
 
 /** A global service has no pending tasks. A node that is down or has a bad disk has its own alert. */

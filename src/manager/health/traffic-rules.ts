@@ -1,5 +1,4 @@
 // The rules for published ports and overlay networks.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import {
   countObserved,
   hasBrokenEngine,
@@ -19,6 +18,7 @@ import {
 } from '#model/diagnosis/report.ts'
 import type { Finding, NodeProblem } from '#model/diagnosis/report.ts'
 import { dnsPort } from '#model/network.ts'
+import { readHostError } from '#model/node-errors.ts'
 import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
 import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import { checkLoad } from './load-rules.ts'
@@ -111,7 +111,10 @@ function* portProblems(
   const causeOf = (it: (typeof ports)[number]): string =>
     `${it.isPartlyBound} ${it.bindError?.replace(/(?<![\w.:])\d+(?![\w.:])/g, '')}`
   for (const same of Map.groupBy(unbound, causeOf).values()) {
-    const [reason, Remedy] = splitRemedy(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
+    const { why: reason, hint: Remedy } = readHostError(
+      same[0]?.bindError ?? '',
+      'see `meshctl ingress ls`',
+    )
     yield same[0]?.isPartlyBound === true
       ? {
           Severity: 'warning',

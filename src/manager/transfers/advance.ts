@@ -14,6 +14,7 @@ import {
 import { transferRecordOf } from '#model/volumes/transfer-report.ts'
 import type { DrainState, Transfer, TransferPhase } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { nameOf } from '../homes/home-store.ts'
 import { checkDestination, isGone, type TransferPass, type TransferStore } from './destination.ts'
 
@@ -105,7 +106,10 @@ function findMisfit(
     return { error: `its task has begun to use volume ${added.name} too`, isTransient: false }
   const rejection = checkDestination(pass, To, group)
   if (rejection === null) return null
-  const error = withRemedy(`${nameOf(store, To)} cannot run ${rejection.reason}`, rejection.hint)
+  const error = withRemedy(
+    `${nameOf(store, To)} cannot run ${rejection.reason}`,
+    dataRemedies.fitNode,
+  )
   return { error, isTransient: rejection.filter === 'readiness' }
 }
 

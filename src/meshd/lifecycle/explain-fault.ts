@@ -3,7 +3,7 @@
 import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
-import { explainBindError } from '#platform/io/bind-error.ts'
+import { explainBindError } from '#model/bind-error.ts'
 
 interface Explanation {
   /** What failed, in the operator's terms. */
@@ -248,7 +248,7 @@ function bindRemedyOf(fault: Fault): string | null {
     return missingAddressRemedy(fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr')
   }
   const port = Number(fault['port'] ?? asText(fault['address']).split(':').at(-1))
-  return explainBindError(code, { host: asText(fault['host']), port }).remedy
+  return explainBindError(code, { host: asText(fault['host']), port }).hint
 }
 
 const missingAddressRemedy = (flag: string): string =>

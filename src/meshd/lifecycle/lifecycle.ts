@@ -22,7 +22,7 @@ import { LocalEngine } from '#api/server/local-engine.ts'
 import { exposedTokenProblem } from '#manager/health/confinement-rules.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
-import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { errorMessage, formatProblem, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
 import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
@@ -181,7 +181,7 @@ export class Lifecycle implements AsyncDisposable {
   async #checkTokenFile(): Promise<void> {
     const { disk, config, log } = this.#deps
     if (config.exposedTokenFile === null) return
-    const reason = exposedTokenProblem(config.exposedTokenFile)
+    const reason = formatProblem(exposedTokenProblem(config.exposedTokenFile))
     const isMember = disk.isLocked || (await loadNodeState(disk)) !== null
     if (!isMember) throw new MeshError({ code: 'config/invalid', reason })
     log.warn({}, reason)

@@ -1,6 +1,6 @@
 // The versions of rsync, restic and rclone that meshd supports, and the nodes that need each.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodeById } from '../node.ts'
 import { backupSubjectsOf } from './planning/coverage.ts'
@@ -36,14 +36,14 @@ export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefi
 export const isAtLeast = (version: string, minVersion: string): boolean =>
   version.localeCompare(minVersion, 'en', { numeric: true }) >= 0
 
-/** Returns why a version does not meet a need, as a text of `withRemedy`, or null. */
-export function explainVersion(need: ProgramNeed, version: string): string | null {
+/** Returns why a version does not meet a need, or null. */
+export function explainVersion(need: ProgramNeed, version: string): Problem | null {
   const { program, minVersion, flaw } = programNeeds[need]
   if (isAtLeast(version, minVersion)) return null
-  return withRemedy(
-    `${program} ${version} is too old, and ${flaw}`,
-    `install ${program} ${minVersion} or later from its own site into /usr/local/bin`,
-  )
+  return {
+    what: `${program} ${version} is too old, and ${flaw}`,
+    hint: `install ${program} ${minVersion} or later from its own site into /usr/local/bin`,
+  }
 }
 
 /** Returns the need of a manager through which workers reach an S3 or SFTP target. */

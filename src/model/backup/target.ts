@@ -42,10 +42,6 @@ export interface BackupTarget {
   readonly TimeZone: string
 }
 
-/** What to try if a target lacks listed backups. */
-export const missingRemedy =
-  "check that the target's disk is mounted, or, if its address was changed, copy the folders from the former one"
-
 /** Lists the targets in the order in which they were added. */
 export const backupTargetsOf = (catalog: CatalogReader): BackupTarget[] =>
   catalog.list(targetKind).map((object) => typedBody(targetKind, object))

@@ -117,7 +117,8 @@ export function redactTaskError(text: string): string {
 }
 
 /** Keeps no more of an error than `redactTaskError`, as a phrase for a person. It may be empty. */
-export function summarizeError(text: string): string {
+export function summarizeError(error: string): string {
+  const text = error.replace(/^"(.*)"$/s, '$1')
   const start = firstWords.exec(text)?.[0].trim() ?? ''
   const phrase = start.includes(' ') ? start : ''
   const causes = text.slice(phrase.length).match(knownCauses) ?? []

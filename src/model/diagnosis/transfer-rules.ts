@@ -1,7 +1,7 @@
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { cancelledError, type TransferReport } from '../volumes/transfer-report.ts'
 import type { Finding } from './report.ts'
+import { readVolumeError } from '../node-errors.ts'
 
 /** A final copy of several gigabytes ends well within this time. */
 const maxHeldMs = 5 * 60_000
@@ -35,7 +35,7 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
     if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain')
       return []
     if (Math.abs(ageOf(last.EndedAt)) > failureShownMs) return []
-    const [why, hint] = splitRemedy(last.Error, 'remove the cause')
+    const { why, hint } = readVolumeError(last.Error, [Name], 'remove the cause')
     const Problem = `the ${last.Cause} of volume ${Name} to ${last.To} failed: ${why}`
     const Remedy = `${hint}, and repeat the command; the volume is unchanged`
     return [{ Severity: 'warning', Nodes: [last.To], Problem, Remedy }]

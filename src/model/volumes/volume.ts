@@ -11,6 +11,7 @@ import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Observed, VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
 import type { TransferFields } from './transfer.ts'
+import { volumeRemedies } from '../remedies.ts'
 
 /** The body of a `volume` object. Its id is random, because one name can have several homes. */
 export interface Volume extends TransferFields {
@@ -159,7 +160,7 @@ export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFau
   const ofFolder = marker?.id === id ? findFolderFault(volume, record) : null
   if (ofFolder !== null) return ofFolder
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
-  const hint = `meshctl volume inspect ${name} lists its copies, and meshctl volume restore ${name} returns to one`
+  const hint = volumeRemedies(name).restore
   if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
   return { kind: 'deleted', text, hint }
@@ -170,18 +171,18 @@ function findFolderFault(
   { name, epoch, body }: VolumeView,
   record: VolumeRecord,
 ): DataFault | null {
-  const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
+  const { awaitUndo, mountDisk } = volumeRemedies(name)
   if (record.isUnconfirmed === true && record.marker?.epoch !== epoch) {
     const text = `a failed restore of volume ${name} is not undone yet`
     const repair = "mount its disk if it has one, and wait; that node's log says what hinders it"
-    return { kind: 'incomplete', text, repair, hint: `${repair}; ${otherwise}` }
+    return { kind: 'incomplete', text, repair, hint: awaitUndo }
   }
   if (record.isOtherFolder !== true) return null
   // The text reaches the catalog, so it has no path from a record.
   const folder = body.Device ?? (record.device ? 'its device' : `volumes/${name}/_data`)
   const text = `volume ${name} is empty, because ${folder} is not the folder that had its data`
   const repair = 'mount its disk, and the task starts by itself'
-  return { kind: 'unmounted', text, repair, hint: `${repair}; ${otherwise}` }
+  return { kind: 'unmounted', text, repair, hint: mountDisk }
 }
 
 /** Whether meshd leaves a volume's data alone: it neither moves, backs up nor restores it. */

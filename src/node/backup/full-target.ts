@@ -1,5 +1,7 @@
 // Recognizes a target that has no room. Neither restic nor rclone has an exit code for that.
-import { MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { MeshError, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { knownDataRemedies } from '#model/node-errors.ts'
 
 const signs = [
   // A disk, and the store of a `node:` target.
@@ -25,6 +27,6 @@ export function findFullError(errors: string): string | null {
 export const fullFault = (target: string, text: string): MeshError =>
   new MeshError({
     code: 'backup/failed',
-    reason: `target ${target} is full: ${splitRemedy(text)[0]}`,
-    hint: 'give it more space, lower mesh.backup.keep, or delete the folders of removed volumes there',
+    reason: `target ${target} is full: ${selectRemedy(text, knownDataRemedies).why}`,
+    hint: dataRemedies.enlargeTarget,
   })

@@ -1,11 +1,11 @@
 // Finds the programs that backups need.
 
-import { MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ProgramNeed } from '#model/backup/programs.ts'
 import { findProgram } from '#platform/runtime/run-program.ts'
 import { checkProgram } from '../copy/versions.ts'
 
-const unusable = (reason: string, hint: string): MeshError =>
+const unusable = (reason: string, hint?: string): MeshError =>
   new MeshError({ code: 'backup/program-missing', reason, hint })
 
 /**
@@ -17,7 +17,7 @@ export async function requireProgram(
   need: ProgramNeed,
 ): Promise<{ readonly path: string; readonly version: string }> {
   const found = await checkProgram(need)
-  if ('problem' in found) throw unusable(...splitRemedy(found.problem))
+  if ('problem' in found) throw unusable(found.problem.what, found.problem.hint)
   return found
 }
 

@@ -9,7 +9,7 @@ import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { describeFault, MeshError, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError, selectRemedy } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   certificatesIn,
@@ -20,6 +20,8 @@ import {
   type S3Credentials,
   type SftpAddress,
 } from '#model/backup/address.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { knownDataRemedies } from '#model/node-errors.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
@@ -106,7 +108,7 @@ export function throughManagers(
       } catch (error) {
         attempt.abort()
         signal.throwIfAborted()
-        const [reason, remedy] = splitRemedy(describeFault(error))
+        const { why: reason, hint: remedy } = selectRemedy(describeFault(error), knownDataRemedies)
         const isRefusal = error instanceof StreamRefusedError
         refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
         hint ||= remedy
@@ -115,7 +117,7 @@ export function throughManagers(
       }
     }
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
-    throw new MeshError({ code: 'backup/failed', reason, hint: hint || 'see `meshctl doctor`' })
+    throw new MeshError({ code: 'backup/failed', reason, hint: hint || dataRemedies.seeDoctor })
   }
   return { address: null, name: folder, password, secret: null, connect }
 }

@@ -1,3 +1,5 @@
+import type { Problem } from '#mesh/base/mesh-error.ts'
+
 /** A volume as the engine describes it. */
 export interface EngineVolume {
   readonly driver: string
@@ -41,9 +43,9 @@ export interface EngineVolumes {
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
   /**
    * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.
-   * Returns a text of `withRemedy`, or null. It finds none if the daemon cannot see the engine's processes.
+   * It finds none if the daemon cannot see the engine's processes.
    */
-  findHiddenFiles(name: string, folder: string): Promise<string | null>
+  findHiddenFiles(name: string, folder: string): Promise<Problem | null>
   /**
    * Calls `listener` when a volume may have been created or removed, with null if it may be any volume.
    * Returns the way to stop.

@@ -5,6 +5,7 @@ import { mkdtempDisposable, statfs, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { copyFault, listing, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
@@ -172,5 +173,5 @@ function walk(
 const longPathFault = (path: string): Error =>
   copyFault(
     `the volume has a path of more than ${maxPathLength - 1} bytes, which begins with ${JSON.stringify(path.slice(0, 60))}`,
-    'remove or shorten it',
+    dataRemedies.shortenPath,
   )

@@ -1,5 +1,4 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
@@ -130,6 +129,6 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
  */
 export async function requireRsync(): Promise<string> {
   const found = await checkProgram('rsync')
-  if ('problem' in found) throw copyFault(...splitRemedy(found.problem))
+  if ('problem' in found) throw copyFault(found.problem.what, found.problem.hint)
   return found.version
 }

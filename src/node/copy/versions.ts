@@ -1,13 +1,13 @@
 // Asks rsync, restic and rclone for their versions. Nothing is cached, because a package may be replaced at any time.
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { formatProblem, type Problem } from '#mesh/base/mesh-error.ts'
 import { explainVersion, programNeeds } from '#model/backup/programs.ts'
 import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
 import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
 
-/** A program that can be used, with a version such as `3.2.7`, or else a text of `withRemedy`. */
+/** A program that can be used, with a version such as `3.2.7`, or else its problem. */
 export type ProgramFinding =
   | { readonly path: string; readonly version: string }
-  | { readonly problem: string }
+  | { readonly problem: Problem }
 
 const runTimeoutMs = 60_000
 /** The doctor waits 10 s for a node. */
@@ -17,7 +17,7 @@ const maxDetailLength = 200
 async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramFinding> {
   const path = await findProgram(name)
   if (path === null)
-    return { problem: withRemedy(`${name} is not installed`, `apt-get install ${name}`) }
+    return { problem: { what: `${name} is not installed`, hint: `apt-get install ${name}` } }
   // rclone 1.53 creates its home folder, so this is a path that cannot be one.
   const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/dev/null' } }
   const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)
@@ -25,9 +25,8 @@ async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramF
   if (exit.code === 0 && version !== undefined) return { path, version }
   const printed = `${exit.errors} ${String(exit.output)}`.replaceAll(/\s+/g, ' ').trim()
   const detail = printed.slice(0, maxDetailLength) || exit.ending
-  return {
-    problem: withRemedy(`${path} does not state its version: ${detail}`, `install ${name} again`),
-  }
+  const what = `${path} does not state its version: ${detail}`
+  return { problem: { what, hint: `install ${name} again` } }
 }
 
 function judge(need: ProgramNeed, found: ProgramFinding): ProgramFinding {
@@ -49,7 +48,7 @@ export async function probePrograms(): Promise<ProgramProblems> {
         inspectProgram(name, probeTimeoutMs),
       ),
     )
-    return 'problem' in finding ? [[need, finding.problem] as const] : []
+    return 'problem' in finding ? [[need, formatProblem(finding.problem)] as const] : []
   })
   return Object.fromEntries((await Promise.all(entries)).flat())
 }

@@ -8,6 +8,7 @@ import type {
   Measurement,
   NodeObservation,
 } from '#model/diagnosis/observations.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import { probeProtections } from '#platform/runtime/run-program.ts'
 import { findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
@@ -137,8 +138,9 @@ async function findContainerdError(
 ): Promise<string | null> {
   const probe = async () =>
     isContainerdResponding((await readDockerd())?.containerdSockets ?? [], clock)
-  const remedy = 'read `journalctl -u containerd` there, and run `systemctl start containerd`'
-  return (await hasLostContainerd(info, probe)) ? withRemedy(containerdLostReason, remedy) : null
+  return (await hasLostContainerd(info, probe))
+    ? withRemedy(containerdLostReason, hostRemedies.startContainerd)
+    : null
 }
 
 /** Adds to `unmeasured` what it cannot see. */

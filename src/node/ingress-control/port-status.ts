@@ -1,7 +1,7 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 
-import { withRemedy } from '#mesh/base/mesh-error.ts'
-import { explainBindError } from '#platform/io/bind-error.ts'
+import { formatProblem } from '#mesh/base/mesh-error.ts'
+import { explainBindError } from '#model/bind-error.ts'
 import type { IngressPort } from '#model/observed.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import type { BindState } from '#wire/ingress-message.ts'
@@ -41,7 +41,7 @@ export function closedPortReasons(
     const partly = states.some(({ state }) => state === 'bound')
       ? ['open on the other addresses']
       : []
-    const errors = [...describeErrors(states), ...partly].join('; ')
+    const errors = [...partly, ...describeErrors(states)].join('; ')
     const reason = errors.slice(0, maxReasonLength) || 'cannot be bound'
     bytes += Buffer.byteLength(JSON.stringify([port, reason]))
     if (bytes > maxConflictBytes) {
@@ -79,8 +79,7 @@ function describeErrors(bindStates: readonly BindState[]): string[] {
   const byCode = Map.groupBy(failed, ({ error = 'EADDRINUSE' }) => error)
   const bindErrors = [...byCode].map(([code, states]) => {
     const host = states.map((state) => state.host).join(', ')
-    const { reason, remedy } = explainBindError(code, { host, port: states[0]?.port ?? 0 })
-    return withRemedy(reason, remedy)
+    return formatProblem(explainBindError(code, { host, port: states[0]?.port ?? 0 }))
   })
   return [...invalid, ...bindErrors]
 }

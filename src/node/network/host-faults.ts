@@ -2,6 +2,7 @@
 import { truncateProblem, withRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /** The kernel may reject a change once, for example while a bridge is being removed. */
@@ -57,9 +58,11 @@ export class HostFaults {
   status(bridged: readonly string[]): Pick<NetworkStatus, 'networkError' | 'usableNetworks'> {
     if (this.isDnsPortTaken) return { networkError: dnsPortTaken }
     if (this.#kernel !== null && this.#isKernelFaultLasting) {
-      const remedy = 'check that the kernel has nftables, NAT and TAP devices, or reboot the node'
       return {
-        networkError: withRemedy(`cannot set up rules and devices: ${this.#kernel.reason}`, remedy),
+        networkError: withRemedy(
+          `cannot set up rules and devices: ${this.#kernel.reason}`,
+          hostRemedies.checkKernel,
+        ),
       }
     }
     if (this.#refused === null) return {}

@@ -7,6 +7,7 @@ import type { BridgeMember, EngineNetwork, EngineNetworks } from '../containers/
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
@@ -332,14 +333,11 @@ export class HostNetworks implements Disposable {
     const missing = await findMissingSupport()
     if (missing !== null || this.#lock !== null) return missing
     if (!isEngineLocal(existing, routes)) {
-      return withRemedy(
-        'the engine runs in another network namespace',
-        "run meshd on the engine's host network, and not with a rootless engine",
-      )
+      return withRemedy('the engine runs in another network namespace', hostRemedies.useHostNetwork)
     }
     const shared = withRemedy(
       'another meshd on this machine has the overlay networks',
-      'one per machine',
+      hostRemedies.runOneDaemon,
     )
     // The owner of these may only be restarting.
     for (const { id, overlay } of existing) {

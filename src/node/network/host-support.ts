@@ -8,6 +8,7 @@ import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from 
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import type { HostRoute } from '#platform/runtime/host-routes.ts'
 import { findProgram, pathWithSbin } from '#platform/runtime/run-program.ts'
 import { hostPrograms } from './host-command.ts'
@@ -22,12 +23,12 @@ export async function findMissingSupport(): Promise<string | null> {
   const status = await readFile('/proc/self/status', 'latin1').catch(() => '')
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
   if (process.getuid?.() !== 0 || ((capabilities >> capNetAdmin) & 1n) === 0n) {
-    return withRemedy('meshd does not run as root with CAP_NET_ADMIN', 'start it as root')
+    return withRemedy('meshd does not run as root with CAP_NET_ADMIN', hostRemedies.runAsRoot)
   }
   try {
     await access('/dev/net/tun')
   } catch {
-    return withRemedy('/dev/net/tun is missing', 'modprobe tun')
+    return withRemedy('/dev/net/tun is missing', hostRemedies.loadTun)
   }
   const missing: [program: string, debianPackage: string][] = []
   for (const entry of Object.entries(hostPrograms)) {

@@ -19,6 +19,7 @@ import { findReservedUse } from '#model/published-ports.ts'
 import { ingressPortsOf, servingById, type PortView, type ServiceView } from '#model/service.ts'
 import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { hasEnded, taskById, tasksOfNode } from '#model/task.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import {
   ChangeTracker,
   healthIn,
@@ -338,7 +339,7 @@ function labelError(
 ): Pick<ListenerConfig, 'error'> {
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
   if (text === undefined) return {}
-  return { error: withRemedy(`invalid label ${text}`, 'service update --label-add or --label-rm') }
+  return { error: withRemedy(`invalid label ${text}`, hostRemedies.correctLabel) }
 }
 
 /** A port that the node needs for the cluster stays closed. */
@@ -350,7 +351,7 @@ function reservedPortError(
   const use = node === undefined ? null : findReservedUse(node, port, protocol)
   return use === null
     ? {}
-    : { error: withRemedy(`it is the ${use} of this node`, 'publish another port') }
+    : { error: withRemedy(`it is the ${use} of this node`, hostRemedies.publishOtherPort) }
 }
 
 const isPublished = (port: PortView): boolean => port.publishedPort > 0

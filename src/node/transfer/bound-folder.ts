@@ -1,5 +1,6 @@
 // Restores a volume with `o=bind`. Its folder belongs to the operator, so none of its files is removed.
 import { opendir } from 'node:fs/promises'
+import { dataRemedies } from '#model/remedies.ts'
 import { copyFault, diskUsage, emptyFolder, usableBytes } from '../copy/programs.ts'
 import { copyContent } from '../volumes/set-aside.ts'
 
@@ -13,8 +14,8 @@ export async function requireEmptyFolder(folder: string, node: string): Promise<
   await using entries = await opendir(folder).catch(() => null)
   const first = [await entries?.read(), await entries?.read()]
   if (entries !== null && first.every((entry) => !entry || entry.name === 'lost+found')) return
-  const remedy = entries === null ? 'create it' : 'stop the service, and move the files away'
-  throw copyFault(`${folder} on ${node} must be an empty folder`, `${remedy}; or use --as`)
+  const remedy = entries === null ? dataRemedies.createFolder : dataRemedies.emptyFolder
+  throw copyFault(`${folder} on ${node} must be an empty folder`, remedy)
 }
 
 /**

@@ -7,6 +7,7 @@ import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
 import type { CopyOnNode, Transfer, TransferSource } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
@@ -286,9 +287,8 @@ export class IncomingTransfer {
     const usable = (await usableBytes(this.#volumesFolder)) - this.#deps.promisedBytes()
     if (bytes <= usable) return
     const has = `${humanBytes(Math.max(0, usable))} are free beyond its reserve`
-    const hint = 'free some there, or choose another node'
     const what = `${node} has too little space: ${humanBytes(bytes)} are needed, and ${has}`
-    throw copyFault(what, hint)
+    throw copyFault(what, dataRemedies.freeSpaceOrChooseNode)
   }
 
   /** Creates the volume with an empty `incoming`. */
@@ -318,7 +318,7 @@ export class IncomingTransfer {
     const isSupported = own !== undefined || isPlainVolume(existing)
     if (isSupported && (named === undefined || named === own || volume.home === self)) return own
     const what = `volume ${volume.name} on ${this.#nameOf(self)}`
-    throw copyFault(`${what} has another driver or other mount options`, 'remove it there')
+    throw copyFault(`${what} has another driver or other mount options`, dataRemedies.removeVolume)
   }
 
   async #requireUnused({ id, name, home }: VolumeView): Promise<void> {
@@ -329,7 +329,10 @@ export class IncomingTransfer {
     const users = await engine.usersOf([name])
     const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
     if (user !== undefined)
-      throw copyFault(`container ${user.name} on ${node} uses volume ${name}`, 'stop it')
+      throw copyFault(
+        `container ${user.name} on ${node} uses volume ${name}`,
+        dataRemedies.stopContainer,
+      )
   }
 
   /** A task that could not start at its new home would otherwise be found only after the switch. */

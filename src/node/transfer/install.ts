@@ -2,6 +2,7 @@
 import { access, constants, lstat, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { copyFault, diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { requireRsync } from '../copy/rsync.ts'
 import {
@@ -41,7 +42,10 @@ export async function requireInstallable(
   if (folder === undefined) return
   await requireRsync()
   await access(folder, constants.W_OK).catch((error: unknown) => {
-    throw copyFault(`cannot write to ${folder}: ${describeFault(error)}`, 'mount it writable')
+    throw copyFault(
+      `cannot write to ${folder}: ${describeFault(error)}`,
+      dataRemedies.mountWritable,
+    )
   })
   const freedBytes = await requireSpaceForCopy(target.paths, folder, signal)
   const missingBytes = (await diskUsage(target.paths.incoming, signal)) - freedBytes

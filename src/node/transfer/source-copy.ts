@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
+import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
 import { isPlainVolume } from '../containers/engine-volumes.ts'
 import { copyFault } from '../copy/programs.ts'
 import { isRealFolder, volumePaths } from '../volumes/volume-files.ts'
@@ -24,12 +25,15 @@ export async function findSourceCopy(
       throw copyFault(`volume ${Name} has a driver or mount options, and cannot be copied`)
     const writer = (await engine.usersOf([Name])).find(({ isWriter }) => isWriter)
     if (writer !== undefined)
-      throw copyFault(`container ${writer.name} writes to volume ${Name}`, 'stop it')
+      throw copyFault(
+        `container ${writer.name} writes to volume ${Name}`,
+        dataRemedies.stopContainer,
+      )
   } else if (setAsideAtMs(Folder) === null) {
     throw copyFault(`${Folder} is not the name of a copy`)
   }
   const path = join(volumePaths(await engine.dataRoot(), Name).directory, Folder)
   if (await (Folder === dataFolder ? hasEntries(path) : isRealFolder(path))) return path
-  const hint = `meshctl volume inspect ${Name} lists the others`
+  const hint = volumeRemedies(Name).listCopies
   throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, hint)
 }

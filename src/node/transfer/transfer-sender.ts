@@ -1,12 +1,13 @@
 import type { Duplex } from 'node:stream'
 import type * as z from 'zod'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
 import {
@@ -184,7 +185,7 @@ export class TransferSender implements Disposable {
     const dataRoot = await engine.dataRoot()
     session.folder = await this.#validFolder(volume)
     const hidden = await engine.findHiddenFiles(volume.name, session.folder)
-    if (hidden !== null) throw copyFault(...splitRemedy(hidden))
+    if (hidden !== null) throw copyFault(hidden.what, hidden.hint)
     const bytes = await diskUsage(`${session.folder}/`, signal)
     return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
   }
@@ -194,7 +195,7 @@ export class TransferSender implements Disposable {
     const { name } = volume
     const paths = volumePaths(await this.#context.engine.dataRoot(), name)
     if (findDataFault(volume, (await readFolder(paths)).record) === null) return paths.data
-    throw copyFault(`the data of volume ${name} is missing`, `meshctl volume inspect ${name}`)
+    throw copyFault(`the data of volume ${name} is missing`, volumeRemedies(name).inspect)
   }
 
   async #stop(
@@ -248,7 +249,10 @@ export class TransferSender implements Disposable {
 }
 
 const foreignWriter = (container: string, { name }: VolumeView): Error =>
-  copyFault(`container ${container} writes to volume ${name}, and does not move with it`, 'stop it')
+  copyFault(
+    `container ${container} writes to volume ${name}, and does not move with it`,
+    dataRemedies.stopContainer,
+  )
 
 const respondWith =
   (body: unknown) =>

@@ -3,6 +3,7 @@
 import { lstat, mkdir, readFile, realpath, rename, rm, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { humanBytes } from '#model/formats/units.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import {
   copyFault,
   diskUsage,
@@ -51,7 +52,7 @@ export async function requireSpaceForCopy(
   if (bytes <= (await usableBytes(paths.directory))) return bytes
   throw copyFault(
     `${folder} is a mount point or a link, and the disk of ${paths.directory} has no room to keep its ${humanBytes(bytes)}`,
-    'free some space there, or stop the service and move the files away',
+    dataRemedies.freeSpaceOrMoveFiles,
   )
 }
 

@@ -170,11 +170,11 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
 
   test('an engine hangs, and then is stopped', async () => {
     n3.engine?.hang()
-    await expect(/^engine error: n3: the container engine does not respond \(no response/).finally(
+    await expect(/^engine error: n3: the container engine does not respond \("no response/).finally(
       () => n3.engine?.resume(),
     )
     await n3.engine?.crash()
-    await expect(/^engine error: n3: the container engine does not respond \(E/)
+    await expect(/^engine error: n3: the container engine does not respond \("E/)
     await n3.engine?.restart()
     await expect()
   })

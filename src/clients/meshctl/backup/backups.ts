@@ -1,10 +1,11 @@
 // `meshctl backup ls`, `run` and `verify`.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { formatCause } from '#mesh/base/mesh-error.ts'
 import { folderOf, isShrunken, lastVerifiedOf, unrestorableOf } from '#model/backup/repository.ts'
 import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
+import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
@@ -69,9 +70,10 @@ export async function listBackups(
       reports.flatMap((it) => backupRows(it, nowMs)),
       flags,
     )
-    for (const { Problem, ...report } of reports) {
-      if (Problem)
-        io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${Problem}\n`)
+    for (const report of reports) {
+      const problem = formatCause(readBackupProblem(report))
+      if (problem)
+        io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${problem}\n`)
     }
   }
   // A manager of 0.6 lacks the route.
@@ -175,11 +177,11 @@ async function requestAndWait(
       return printSuccess(session, report, subject, action)
     const cancelled =
       'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
-    const [why, hint] = splitRemedy(shrinkage ?? outcome?.Error ?? report.Problem ?? cancelled)
+    const error = shrinkage ?? outcome?.Error ?? report.Problem ?? cancelled
+    const what = `the ${run} ${report.Target} failed`
     throw new CommandError(exitCodes.error, {
-      what: `the ${run} ${report.Target} failed`,
-      why,
-      hint,
+      what,
+      ...readBackupProblem({ ...report, Problem: error }),
     })
   })
 }

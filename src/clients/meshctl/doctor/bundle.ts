@@ -2,12 +2,13 @@ import { open, rename, rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { pack } from 'tar-stream'
+import { printable } from '#mesh/base/mesh-error.ts'
 import type { NodeFiles } from '#model/responses/extensions.ts'
 import { countOf, type DoctorReport } from '#model/diagnosis/report.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { fileError, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { formatReport, printable } from './doctor.ts'
+import { formatReport } from './doctor.ts'
 
 /** The number of nodes that are read at the same time. */
 const concurrency = 16

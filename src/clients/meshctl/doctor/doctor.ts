@@ -1,3 +1,4 @@
+import { printable } from '#mesh/base/mesh-error.ts'
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
 import { countOf, describeCleanReport, describeStatus } from '#model/diagnosis/report.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
@@ -48,9 +49,6 @@ function reportOfFailure(error: unknown): DoctorReport {
     Nodes: [],
   }
 }
-
-/** Replaces control characters, because the text comes from other nodes. */
-export const printable = (text: string): string => text.replace(/\p{Cc}/gu, ' ')
 
 /** Formats the checks as a table, and each finding with its remedy below. */
 export function formatReport({ Checks, Findings }: DoctorReport): string {

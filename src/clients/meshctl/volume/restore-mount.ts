@@ -1,6 +1,6 @@
 // `volume restore` for a bind mount or a per-node volume that `mesh.backup.include` lists.
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { ChosenBackup, MountRestorePlan } from '#model/responses/recovery.ts'
+import { readRunError } from '#model/backup/backup-problem.ts'
 import { waitForRun } from '../backup/backups.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
@@ -72,8 +72,11 @@ export async function restoreMount(
   await client.recovery.restoreMount({ ...request, ...confirmed })
   const [, outcome] = await waitForRun(session, before, 'restore')
   if (outcome?.Result !== 'succeeded') {
-    const [why, hint] = splitRemedy(outcome?.Error ?? 'its target was removed')
-    throw new CommandError(exitCodes.error, { what: `the restore of ${Name} failed`, why, hint })
+    const cause =
+      outcome?.Error === undefined
+        ? { why: 'its target was removed' }
+        : readRunError(outcome.Error, before)
+    throw new CommandError(exitCodes.error, { what: `the restore of ${Name} failed`, ...cause })
   }
   io.out(`Restored ${plan.Into} on ${plan.Node}.\n`)
   return true

@@ -1,6 +1,7 @@
 // Follows moves, restores and drains until they end, and shows their progress.
-import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { readVolumeError } from '#model/node-errors.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
@@ -63,9 +64,12 @@ export async function waitForTransfer(
   }
   const { Cause, To, Error: error } = first.LastTransfer
   if (error !== undefined) {
-    const [why, hint] = splitRemedy(error)
+    const cause = readVolumeError(
+      error,
+      volumes.map(({ Name }) => Name),
+    )
     const what = `the ${Cause} of ${namesOf(volumes)} to ${To} failed, and its data is unchanged`
-    throw new CommandError(exitCodes.error, { what, why, ...(hint && { hint }) })
+    throw new CommandError(exitCodes.error, { what, ...cause })
   }
   await waitForTasks(session, volumes)
   return volumes

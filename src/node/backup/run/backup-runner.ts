@@ -8,6 +8,7 @@ import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
 import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
@@ -165,7 +166,10 @@ async function performStep(
   }
   // Such a leader would record a success without listing the backup.
   if (Run.Folder === undefined) {
-    throw runFault('backups on this node wait until the leader is upgraded', 'upgrade all managers')
+    throw runFault(
+      'backups on this node wait until the leader is upgraded',
+      dataRemedies.upgradeManagers,
+    )
   }
   if (Run.Pruning) return pruneBackups(items, context)
   return Run.Action === 'verify' ? verifyBackups(items, context) : takeBackups(items, context)

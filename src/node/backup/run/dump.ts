@@ -7,6 +7,7 @@ import { orNull } from '#mesh/base/mesh-error.ts'
 import type { BackupRun } from '#model/backup/repository.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
 import { createScratch, emptyFault, poll, requireSpace, runFault } from './run-context.ts'
 import { stepDeadline, type BackupContext, type RunItem } from './run-context.ts'
@@ -118,16 +119,15 @@ async function runDump(
   const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
   const detail = line === null ? '' : `: ${line}`
   if (code !== 0) {
-    const hint = 'it runs with pipefail, so each command of a pipe must read all of its input'
     return runFault(
       `mesh.backup.dump exited with ${code}${detail}`,
-      code === brokenPipeCode ? hint : undefined,
+      code === brokenPipeCode ? dataRemedies.readAllInput : undefined,
     )
   }
   if (bytes > maxEmptyStreamBytes || hasContent(await readFile(path))) return null
   return emptyFault(
     `the output of mesh.backup.dump is empty, so no backup was stored${detail}`,
-    'make it write to standard output',
+    dataRemedies.writeToStdout,
   )
 }
 

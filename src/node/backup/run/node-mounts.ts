@@ -1,6 +1,7 @@
 // Finds the folder of an included bind mount or per-node volume, and restores a backup into it.
 import { realpath, rename, stat } from 'node:fs/promises'
 import type { MountRestore } from '#model/backup/repository.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../../containers/engine-volumes.ts'
 import { syncFileSystem } from '../../copy/programs.ts'
 import { fillFolder, requireEmptyFolder } from '../../transfer/bound-folder.ts'
@@ -28,18 +29,12 @@ export async function folderOfMount(source: string, context: BackupContext): Pro
     throw runFault(`volume ${source} has another driver, or mount options other than o=bind`)
   }
   const folder = await realpath(source).catch(() => null)
-  if (folder === null) throw runFault(`${source} does not exist`, 'create it, or mount its disk')
+  if (folder === null) throw runFault(`${source} does not exist`, dataRemedies.createSource)
   if (!(await stat(folder)).isDirectory()) {
-    throw runFault(
-      `${source} is not a folder`,
-      'mount the folder that holds it, or take it out of mesh.backup.include',
-    )
+    throw runFault(`${source} is not a folder`, dataRemedies.includeParent)
   }
   if (folder === '/' || `${await realpath(dataRoot)}/`.startsWith(`${folder}/`)) {
-    throw runFault(
-      `${source} contains the engine's data root`,
-      'take it out of mesh.backup.include',
-    )
+    throw runFault(`${source} contains the engine's data root`, dataRemedies.exclude)
   }
   return folder
 }
@@ -65,7 +60,8 @@ export async function restoreMount(
   const isReplaced = folder === paths.data && (await classifyFolder(paths)) === 'plain'
   const requireUnused = async (): Promise<void> => {
     const user = (await volumes.usersOf([Into])).find(({ isWriter }) => isWriter || isReplaced)
-    if (user !== undefined) throw runFault(`container ${user.name} uses ${Into}`, 'stop it')
+    if (user !== undefined)
+      throw runFault(`container ${user.name} uses ${Into}`, dataRemedies.stopContainer)
     if (!isReplaced) await requireEmptyFolder(folder, 'its node')
   }
   await requireUnused()

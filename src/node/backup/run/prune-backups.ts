@@ -4,7 +4,7 @@ import { folderOf, foldersOf } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
-import { missingRemedy } from '#model/backup/target.ts'
+import { dataRemedies, unreadableRemedy } from '#model/remedies.ts'
 import { runFault, type BackupContext, type RunItem } from './run-context.ts'
 
 /**
@@ -93,12 +93,12 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   const [first] = unreadable
   if (first !== undefined) {
     const text = `the backup was stored, but the earlier backup ${first.ID} cannot be read: ${reasons.get(first.ID)}`
-    const hint = `if that lasts, check the target's disk, and delete its file ${folderOf(item, first)}/snapshots/${first.ID}*, which prevents pruning`
+    const hint = unreadableRemedy(folderOf(item, first), first.ID)
     return { ...result, Unreadable: unreadable.map(({ ID }) => ID), Error: withRemedy(text, hint) }
   }
   if (missing.some((it) => it.MissingSinceMs === undefined)) {
     const text = `the backup was stored, but the target lacks ${plan.missing.length} of the earlier ones`
-    return { ...result, Error: withRemedy(text, missingRemedy) }
+    return { ...result, Error: withRemedy(text, dataRemedies.mountTarget) }
   }
   const [failed] = errors
   return failed ? withCleanupError(result, failed[1], failed[0]) : result

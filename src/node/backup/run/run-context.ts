@@ -7,6 +7,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
@@ -115,13 +116,13 @@ export async function requireSpace(
   path: string,
   bytes: number,
   what: string,
-  remedy = '',
+  remedy: string = dataRemedies.freeSpace,
 ): Promise<void> {
   const usable = await usableBytes(path)
   if (bytes <= usable) return
   throw runFault(
     `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path}`,
-    `free some space${remedy}`,
+    remedy,
   )
 }
 

@@ -1,11 +1,11 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
 import { basename, dirname, join } from 'node:path'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
+import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
@@ -46,7 +46,6 @@ interface VolumeSource {
 
 const maxStartWaitMs = 120_000
 const maxStopWaitMs = 600_000
-const otherMethods = 'set mesh.backup.dump, or mesh.backup.method=stop or live'
 
 /**
  * Stages the volumes of a run. Those that need a copy get it at one instant. A volume fails alone,
@@ -95,7 +94,7 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
     throw runFault(
       `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory}`,
-      `meshctl volume inspect ${volume.name}`,
+      volumeRemedies(volume.name).inspect,
     )
   }
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
@@ -150,7 +149,7 @@ async function requireTaskView(
   context: BackupContext,
 ): Promise<void> {
   const problem = await requireEngine(context).volumes.findHiddenFiles(volume.name, folder)
-  if (problem !== null) throw runFault(...splitRemedy(problem))
+  if (problem !== null) throw runFault(problem.what, problem.hint)
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
@@ -174,19 +173,11 @@ async function copyTogether(
   if (first === undefined) return staged
   const isStopping = sources.some((source) => methodOf(source) === 'stop')
   if (isStopping && sources.every(({ item }) => item.Mount !== undefined)) {
-    throw runFault(
-      'the method stop needs a kept volume',
-      'set mesh.backup.method=pause, or mesh.backup.dump',
-    )
+    throw runFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
   }
   let bytes = 0
   for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
-  await requireSpace(
-    first.directory,
-    bytes,
-    'the copy',
-    ', or set mesh.backup.dump or mesh.backup.method=live',
-  )
+  await requireSpace(first.directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
   const copies: PreCopy[] = []
   for (const { item, volume, data } of sources) {
     const parent = await createScratch(context, volume.name, 'staged')
@@ -240,7 +231,7 @@ async function whilePaused(
   if (await pause.thaw()) return copied
   throw runFault(
     `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the task was thawed`,
-    otherMethods,
+    dataRemedies.avoidPause,
   )
 }
 
@@ -263,8 +254,5 @@ async function whileStopped(
   if (!(await isStopped())) throw runFault('a task was started during the copy')
   const [writer] = kept.length < sources.length ? await writersOf(sources, context) : []
   if (writer)
-    throw runFault(
-      `${writer.name} has no kept volume, so it was not stopped`,
-      'set mesh.backup.method=pause',
-    )
+    throw runFault(`${writer.name} has no kept volume, so it was not stopped`, dataRemedies.pause)
 }

@@ -2,6 +2,7 @@ import { pipeline } from 'node:stream'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
 import { describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
@@ -96,7 +97,7 @@ function explainRefusal(reason: string): Pick<Fault, 'reason' | 'hint'> {
   if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason))
     return { reason }
   const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
-  return { reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`, hint: 'restart the engine' }
+  return { reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`, hint: hostRemedies.restartEngine }
 }
 
 /** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */

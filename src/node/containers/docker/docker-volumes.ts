@@ -1,8 +1,9 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import type {
   EngineVolume,
   EngineVolumes,
@@ -90,7 +91,7 @@ export class DockerVolumes implements EngineVolumes {
     }))
   }
 
-  async findHiddenFiles(name: string, folder: string): Promise<string | null> {
+  async findHiddenFiles(name: string, folder: string): Promise<Problem | null> {
     for (const user of await this.usersOf([name])) {
       if (!user.isOwnTask) continue
       const info = await this.#calls.find(() => this.#docker.getContainer(user.id).inspect())
@@ -109,15 +110,15 @@ export class DockerVolumes implements EngineVolumes {
         const hidden = await findHiddenFolder({ pid, target, targets }, join(folder, Subpath))
         if (hidden === null) continue
         if (ofImage.includes(hidden.inTask)) {
-          return withRemedy(
-            `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
-            `they end with the task, so save them first; then mount a volume at ${hidden.inTask}`,
-          )
+          return {
+            what: `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
+            hint: dataRemedies.keepImageVolume,
+          }
         }
-        return withRemedy(
-          `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
-          'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',
-        )
+        return {
+          what: `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
+          hint: dataRemedies.revealFiles,
+        }
       }
     }
     return null

@@ -105,7 +105,7 @@ test('a backup that failed its trial restore gets a warning, and another target 
   const restore = (...flags: string[]) => cluster.meshctl('volume', 'restore', 'data', ...flags)
   const { out, err } = await restore()
   assert.match(out, /bbbbbbbb on near, not verified/)
-  const [, at = ''] = /failed its trial restore: torn\. .* --at (\S+)/.exec(err) ?? []
+  const [, at = ''] = /failed its trial restore: "torn"\. .* --at (\S+)/.exec(err) ?? []
   const earlier = await restore('--at', at)
   assert.match(earlier.out, /aaaaaaaa on near, verified/)
   assert.doesNotMatch(earlier.err, /trial restore/)

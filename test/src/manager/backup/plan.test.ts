@@ -18,7 +18,7 @@ import { examinationOf } from '#test/support/fakes/examination.ts'
 const minute = 60_000
 const hour = 60 * minute
 const day = 24 * hour
-const failure = { Result: 'failed', Error: 'no route (try: a cable)' } as const
+const failure = { Result: 'failed', Error: 'no route (try: see `meshctl doctor`)' } as const
 
 /** The service `db` with the volume `data` on the second node, whose first backup has started. */
 function started(labels: Record<string, string> = {}): BackupCluster {
@@ -214,7 +214,7 @@ describe('doctor', () => {
       cluster.request('backup', 'data')
       cluster.reportRun('data', record)
       assert.deepEqual(findingsOf(cluster), [
-        'error: the backup of volume data on target offsite failed: no route',
+        'error: the backup of volume data on target offsite failed: "no route"',
       ])
       assert.equal(cluster.report('data').Backups.length, 1)
     }
@@ -240,19 +240,24 @@ describe('doctor', () => {
   test('names the managers that cannot serve backups, and believes no worker', () => {
     const { mesh, nowMs } = backedUp()
     const base = examinationOf({ view: mesh.view(), nowMs })
-    const observation = { backupProblems: ['rclone is not installed (try: install it)'] }
+    const observation = {
+      backupProblems: ['rclone is not installed (try: apt-get install rclone)'],
+    }
     const nodes = ['manager', 'manager', 'worker'].map((role, at) => {
       return { name: `n${at + 1}`, role, result: { kind: 'observed', observation } }
     }) as unknown as typeof base.nodes
     const [finding, ...others] = backupsCheck.findings({ ...base, nodes }, null as never)
-    assert.deepEqual([finding?.Nodes, finding?.Remedy, others], [['n1', 'n2'], 'install it', []])
+    assert.deepEqual(
+      [finding?.Nodes, finding?.Remedy, others],
+      [['n1', 'n2'], 'apt-get install rclone', []],
+    )
   })
 
   test('reports a failed trial restore', () => {
     const cluster = backedUp()
     cluster.request('verify', 'data')
     cluster.reportRun('data', failure)
-    assert.match(findingsOf(cluster).join(), /^error: .* failed its trial restore: no route$/)
+    assert.match(findingsOf(cluster).join(), /^error: .* failed its trial restore: "no route"$/)
   })
 
   test('reports a label that names no target, and a target on the home', () => {

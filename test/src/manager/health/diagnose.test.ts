@@ -272,7 +272,7 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'a port that another program has on one address': [
     { observations: { n2: { ports: [{ ...webPort, bindError: 'in use', isPartlyBound: true }] } } },
-    /^published-ports warning: n2: cannot open 80\/tcp \(web\) on every address: in use/,
+    /^published-ports warning: n2: cannot open 80\/tcp \(web\) on every address: "in use"/,
   ],
   'ports that other programs have on different addresses': [
     {
@@ -285,8 +285,8 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
         },
       },
     },
-    /^published-ports error: n2: cannot open 80\/tcp \(web\): in use at 127.0.0.1\b/,
-    /^published-ports error: n2: cannot open 81\/tcp \(web\): in use at 127.0.0.53\b/,
+    /^published-ports error: n2: cannot open 80\/tcp \(web\): "in use at 127.0.0.1\b/,
+    /^published-ports error: n2: cannot open 81\/tcp \(web\): "in use at 127.0.0.53\b/,
   ],
   'one port into one of 100 nodes, which also breaks its overlay traffic': [
     { size: 100, isBlocked: (_, to, kind) => to === 'n7' && kind === 'data-path' },

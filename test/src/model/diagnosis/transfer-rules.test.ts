@@ -29,8 +29,8 @@ const ended = (minutes: number, error: string): string =>
 
 test('a failed move is reported for a day, unless it was cancelled', () => {
   assert.equal(
-    ended(5, 'no space (try: x)'),
-    'warning: the move of volume data to n3 failed: no space',
+    ended(5, 'no space (try: free some space)'),
+    'warning: the move of volume data to n3 failed: "no space"',
   )
   assert.deepEqual([ended(25 * 60, 'no space'), ended(5, cancelledError)], ['', ''])
 })

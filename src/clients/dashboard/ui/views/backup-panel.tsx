@@ -1,6 +1,8 @@
 // The backups of volumes and of the cluster's state.
 import type { JSX } from 'preact'
+import { formatCause } from '#mesh/base/mesh-error.ts'
 import type { BackupReport, BackupStatus, SkippedMount } from '#model/responses/backups.ts'
+import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
@@ -31,7 +33,7 @@ export function BackupNotices(): JSX.Element {
           tone="bad"
           title={`Backup of ${subjectOf(report)}: ${report.Status}.`}
         >
-          {report.Problem}. <a href="#/volumes">See all backups.</a>
+          {formatCause(readBackupProblem(report))}. <a href="#/volumes">See all backups.</a>
         </Notice>
       ))}
     </>
@@ -115,7 +117,7 @@ const columns: TableColumn<BackupReport>[] = [
     cell: (report) => (
       <>
         <Status tone={tones[report.Status]}>{report.Status}</Status>
-        <div class="note">{report.Problem ?? report.Waiting}</div>
+        <div class="note">{formatCause(readBackupProblem(report)) || report.Waiting}</div>
       </>
     ),
   },

@@ -1,8 +1,9 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
+import { formatCause } from '#mesh/base/mesh-error.ts'
 import type { TaskSummary } from '#model/cluster/watch.ts'
 import type { ApiIngress } from '#model/responses/extensions.ts'
+import { readHostError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
 import { failingSlots, groupByCause } from '../logic/task-failures.ts'
@@ -76,9 +77,9 @@ export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): J
   const { data = [] } = usePolled<readonly ApiIngress[]>('/mesh/ingress', 10_000)
   const problems = data.flatMap(({ NodeName, Ports }) =>
     Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
-      port.Warnings.filter((text) => splitRemedy(text)[1] !== '').map((text) => ({
+      port.Warnings.filter((text) => readHostError(text).hint !== '').map((text) => ({
         NodeName,
-        text: `${port.Port}/${port.Protocol}: ${text}`,
+        text: `${port.Port}/${port.Protocol}: ${formatCause(readHostError(text))}`,
       })),
     ),
   )

@@ -1,0 +1,75 @@
+// Reads the errors in the records and responses of nodes. Such an error is data: it is shown as a
+// quotation, and it can at most select one of the remedies in `remedies.ts`.
+import { asData, quote, selectRemedy, type Cause } from '#mesh/base/mesh-error.ts'
+import { explainVersion, programNeeds, type ProgramNeed } from './backup/programs.ts'
+import { dnsPort } from './network.ts'
+import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
+
+/** Each selection of the packages, in their order. */
+const networkPackages = ['nftables', 'conntrack', 'iproute2'].reduce<string[]>(
+  (sets, name) => [...sets, name, ...sets.map((set) => `${set} ${name}`)],
+  [],
+)
+
+const knownHostRemedies = [
+  ...Object.values(hostRemedies),
+  ...Object.values(bindRemedies),
+  ...networkPackages.map((packages) => `apt install ${packages}`),
+  ...['docker', 'podman', 'snap.docker.dockerd'].map((unit) => `systemctl start ${unit}.service`),
+  `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
+]
+
+/** All remedies for backups, restores and moves that name no volume. */
+export const knownDataRemedies: readonly string[] = [
+  ...Object.values(dataRemedies),
+  ...['rsync', 'findutils', 'coreutils'].map((name) => `apt install ${name}`),
+  'apt-get install openssh-client',
+  ...Object.entries(programNeeds).flatMap(([need, { program }]) => [
+    `apt-get install ${program}`,
+    `install ${program} again`,
+    explainVersion(need as ProgramNeed, '0')?.hint ?? '',
+  ]),
+]
+
+/** These errors end with a task's output, which in a record of 0.7 can imitate any remedy. */
+const endsWithOutput = /^(?:the output of )?mesh\.backup\.(?:dump|verify) (?:exited|is empty)/
+
+function read(error: string, known: readonly string[], fallback: string): Required<Cause> {
+  const { why, hint } = selectRemedy(error, known)
+  return { why: quote(asData(why)), hint: hint ?? fallback }
+}
+
+/**
+ * Reads an error that a node reports about its engine, networks, ports or ingress. Use it as
+ * `{ what: 'overlay networks are not available', ...readHostError(error, 'read its log') }`.
+ *
+ * @returns `why`, the error as a quotation on one line, and `hint`, the entry of the list that the
+ *   error selects, or else `fallback`.
+ */
+export const readHostError = (error: string, fallback = ''): Required<Cause> =>
+  read(error, knownHostRemedies, fallback)
+
+/**
+ * Reads the error of a backup, a restore, a move or one of their programs, as `readHostError` does.
+ *
+ * @param named - Further remedies, with names from the catalog, such as those of `volumeRemedies`.
+ */
+export function readDataError(
+  error: string,
+  fallback = '',
+  named: readonly string[] = [],
+): Required<Cause> {
+  const ofDump = [dataRemedies.readAllInput, dataRemedies.writeToStdout]
+  const known = endsWithOutput.test(error) ? ofDump : [...knownDataRemedies, ...named]
+  return read(error, known, fallback)
+}
+
+/** Reads the error of a move or a restore of these volumes, as `readDataError` does. */
+export function readVolumeError(
+  error: string,
+  volumes: readonly string[],
+  fallback = '',
+): Required<Cause> {
+  const named = volumes.flatMap((name) => Object.values(volumeRemedies(name)))
+  return readDataError(error, fallback, named)
+}
