@@ -54,7 +54,7 @@ export async function measureWake({ rounds }: { readonly rounds: number }): Prom
     ...server,
   )
   const isAsleep = async (): Promise<boolean> =>
-    (await client.service('web')).Traffic?.IsAsleep === true &&
+    (await client.call('GET /services/{}', 'web')).Traffic?.IsAsleep === true &&
     (await engine.docker('ps', '-q')).trim() === ''
   const ours = [] as number[]
   const theirs = [] as number[]

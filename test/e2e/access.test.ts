@@ -305,11 +305,11 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   t.after(() => (process.env['PATH'] = PATH))
   const address = { destination: 'root@127.0.0.1', port: 2222, path: nodes[0].socketPath }
   using client = new MeshClient({ kind: 'ssh', ...address })
-  await client.version()
+  await client.call('GET /version')
   const pid = readFileSync(pidFile, 'utf8')
   process.kill(Number(pid), 'SIGKILL')
   await waitFor('a new ssh is in use', async () => {
-    const isUp = await client.version().then(Boolean, () => false)
+    const isUp = await client.call('GET /version').then(Boolean, () => false)
     return isUp && readFileSync(pidFile, 'utf8') !== pid
   })
 })

@@ -181,7 +181,7 @@ export function processLossScenarios(): void {
   test('a node that leaves fails no request, and its tasks are rescheduled at once', async () => {
     const fourth = await cluster.startNode('worker')
     await waitFor('n4 is ready', async () => {
-      const { Status } = await withClient((client) => client.node('n4'))
+      const { Status } = await withClient((client) => client.call('GET /nodes/{}', 'n4'))
       return Status.State === 'ready'
     })
     await ok(nodes[1], 'service', 'scale', 'web=10')
@@ -354,10 +354,10 @@ async function withClient<T>(action: (client: MeshClient) => Promise<T>): Promis
 }
 
 const idOf = (node: string): Promise<string> =>
-  withClient(async (client) => (await client.node(node)).ID)
+  withClient(async (client) => (await client.call('GET /nodes/{}', node)).ID)
 
 const tasksOf = (service: string): Promise<readonly ApiTask[]> =>
-  withClient((client) => client.tasks({ service: [service] }))
+  withClient((client) => client.call('GET /tasks', { query: { filters: { service: [service] } } }))
 
 /** Returns the running tasks of a service, including those that are about to stop. */
 const runningTasksOf = async (service: string): Promise<readonly ApiTask[]> =>

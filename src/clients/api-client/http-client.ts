@@ -6,6 +6,7 @@ import type { ErrorResponse } from '#model/responses/system.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { ClientError } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
+import { formatQuery, type QueryValues } from './endpoint-call.ts'
 import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
 
 /** Longer than the API waits for a leader, so that its more specific error comes first. */
@@ -14,14 +15,12 @@ const idleTimeoutMs = 30_000
 const writeTimeoutMs = 120_000
 const maxResponseBytes = 256 * 1024 * 1024
 
-/** One API request. `path` has no version prefix, and `body` is sent as JSON. */
+/** One API request. `path` has no version prefix, and `body` is sent as JSON unless it is bytes. */
 export interface ApiCall {
   readonly method: 'GET' | 'POST' | 'DELETE'
   readonly path: string
-  readonly query?: Readonly<Record<string, string | undefined>>
+  readonly query?: QueryValues
   readonly body?: unknown
-  /** A binary body, in place of `body`. */
-  readonly file?: Uint8Array
   /** A binary body of any size, in place of `body`. An error of the stream fails the call. */
   readonly upload?: Readable
   /** Omits the version prefix, so that an engine of any age answers in its own version. */
@@ -29,7 +28,7 @@ export interface ApiCall {
   /** The value of the `X-Registry-Auth` header. */
   readonly registryAuth?: string | null
   /** How long the daemon may stay silent. The default is 30 s, and no limit for a stream. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Ends a stream, also while it is idle. */
   readonly signal?: AbortSignal
 }
@@ -164,7 +163,10 @@ export class HttpClient implements Disposable {
     const { timeoutMs = isRead ? idleTimeoutMs : writeTimeoutMs } = call
     const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>()
     const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
-    const body = call.file ?? (call.body === undefined ? undefined : JSON.stringify(call.body))
+    const body =
+      call.body instanceof Uint8Array || call.body === undefined
+        ? call.body
+        : JSON.stringify(call.body)
     const options = {
       ...targetOf(call),
       headers: headersFor(body, call.registryAuth),
@@ -207,16 +209,10 @@ async function* chunksOf(
   }
 }
 
-function targetOf({ method, path, query = {}, isUnversioned }: ApiCall): {
-  method: string
-  path: string
-} {
-  const params = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : [[name, value] as [string, string]],
-  )
-  const search = params.length === 0 ? '' : `?${new URLSearchParams(params).toString()}`
-  return { method, path: `${isUnversioned === true ? '' : '/v1.50'}${path}${search}` }
-}
+const targetOf = ({ method, path, query, isUnversioned }: ApiCall) => ({
+  method,
+  path: `${isUnversioned === true ? '' : '/v1.50'}${path}${formatQuery(query)}`,
+})
 
 const headersFor = (
   body?: string | Uint8Array,

@@ -10,6 +10,7 @@ import type { Writable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '#mesh/base/clock.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
+import type { RunningTaskName } from '#model/responses/extensions.ts'
 import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -17,7 +18,6 @@ import {
   sessionOptions,
   sessionProtocol,
   type ExecSpec,
-  type RunningTaskName,
   type TerminalSize,
 } from '#wire/task-session/protocol.ts'
 import { ClientError } from './client-error.ts'
@@ -30,16 +30,6 @@ export interface RemoteCommand {
   resize(size: TerminalSize): void
   /** Passes on the output, waiting for each call, and resolves with the exit code. */
   run(onOutput: (frame: LogFrame) => Promise<void>): Promise<number>
-}
-
-/**
- * Resolves `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task id.
- *
- * @throws ClientError 404 if nothing has this name, or 409 if no such task runs.
- */
-export function findRunningTask(http: HttpClient, target: string): Promise<RunningTaskName> {
-  const path = `/mesh/running-task/${encodeURIComponent(target)}`
-  return http.call<RunningTaskName>({ method: 'GET', path })
 }
 
 /** A connection to one task, for one command or one port. Every method rejects with `ClientError`. */

@@ -31,7 +31,7 @@ export async function showDecisions(
   const { signal } = limit
   const follow = async (name: string, last: DecisionKind, act: (isAsleep: boolean) => unknown) => {
     for (let seen = 0; ; await sleep(pauseMs, undefined, { signal })) {
-      const { Decisions, IsAsleep = false } = await client.traffic.status(name)
+      const { Decisions, IsAsleep = false } = await client.call('GET /services/{}/traffic', name)
       for (const { Index, Kind, Text } of Decisions.filter((one) => one.Index > seen)) {
         print(`${name}: ${Text}`)
         if (Kind === last) return
@@ -44,7 +44,7 @@ export async function showDecisions(
 
   const release = async (): Promise<void> => {
     while (!(await request())) await sleep(pauseMs, undefined, { signal })
-    const { ID, Version, Spec } = await client.service('release')
+    const { ID, Version, Spec } = await client.call('GET /services/{}', 'release')
     const ContainerSpec = { ...Spec.TaskTemplate.ContainerSpec, Env: ['WHOAMI_STATUS=500'] }
     const spec = { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, ContainerSpec } }
     await client.updateService(ID, Version.Index, { spec })

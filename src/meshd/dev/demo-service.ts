@@ -15,12 +15,14 @@ const name = 'demo'
 export async function createDemo(client: MeshClient, replicas: number): Promise<void> {
   const existing = await client.services({ name: [name] })
   if (existing.length > 0) return
-  await client.createService({
-    Name: name,
-    Labels: { [`mesh.ingress.${demoPort}.proxy-protocol`]: 'v2' },
-    TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
-    Mode: { Replicated: { Replicas: replicas } },
-    EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: demoPort }] },
+  await client.call('POST /services/create', {
+    body: {
+      Name: name,
+      Labels: { [`mesh.ingress.${demoPort}.proxy-protocol`]: 'v2' },
+      TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
+      Mode: { Replicated: { Replicas: replicas } },
+      EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: demoPort }] },
+    },
   })
 }
 

@@ -16,7 +16,7 @@ export async function createDemoSites(client: MeshClient): Promise<void> {
   const EntryPoints = Object.entries(demoEdgePorts).map(
     ([Name, Port]) => ({ Name, Protocol: 'tcp', Port }) as const,
   )
-  await client.updateEdge({ Enabled: true, EntryPoints })
+  await client.call('POST /mesh/edge', { body: { Enabled: true, EntryPoints } })
   for (const name of names) await createSite(client, name)
 }
 
@@ -27,10 +27,12 @@ export async function createSite(
   labels: Readonly<Record<string, string>> = {},
 ): Promise<void> {
   if ((await client.services({ name: [Name] })).length > 0) return
-  await client.createService({
-    Name,
-    Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels },
-    TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
+  await client.call('POST /services/create', {
+    body: {
+      Name,
+      Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels },
+      TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
+    },
   })
 }
 

@@ -111,8 +111,12 @@ async function startCluster(
   }
   const first = await startNode(1, null)
   using client = clientOf(first)
-  await waitUntil(first, 'a leader to be elected', async (api) => (await api.nodes()).length > 0)
-  const { JoinTokens } = await client.swarm()
+  await waitUntil(
+    first,
+    'a leader to be elected',
+    async (api) => (await api.call('GET /nodes')).length > 0,
+  )
+  const { JoinTokens } = await client.call('GET /swarm')
   const others = Array.from({ length: count - 1 }, (_, at) => at + 2)
   await Promise.all(
     others.map((index) => startNode(index, `${JoinTokens[roleOf(index)]}@${first.address}:2377`)),
@@ -152,13 +156,13 @@ const clientOf = (...nodes: DevNode[]): MeshClient =>
   new MeshClient(...nodes.map(({ socketPath: path }) => ({ kind: 'unix', path }) as const))
 
 const isMember = async (client: MeshClient): Promise<boolean> =>
-  (await client.info()).Swarm.LocalNodeState === 'active'
+  (await client.call('GET /info')).Swarm.LocalNodeState === 'active'
 
 /** The first three nodes are managers. More managers would only slow down writes. */
 const roleOf = (index: number): 'Manager' | 'Worker' => (index <= 3 ? 'Manager' : 'Worker')
 
 async function countReadyNodes(client: MeshClient): Promise<number> {
-  const nodes = await client.nodes()
+  const nodes = await client.call('GET /nodes')
   return nodes.filter(({ Status }) => Status.State === 'ready').length
 }
 

@@ -96,6 +96,13 @@ export interface ApiExplanation {
   readonly Hint: string
 }
 
+/** The response of `GET /mesh/running-task/{target}`. */
+export interface RunningTaskName {
+  /** The full name, `service.slot.id` or `service.node.id`. */
+  readonly Name: string
+  readonly NodeName: string
+}
+
 /** The numbers of objects that a restore changed. */
 export interface RestoreResult {
   readonly Created: number

@@ -26,13 +26,6 @@ export const sessionOptions: { readonly maxSessionMemory: number; readonly setti
   settings: { initialWindowSize: streamWindowBytes, maxConcurrentStreams: maxSessionStreams },
 }
 
-/** The response of `GET /mesh/running-task/{target}`. */
-export interface RunningTaskName {
-  /** The full name, `service.slot.id` or `service.node.id`. */
-  readonly Name: string
-  readonly NodeName: string
-}
-
 /** The size of a terminal in characters. */
 export interface TerminalSize {
   readonly Height: number

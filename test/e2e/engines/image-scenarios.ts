@@ -54,7 +54,7 @@ async function createByDocker(
 
 const imageOf = async (fixture: EngineFixture, service: string): Promise<string> => {
   const { Spec } = await fixture.withClient(fixture.machines[0], (client) =>
-    client.service(service),
+    client.call('GET /services/{}', service),
   )
   return Spec.TaskTemplate.ContainerSpec.Image
 }
@@ -248,7 +248,9 @@ export const imageScenarios: readonly Scenario[] = [
       await waitForStatus(fixture, 'mute', /^preparing \| pulling \S+mute:1: no progress for \d+ s/)
       await removeAndWait(fixture, 'mute')
       await waitFor('no task of the service is left', async () => {
-        const tasks = await fixture.withClient(fixture.machines[0], (client) => client.tasks())
+        const tasks = await fixture.withClient(fixture.machines[0], (client) =>
+          client.call('GET /tasks'),
+        )
         return tasks.every(({ Spec }) => Spec.ContainerSpec.Image !== image)
       })
     },

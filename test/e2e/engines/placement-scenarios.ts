@@ -82,7 +82,9 @@ export const placementScenarios: readonly Scenario[] = [
       await ok(first, 'service', 'update', '-d', '--env-add', 'V=2', '--update-delay', '20s', 'app')
       const last = ['--env-add', 'V=3', '--update-delay', '0s', '--update-parallelism', '0']
       await ok(second, 'service', 'update', ...last, 'app')
-      const tasks = await fixture.withClient(second, (client) => client.tasks({ service: ['app'] }))
+      const tasks = await fixture.withClient(second, (client) =>
+        client.call('GET /tasks', { query: { filters: { service: ['app'] } } }),
+      )
       const versions = tasks
         .filter(({ DesiredState }) => DesiredState === 'running')
         .map(({ Spec }) => JSON.stringify(Spec).match(/V=\d/)?.[0])

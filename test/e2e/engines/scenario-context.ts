@@ -76,10 +76,12 @@ export const tasksOf = (
   service: string,
 ): Promise<readonly InspectedTask[]> =>
   fixture.withClient(fixture.machines[0], (client) =>
-    client.tasks({ service: [service] }).catch((error: unknown) => {
-      if (isNotFound(error)) return []
-      throw error
-    }),
+    client
+      .call('GET /tasks', { query: { filters: { service: [service] } } })
+      .catch((error: unknown) => {
+        if (isNotFound(error)) return []
+        throw error
+      }),
   )
 
 /** Waits until `state | message | error` of one of the service's tasks matches. */
@@ -111,7 +113,7 @@ export async function placedTasksOf(
 ): Promise<readonly PlacedTask[]> {
   const [tasks, nodes] = await Promise.all([
     tasksOf(fixture, service),
-    fixture.withClient(fixture.machines[0], (client) => client.nodes()),
+    fixture.withClient(fixture.machines[0], (client) => client.call('GET /nodes')),
   ])
   const names = new Map(nodes.map(({ ID, Description }) => [ID, Description.Hostname]))
   return tasks.flatMap((task) => {
@@ -245,7 +247,7 @@ export async function removeAndWait(fixture: EngineFixture, ...services: string[
 }
 
 const nodeOf = (fixture: EngineFixture, name: string): Promise<ApiNode> =>
-  fixture.withClient(fixture.machines[0], (client) => client.node(name))
+  fixture.withClient(fixture.machines[0], (client) => client.call('GET /nodes/{}', name))
 
 /** Returns a node's state, such as `ready` or `down`. */
 export const nodeStateOf = async (fixture: EngineFixture, name: string): Promise<string> =>
@@ -278,7 +280,7 @@ export function waitForRole(
 ): Promise<void> {
   const what = `${machine.name} is a ${isManager ? 'manager' : 'worker'}`
   return waitFor(what, async () => {
-    const { Swarm } = await fixture.withClient(machine, (client) => client.info())
+    const { Swarm } = await fixture.withClient(machine, (client) => client.call('GET /info'))
     return Swarm.ControlAvailable === isManager
   })
 }

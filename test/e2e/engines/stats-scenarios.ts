@@ -13,7 +13,7 @@ const usage: Scenario = {
     await createService(fixture, 'measured', flags, ['busybox', 'sh', '-c', script])
     await waitFor('the task is measured', async () => {
       const { Tasks, Nodes } = await fixture.withClient(fixture.machines[0], (client) =>
-        client.stats({ service: 'measured' }),
+        client.call('GET /mesh/stats', { query: { service: 'measured' } }),
       )
       const { Cpus = null, MemoryBytes = 0 } = Tasks[0]?.Usage ?? {}
       assert.ok(MemoryBytes > 8 * 2 ** 20 && MemoryBytes < 64 * 2 ** 20, `${MemoryBytes} bytes`)

@@ -26,7 +26,7 @@ const createJob = (name: string, flags: string, script: string): string[] => [
 
 async function statusOf(fixture: EngineFixture, name: string): Promise<JobStatus> {
   const { JobStatus } = await fixture.withClient(fixture.machines[0], (client) =>
-    client.service(name),
+    client.call('GET /services/{}', name),
   )
   assert.ok(JobStatus)
   return JobStatus

@@ -165,7 +165,7 @@ secrets:
   const firstId = original.placed.task.Spec.ContainerSpec.Secrets?.[0]?.SecretID ?? ''
   await waitFor('the first version is collected', () =>
     fixture.withClient(first, (client) =>
-      client.data('secret', firstId).then(() => false, isNotFound),
+      client.call('GET /secrets/{}', firstId).then(() => false, isNotFound),
     ),
   )
   const redeployed = await current()

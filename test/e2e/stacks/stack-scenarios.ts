@@ -35,9 +35,9 @@ async function assertStackIsGone(fixture: EngineFixture, stack: string): Promise
   const lists = await fixture.withClient(fixture.machines[0], (client) =>
     Promise.all([
       client.services(filters),
-      client.networks(filters),
-      client.listData('secret', filters),
-      client.listData('config', filters),
+      client.call('GET /networks', { query: { filters } }),
+      client.call('GET /secrets', { query: { filters } }),
+      client.call('GET /configs', { query: { filters } }),
     ]),
   )
   assert.deepEqual(lists.flat(), [])

@@ -40,9 +40,11 @@ test('a push of 1 GiB causes no election, takes bounded memory, and outlives its
   assert.ok(electionsOf(n1) > 0, 'the log shows elections')
 
   using client = new MeshClient({ kind: 'unix', path: n1.socketPath })
-  await client.images.upload(layer, Readable.from(largeLayer()).pipe(createZstdCompress()))
-  await client.images.upload(blobOf(config).Digest, compressed(config))
-  await client.images.push('large', blobOf(config).Digest)
+  await client.uploadBlob(layer, Readable.from(largeLayer()).pipe(createZstdCompress()))
+  await client.uploadBlob(blobOf(config).Digest, compressed(config))
+  await client.call('POST /mesh/images/{*}/push', 'large', {
+    body: { Config: blobOf(config).Digest },
+  })
   await eventually(async () => assert.equal(await copiesOn(n2), 'large:latest 3/3'), 300_000, 500)
   assert.deepEqual(managers.map(electionsOf), elections)
   const growth = managers.map((daemon, at) => Math.round(peakMibOf(daemon) - (peaks[at] ?? 0)))

@@ -85,7 +85,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     const former = (await placedTasksOf(fixture, name)).map(({ task }) => task.ID)
     const update = () =>
       fixture.withClient(n1, async (client) => {
-        const { ID, Version, Spec } = await client.service(name)
+        const { ID, Version, Spec } = await client.call('GET /services/{}', name)
         const { ContainerSpec, ForceUpdate = 0 } = Spec.TaskTemplate
         const changes = { ContainerSpec: { ...ContainerSpec, Image }, ForceUpdate: ForceUpdate + 1 }
         const TaskTemplate = { ...Spec.TaskTemplate, ...changes }

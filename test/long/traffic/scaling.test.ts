@@ -16,12 +16,15 @@ describe('scaling on real engines', { skip: enginesUnavailable() }, () => {
 
   const create = (name: string, flags: string): Promise<unknown> =>
     createService(fixture, name, `--env=VERSION=v1 ${flags}`.split(' '), app)
-  const serviceOf = (name: string) => fixture.withClient(n1, (client) => client.service(name))
+  const serviceOf = (name: string) =>
+    fixture.withClient(n1, (client) => client.call('GET /services/{}', name))
   const waitForSleep = (name: string) =>
     eventually(
       async () => {
         assert.equal((await serviceOf(name)).Traffic?.IsAsleep, true)
-        const tasks = await fixture.withClient(n1, (client) => client.tasks({ service: [name] }))
+        const tasks = await fixture.withClient(n1, (client) =>
+          client.call('GET /tasks', { query: { filters: { service: [name] } } }),
+        )
         assert.deepEqual([...new Set(tasks.map(({ Status }) => Status.State))], ['shutdown'])
       },
       60_000,

@@ -18,8 +18,9 @@ let database: Database
 let backup: { readonly id: string; readonly content: string }
 
 const inspect = async (observer: Machine): Promise<VolumeReport> =>
-  (await fixture.withClient(observer, (client) => client.volumes.inspect('db_data')))[0] ??
-  assert.fail()
+  (
+    await fixture.withClient(observer, (client) => client.call('GET /mesh/volumes/{}', 'db_data'))
+  )[0] ?? assert.fail()
 
 const restore = (observer: Machine, ...flags: string[]): Promise<string> =>
   ok(observer, 'volume', 'restore', 'db_data', '--yes', ...flags)

@@ -112,10 +112,13 @@ export async function startImageCluster() {
     skip: (ms: number): void => void (skippedMs += ms),
     /** Creates a service with a task on each of the first `Replicas` nodes. */
     createService: (Name: string, Image: string, Replicas = 1) =>
-      client.createService(
-        { Name, TaskTemplate: { ContainerSpec: { Image } }, Mode: { Replicated: { Replicas } } },
-        null,
-      ),
+      client.call('POST /services/create', {
+        body: {
+          Name,
+          TaskTemplate: { ContainerSpec: { Image } },
+          Mode: { Replicated: { Replicas } },
+        },
+      }),
     meshctl: (args: readonly string[], options?: FakeIoOptions) =>
       meshctl(api.socketPath, args, { speedup: 1, ...options }),
   })

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { zstdCompressSync } from 'node:zlib'
-import type { ImageClient } from '#clients/api-client/image-client.ts'
+import type { MeshClient } from '#clients/api-client/mesh-client.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 
 export const blobOf = (content: Buffer): ImageBlob => ({
@@ -30,10 +30,15 @@ export function testImage(texts: readonly (string | Buffer)[], architecture?: st
 
 /** Uploads every blob, and returns the digest of the image. */
 export async function pushTestImage(
-  client: ImageClient,
+  client: MeshClient,
   name: string,
   { config, layers }: TestImage,
 ): Promise<string> {
-  for (const blob of [config, ...layers]) await client.upload(blobOf(blob).Digest, compressed(blob))
-  return (await client.push(name, blobOf(config).Digest)).Digest
+  for (const blob of [config, ...layers])
+    await client.uploadBlob(blobOf(blob).Digest, compressed(blob))
+  return (
+    await client.call('POST /mesh/images/{*}/push', name, {
+      body: { Config: blobOf(config).Digest },
+    })
+  ).Digest
 }

@@ -7,7 +7,6 @@ import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { withReplicas } from '#model/service.ts'
@@ -67,12 +66,12 @@ export async function proxyApiCall(
     if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
-      const brief = { ...read, query: { ...read.query, brief: '1' } }
-      const { Enabled, EntryPoints, Constraints } = await client.http.call<EdgeSettings>(brief)
+      const brief = { query: { ...query, stale: true, brief: true } }
+      const { Enabled, EntryPoints, Constraints } = await client.call('GET /mesh/edge', brief)
       const summary: EdgeSummary = { Enabled, EntryPoints, ...(Constraints && { Constraints }) }
       return sendValue(res, 200, summary)
     }
-    if (path === '/mesh/doctor') return sendValue(res, 200, await client.doctor.report())
+    if (path === '/mesh/doctor') return sendValue(res, 200, await client.call('GET /mesh/doctor'))
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
@@ -89,10 +88,7 @@ export async function proxyApiCall(
  * @throws ClientError if the daemon is unreachable.
  */
 export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promise<CallerIdentity> {
-  const { User, Role } = await client.http.call<CallerIdentity>({
-    method: 'GET',
-    path: '/mesh/whoami',
-  })
+  const { User, Role } = await client.call('GET /mesh/whoami')
   return { User, Role: isReadOnly ? 'reader' : Role }
 }
 
@@ -121,10 +117,11 @@ function changeService(
   action: string,
   replicas: unknown,
 ): Promise<WriteResult> {
-  if (action === 'wake') return client.traffic.wake(reference)
-  if (action === 'promote') return client.traffic.promote(reference, false)
+  if (action === 'wake') return client.call('POST /services/{}/wake', reference)
+  if (action === 'promote')
+    return client.call('POST /services/{}/promote', reference, { query: { full: 'false' } })
   return retryOutOfSequence(async () => {
-    const { ID, Version, Spec } = await client.service(reference)
+    const { ID, Version, Spec } = await client.call('GET /services/{}', reference)
     if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)
     const spec = action === 'scale' ? scaled(Spec, replicas) : restarted(Spec)
     return client.updateService(ID, Version.Index, { spec })

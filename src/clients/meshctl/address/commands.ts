@@ -54,15 +54,19 @@ async function addAddress(
   address: string,
   { constraint = [] }: { readonly constraint?: readonly string[] },
 ): Promise<void> {
-  printResult(session, await session.client.addresses.add(address, constraint))
+  const body = { Address: address, Constraints: constraint }
+  printResult(session, await session.client.call('POST /mesh/addresses', { body }))
 }
 
 async function moveAddress(session: Session, address: string, node: string): Promise<void> {
-  printResult(session, await session.client.addresses.move(address, node))
+  const body = { Node: node }
+  printResult(session, await session.client.call('POST /mesh/addresses/{}/move', address, { body }))
 }
 
 const removeAddresses = (session: Session, addresses: readonly string[]): Promise<void> =>
-  removeEach(addresses, session, (address) => session.client.addresses.remove(address))
+  removeEach(addresses, session, (address) =>
+    session.client.call('DELETE /mesh/addresses/{}', address),
+  )
 
 const columns = {
   Address: 'ADDRESS',
@@ -73,7 +77,7 @@ const columns = {
 }
 
 async function listAddresses({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const rows = (await client.addresses.list()).map((report) => {
+  const rows = (await client.call('GET /mesh/addresses')).map((report) => {
     const { Address, Status, SinceMs, Reason } = report
     const fields = {
       ID: Address,

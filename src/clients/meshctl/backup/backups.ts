@@ -54,7 +54,7 @@ export async function listBackups(
   name: string | undefined,
   flags: ListingOptions & { readonly target?: string },
 ): Promise<void> {
-  const reports = await client.backups.list({ name, target: flags.target })
+  const reports = await client.call('GET /mesh/backups', { query: { name, target: flags.target } })
   const nowMs = io.nowMs()
   if (name === undefined) {
     printListing(
@@ -77,14 +77,14 @@ export async function listBackups(
     }
   }
   // A manager of 0.6 lacks the route.
-  const gaps = await client.backups.gaps().catch((error: unknown) => {
+  const gaps = await client.call('GET /mesh/backups/gaps').catch((error: unknown) => {
     if (toCommandError(error).exitCode !== exitCodes.notFound) throw error
     return []
   })
   const named = gaps.filter(({ Service, Mount }) => [undefined, Service, Mount].includes(name))
   const isForScript = flags.quiet === true || flags.format !== undefined
   for (const text of describeGaps(named)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
-  if (reports.length === 0 && (await client.backups.targets()).length === 0) {
+  if (reports.length === 0 && (await client.call('GET /mesh/backup-targets')).length === 0) {
     io.err('Nothing is backed up. Add a target with: meshctl backup target add\n')
   }
 }
@@ -165,7 +165,9 @@ async function requestAndWait(
   name: string | undefined,
   { target, detach, acceptSize }: RunFlags,
 ): Promise<void> {
-  const requested = await session.client.backups.request(action, { name, target }, acceptSize)
+  const endpoint = action === 'backup' ? 'POST /mesh/backups/run' : 'POST /mesh/backups/verify'
+  const query = { name, target, 'accept-size': acceptSize }
+  const requested = await session.client.call(endpoint, { query })
   if (detach) return session.io.out('requested; see meshctl backup ls\n')
   await forEachItem(requested, session, async (before) => {
     const [report, outcome] = await waitForRun(session, before, action)
@@ -219,7 +221,8 @@ export async function waitForRun(
   for (let failures = 0; ; await io.sleep(failures > 0 ? 2000 : pollIntervalMs)) {
     let report: BackupReport | undefined
     try {
-      ;[report] = await client.backups.list({ name: before.Name, target: before.Target })
+      const query = { name: before.Name, target: before.Target }
+      ;[report] = await client.call('GET /mesh/backups', { query })
       failures = 0
     } catch (error) {
       const isTransient = toCommandError(error).exitCode === exitCodes.unreachable

@@ -13,7 +13,9 @@ export async function printPasswords(
   name: string,
   flags: ListingOptions & { readonly target?: string },
 ): Promise<void> {
-  const entries = await client.recovery.passwords({ name, target: flags.target })
+  const entries = await client.call('GET /mesh/backups/passwords', {
+    query: { name, target: flags.target },
+  })
   if (entries.length === 0) {
     throw new CommandError(exitCodes.notFound, {
       what: `${name} has no backups`,
@@ -39,7 +41,7 @@ export async function printDump(
 ): Promise<void> {
   const { client, io } = session
   const filter = { At: parseBackupTime(flags.at, io.nowMs()), Target: flags.target }
-  const { origin, chunks } = await client.recovery.dump(volume, filter)
+  const { origin, chunks } = await client.dump(volume, filter)
   if (origin === null)
     io.err(`warning: the age of this dump is unknown; see meshctl backup ls ${volume}\n`)
   else {

@@ -25,7 +25,7 @@ export async function addTarget(
   const Password =
     passwordFile === undefined ? undefined : await readPassword(session, passwordFile)
   const request = { Name, Address, Secret, Schedule, TimeZone, Password }
-  const added = await session.client.backups.addTarget(request)
+  const added = await session.client.call('POST /mesh/backup-targets', { body: request })
   session.io.out(`${[`Added backup target ${Name}.`, ...describe(added)].join('\n\n')}\n`)
   printWarnings(session, added)
 }
@@ -40,11 +40,8 @@ export async function updateTarget(
   if ((Address ?? Secret ?? Schedule ?? TimeZone) === undefined) {
     throw usageError('give --address, --secret, --schedule or --timezone')
   }
-  const result = await session.client.backups.updateTarget(name, {
-    Address,
-    Secret,
-    Schedule,
-    TimeZone,
+  const result = await session.client.call('POST /mesh/backup-targets/{}/update', name, {
+    body: { Address, Secret, Schedule, TimeZone },
   })
   session.io.out(`${name}\n`)
   printWarnings(session, result)
@@ -97,7 +94,8 @@ const columns = { Name: 'NAME', Address: 'ADDRESS', Schedule: 'SCHEDULE', Secret
 
 /** Lists the targets. */
 export async function listTargets({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const rows = (await client.backups.targets()).map(({ Name, Address, Secret = '', ...when }) => ({
+  const targets = await client.call('GET /mesh/backup-targets')
+  const rows = targets.map(({ Name, Address, Secret = '', ...when }) => ({
     fields: { ID: Name, Name, Address, Secret, Schedule: when.Schedule, TimeZone: when.TimeZone },
     tableOverrides: {
       Schedule: when.IsReadOnly ? 'none (read-only)' : formatSchedule(when.Schedule, when.TimeZone),
@@ -109,7 +107,7 @@ export async function listTargets({ client, io }: Session, flags: ListingOptions
 /** Removes targets from the cluster. */
 export async function removeTargets(session: Session, names: readonly string[]): Promise<void> {
   await forEachItem(names, session, async (name) => {
-    await session.client.backups.removeTarget(name)
+    await session.client.call('DELETE /mesh/backup-targets/{}', name)
     session.io.out(`${name}\n`)
     session.io.err(`The backups on ${name} remain. Restoring them needs the target's password.\n`)
   })

@@ -32,7 +32,8 @@ export async function addCertificate(
   }
   const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)
   const IsDefault = flags.default === true
-  const { ID } = await session.client.addCertificate({ ChainPem, KeyPem, IsDefault })
+  const body = { ChainPem, KeyPem, IsDefault }
+  const { ID } = await session.client.call('POST /mesh/certificates', { body })
   session.io.out(`${ID}\n`)
 }
 
@@ -57,7 +58,9 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
   await forEachItem(entries, session, async ({ name, certificate, key }) => {
     try {
       const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
-      const { Names } = await client.addCertificate({ ...pair, Source: 'imported' })
+      const { Names } = await client.call('POST /mesh/certificates', {
+        body: { ...pair, Source: 'imported' },
+      })
       io.out(`imported ${Names.join(', ')}\n`)
     } catch (error) {
       const { exitCode, text: details } = toCommandError(error)
@@ -65,7 +68,7 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
       throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
     }
   })
-  const { Acme } = await client.edge()
+  const { Acme } = await client.call('GET /mesh/edge', { query: { brief: true } })
   if (Acme !== undefined) return
   io.err('warning: ACME is off; to renew them, run: meshctl edge enable --acme-email ADDRESS\n')
 }
@@ -84,7 +87,8 @@ export async function listCertificates(
   { client, io }: Session,
   flags: ListingOptions,
 ): Promise<void> {
-  const reports = (await client.certificates()).filter(({ ID }) => !flags.quiet || ID !== '')
+  const all = await client.call('GET /mesh/certificates')
+  const reports = all.filter(({ ID }) => !flags.quiet || ID !== '')
   const rows = reports.map((report) => ({
     fields: {
       ID: shortId(report.ID),
@@ -118,7 +122,7 @@ export async function inspectCertificates(
   flags: { readonly format?: string },
 ): Promise<void> {
   const optional = ['Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
-  const find = (reference: string) => session.client.certificate(reference)
+  const find = (reference: string) => session.client.call('GET /mesh/certificates/{}', reference)
   await inspectEach(references, session, find, (found) =>
     printObjects(session.io, found, { ...flags, optional }),
   )
@@ -129,7 +133,7 @@ export async function renewCertificates(
   references: readonly string[],
 ): Promise<void> {
   await forEachItem(references, session, async (reference) => {
-    const result = await session.client.renewCertificate(reference)
+    const result = await session.client.call('POST /mesh/certificates/{}/renew', reference)
     printWarnings(session, result)
     session.io.out(`ordering ${result.Names.join(', ')}; see meshctl cert ls\n`)
   })
@@ -139,5 +143,7 @@ export async function removeCertificates(
   session: Session,
   references: readonly string[],
 ): Promise<void> {
-  await removeEach(references, session, (reference) => session.client.removeCertificate(reference))
+  await removeEach(references, session, (reference) =>
+    session.client.call('DELETE /mesh/certificates/{}', reference),
+  )
 }

@@ -36,7 +36,7 @@ const columns = { ID: 'ID', TakenAt: 'TAKEN AT', Age: 'AGE', Services: 'SERVICES
 
 /** `cluster snapshot ls`. */
 export async function listSnapshots({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const kept = await client.keptSnapshots()
+  const kept = await client.call('GET /mesh/snapshots')
   const rows = kept.Snapshots.map(({ ID, TakenAt, Bytes, Services }) => {
     const Age = humanDuration(io.nowMs() - Date.parse(TakenAt))
     return { fields: { ID, TakenAt, Age, Services: String(Services), Size: humanBytes(Bytes) } }
@@ -59,9 +59,9 @@ export async function restoreSnapshot(
     if (error.code === 'ENOENT' && /^\d+$/.test(path)) return client.saveSnapshot(path)
     throw fileError(`cannot read ${path}`, error)
   })
-  const { Created, Updated, Removed, MissingNodes, TakenAt, Now } = await client.restoreSnapshot(
-    file,
-    flags.force === true,
+  const { Created, Updated, Removed, MissingNodes, TakenAt, Now } = await client.call(
+    'POST /mesh/snapshot',
+    { query: { force: flags.force }, body: file },
   )
   io.out(`Restored ${path}: ${Created} created, ${Updated} changed, ${Removed} removed\n`)
   if (TakenAt && Now) io.out(`The snapshot is ${describeAge(TakenAt, Now)}.\n`)

@@ -41,13 +41,15 @@ export async function recoverCluster(
     : (await io.readSecret('Password of the target: ')).trim()
   const At = parseBackupTime(flags.at, io.nowMs())
   const request = { Address, Password, Credentials, At, IsDrill: flags.drill }
-  const plan = await client.recovery.recoverCluster(request)
+  const plan = await client.call('POST /mesh/recovery', { body: request })
   io.out(`${describePlan(plan, flags).join('\n')}\n`)
   const missing = `these nodes have not joined: ${plan.MissingNodes.join(', ')}. They get their labels when they do, but their volumes go to other nodes`
   printWarnings(session, { Warnings: plan.Warnings ?? [] })
   if (plan.MissingNodes.length > 0) printWarnings(session, { Warnings: [missing] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
-  const done = await client.recovery.recoverCluster({ ...request, Confirmed: plan.Snapshot })
+  const done = await client.call('POST /mesh/recovery', {
+    body: { ...request, Confirmed: plan.Snapshot },
+  })
   if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
   await warnOfMounts(session)
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
@@ -58,7 +60,7 @@ export async function recoverCluster(
 
 /** No task waits for an included mount, because it has no home. */
 async function warnOfMounts(session: Session): Promise<void> {
-  const reports = await session.client.backups.list()
+  const reports = await session.client.call('GET /mesh/backups')
   const names = new Set(
     reports.flatMap((it) => (it.Mount && it.Backups[0] && it.Volume?.Name) ?? []),
   )
@@ -126,11 +128,11 @@ async function restoreVolumes(
     try {
       if (FoundOn !== undefined) throw undecided(Name, FoundOn)
       // It may have started with another volume of its task, or in an earlier attempt.
-      const [current] = await client.volumes.inspect(ID)
+      const [current] = await client.call('GET /mesh/volumes/{}', ID)
       if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
       if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) continue
       const request = { At: isLimited ? state.TakenAt : undefined, Node: NodeID }
-      const plan = await client.recovery.restoreVolume('failover', ID, request)
+      const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
       for (const line of describeSources(plan)) io.out(`${line}\n`)
       printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
       const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)

@@ -19,7 +19,7 @@ export async function updateCluster(session: Session, flags: ClusterFlags): Prom
   if (given.length === 0)
     throw usageError('nothing to change', 'add a flag; `meshctl cluster update --help` lists them')
   await retryOutOfSequence(async () => {
-    const swarm = await client.swarm()
+    const swarm = await client.call('GET /swarm')
     const Labels = { ...swarm.Spec.Labels, ...Object.fromEntries(given) }
     for (const [label, value] of given) if (value === '') delete Labels[label]
     printWarnings(session, { Warnings: await client.updateSwarm(swarm, { ...swarm.Spec, Labels }) })
@@ -40,7 +40,7 @@ const maxValueLength = 48
 
 /** `cluster settings`. A warning names each node whose settings are not known. */
 export async function listSettings(session: Session, flags: ListingOptions): Promise<void> {
-  const { Settings, Missing } = await session.client.doctor.settings()
+  const { Settings, Missing } = await session.client.call('GET /mesh/settings')
   const rows = Settings.map((setting) => ({
     fields: { ...setting },
     tableOverrides: { Value: truncate(setting.Value, maxValueLength) },

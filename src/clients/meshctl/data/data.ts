@@ -30,11 +30,13 @@ export async function createData(
   file: string,
   flags: { readonly label?: readonly string[]; readonly templateDriver?: string },
 ): Promise<void> {
-  const { ID } = await session.client.createData(session.kind, {
-    Name: name,
-    Labels: parsePairs('--label', flags.label ?? []),
-    Data: await readData(session, file),
-    ...(flags.templateDriver && { Templating: { Name: flags.templateDriver } }),
+  const { ID } = await session.client.call(`POST /${session.kind}s/create`, {
+    body: {
+      Name: name,
+      Labels: parsePairs('--label', flags.label ?? []),
+      Data: await readData(session, file),
+      ...(flags.templateDriver && { Templating: { Name: flags.templateDriver } }),
+    },
   })
   session.io.out(`${ID}\n`)
 }
@@ -69,9 +71,11 @@ export async function rotateData(
   const { client, io, kind } = session
   const options = waitOptions(flags)
   const isDryRun = flags.dryRun === true
-  const { Spec } = await client.data(kind, name)
+  const { Spec } = await client.call(`GET /${kind}s/{}`, name)
   const spec = { ...Spec, Data: await readData(session, file) }
-  const result = await client.putData(kind, spec, { isDryRun })
+  const result = await client.call(`POST /mesh/${kind}s/put`, {
+    body: { Spec: spec, DryRun: isDryRun },
+  })
   const { Name, Revision, Services, Errors } = result
   const state = result.Outcome !== 'rotated' ? 'is unchanged at' : isDryRun ? 'would get' : 'has'
   io.out(`${kind} ${Name} ${state} version ${Revision}\n`)
@@ -83,7 +87,7 @@ export async function rotateData(
     throw new CommandError(exitCodes.error, { what, hint })
   })
   const waits = Services.map((service) => async () => {
-    const { ID, JobStatus } = await client.service(service)
+    const { ID, JobStatus } = await client.call('GET /services/{}', service)
     if (JobStatus === undefined) await converge(session, ID, options)
   })
   const steps = isDryRun || flags.detach === true ? failures : [...failures, ...waits]
@@ -103,7 +107,8 @@ export async function listData(session: DataSession, flags: ListingOptions): Pro
   const { client, io, kind } = session
   const ago = (time: string): string =>
     `${capitalize(humanDuration(io.nowMs() - Date.parse(time)))} ago`
-  const rows = (await client.listData(kind, parseFilterFlags(flags.filter)))
+  const query = { filters: parseFilterFlags(flags.filter) }
+  const rows = (await client.call(`GET /${kind}s`, { query }))
     .toSorted((left, right) =>
       left.Spec.Name.localeCompare(right.Spec.Name, 'en', { numeric: true }),
     )
@@ -137,7 +142,7 @@ export async function inspectData(
   if (flags.pretty === true && flags.format !== undefined) {
     throw usageError('--pretty cannot be combined with --format')
   }
-  const find = (name: string) => client.data(kind, name)
+  const find = (name: string) => client.call(`GET /${kind}s/{}`, name)
   await inspectEach(names, session, find, (found) => {
     if (flags.pretty === true) io.out(found.map(prettyData).join('\n'))
     else printObjects(io, found, flags)
@@ -161,5 +166,7 @@ function prettyData({ ID, Spec, Mesh, CreatedAt, UpdatedAt }: ApiData): string {
 
 /** `secret rm`. */
 export async function removeData(session: DataSession, names: readonly string[]): Promise<void> {
-  await removeEach(names, session, (name) => session.client.removeData(session.kind, name))
+  await removeEach(names, session, (name) =>
+    session.client.call(`DELETE /${session.kind}s/{}`, name),
+  )
 }

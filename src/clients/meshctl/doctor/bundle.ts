@@ -29,8 +29,8 @@ export async function saveBundle(
   const root = `meshd-debug-${now.toISOString().replace(/[-:]|\.\d+/g, '')}`
   const path = output ?? `${root}.tar.gz`
   // The state comes first, because it needs a higher role and no waiting.
-  const state = await client.doctor.state()
-  const report = await client.doctor.report()
+  const state = await client.call('GET /mesh/debug/state')
+  const report = await client.call('GET /mesh/doctor')
   let collected = 0
   async function* listFiles(): AsyncGenerator<BundleFile> {
     yield ['bundle.json', toJson({ CreatedAt: now, MeshctlVersion: productVersion })]
@@ -68,8 +68,8 @@ async function* readNodes({ client }: Session, nodes: DoctorReport['Nodes']) {
   const sorted = nodes.toSorted((a, b) => Number(b.IsChecked) - Number(a.IsChecked))
   for (let at = 0; at < sorted.length; at += concurrency) {
     const batch = sorted.slice(at, at + concurrency).map(async (node) => {
-      const result = await client.doctor
-        .nodeFiles(node.ID)
+      const result = await client
+        .call('GET /mesh/debug/nodes/{}', node.ID)
         .catch((error): NodeFiles => ({ Error: `failed: ${toCommandError(error).message}` }))
       return [node, result] as const
     })

@@ -21,7 +21,7 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
     session.io.out(
       flags.format === 'json' ? `${JSON.stringify(report, null, 2)}\n` : formatReport(report),
     )
-  const report = await session.client.doctor.report().catch((error: unknown) => {
+  const report = await session.client.call('GET /mesh/doctor').catch((error: unknown) => {
     if (!isTransient(error)) throw error
     print(reportOfFailure(error))
     throw new CommandError(exitCodes.unreachable, { what: 'no node was checked' })

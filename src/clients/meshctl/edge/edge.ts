@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import type { EdgeChange } from '../../api-client/requests.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { edgeChangeOf, withFormerEmptyValues } from './settings-flags.ts'
 import {
@@ -34,7 +34,7 @@ export async function updateEdge(session: Session, options: object): Promise<voi
 }
 
 async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
-  const result = await session.client.updateEdge(change)
+  const result = await session.client.call('POST /mesh/edge', { body: change })
   printWarnings(session, result)
   const { Enabled, EntryPoints, Constraints } = result.Settings
   const ports = EntryPoints.map(({ Name, Port, Protocol }) => `${Name} ${Port}/${Protocol}`)
@@ -51,7 +51,7 @@ async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
 }
 
 export async function disableEdge({ client, io }: Session): Promise<void> {
-  await client.updateEdge({ Enabled: false })
+  await client.call('POST /mesh/edge', { body: { Enabled: false } })
   io.out('The edge is disabled. Its settings and certificates are kept.\n')
 }
 
@@ -59,7 +59,7 @@ export async function inspectEdge(
   { client, io }: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  printObjects(io, [await client.edge({ hasDynamicFile: true })], {
+  printObjects(io, [await client.call('GET /mesh/edge')], {
     ...flags,
     optional: [
       'AccessLogFormat',
@@ -75,7 +75,9 @@ export async function inspectEdge(
 
 /** `edge apply`: replaces all `NAME@file` objects with those of a file. */
 export async function applyDynamicFile(session: Session, file: string): Promise<void> {
-  const result = await session.client.updateEdge({ Dynamic: await readDynamicFile(session, file) })
+  const result = await session.client.call('POST /mesh/edge', {
+    body: { Dynamic: await readDynamicFile(session, file) },
+  })
   printWarnings(session, result)
   session.io.out(`Applied ${file === '-' ? 'standard input' : file}\n`)
 }
@@ -148,8 +150,9 @@ export async function listRoutes(
   const { service, name, ...unknown } = parseFilterFlags(flags.filter)
   const [key] = Object.keys(unknown)
   if (key !== undefined) throw invalidValue('--filter', key, 'filter by service or name')
-  const routers = await session.client.routes()
-  if (routers.length === 0 && !(await session.client.edge()).Enabled) {
+  const routers = await session.client.call('GET /mesh/routes')
+  const query = { brief: true }
+  if (routers.length === 0 && !(await session.client.call('GET /mesh/edge', { query })).Enabled) {
     session.io.err('warning: the edge is disabled; run `meshctl edge enable`\n')
   }
   const selected = routers.filter(

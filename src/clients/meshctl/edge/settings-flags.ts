@@ -1,6 +1,6 @@
 // The flags of `edge update`, and those that `edge enable` had until 0.6.
 import type { Option } from 'commander'
-import type { EdgeChange } from '../../api-client/requests.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import {
   canonicalEntryPoint,
   defaultEdgeSettings,

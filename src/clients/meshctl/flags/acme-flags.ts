@@ -1,6 +1,6 @@
 // The ACME flags of `edge update`.
 import type { Option } from 'commander'
-import type { EdgeChange } from '../../api-client/requests.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import {
   challengeTypes,
   dnsProviderNames,

@@ -43,13 +43,13 @@ export const dataFlags: readonly FlagSpec[] = [
  * @throws CommandError (not found) for an unknown name.
  */
 export async function resolveData(
-  client: Pick<MeshClient, 'listData'>,
+  client: Pick<MeshClient, 'call'>,
   spec: ServiceSpec,
 ): Promise<ServiceSpec> {
   const { Secrets, Configs } = spec.TaskTemplate.ContainerSpec
   const find = async (kind: DataKind, name: string): Promise<readonly [string, string]> => {
     // By name only: a mistyped name must not select another secret as a prefix of its id.
-    const [found] = await client.listData(kind, { names: [name] })
+    const [found] = await client.call(`GET /${kind}s`, { query: { filters: { names: [name] } } })
     if (found !== undefined) return [found.ID, found.Spec.Name]
     const hint = `list the names with \`meshctl ${kind} ls\``
     throw new CommandError(exitCodes.notFound, { what: `${kind} not found: ${name}`, hint })

@@ -33,7 +33,7 @@ export const networkFlags: FlagSpec = {
  * @throws ClientError (not found) for an unknown network that the spec does not name either.
  */
 export async function changeNetworks(
-  client: Pick<MeshClient, 'network'>,
+  client: Pick<MeshClient, 'call'>,
   spec: ServiceSpec,
   values: FlagValues,
 ): Promise<ServiceSpec> {
@@ -61,8 +61,8 @@ export async function changeNetworks(
 }
 
 /** A spec names a network of the cluster by its id, and one of the engine by its name. */
-async function targetOf(client: Pick<MeshClient, 'network'>, name: string): Promise<string> {
-  const { Id, Name, Scope } = await client.network(name)
+async function targetOf(client: Pick<MeshClient, 'call'>, name: string): Promise<string> {
+  const { Id, Name, Scope } = await client.call('GET /networks/{}', name)
   return Scope === 'swarm' ? Id : Name
 }
 

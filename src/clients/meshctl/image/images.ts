@@ -31,7 +31,7 @@ export async function listImages(
   { io, client }: Session,
   options: ListingOptions & { readonly unused?: boolean },
 ): Promise<void> {
-  const all = await client.images.list({ hasCopies: options.quiet !== true })
+  const all = await client.call('GET /mesh/images', { query: { copies: options.quiet !== true } })
   const images = all.filter(({ Services }) => options.unused !== true || Services.length === 0)
   const rows = images.map((image) => {
     const { Name, IsTagged, Digest } = image
@@ -60,7 +60,7 @@ function copiesOf({ Copies }: ApiImage): string {
 
 export function removeImages(session: Session, references: readonly string[]): Promise<void> {
   return forEachItem(references, session, async (reference) => {
-    const removal = await session.client.images.remove(reference)
+    const removal = await session.client.call('DELETE /mesh/images/{*}', reference)
     for (const name of removal.Untagged) session.io.out(`Untagged: ${name}\n`)
     for (const digest of removal.Deleted) session.io.out(`Deleted: ${digest}\n`)
     printWarnings(session, removal)

@@ -39,7 +39,9 @@ export async function pushImage(
     const local = await inspectLocalImage(session.io, reference)
     const config = await new BlobUpload(session, name, local, progress).run()
     progress.showWait('copying to the other managers')
-    const result = await session.client.images.push(name, config)
+    const result = await session.client.call('POST /mesh/images/{*}/push', name, {
+      body: { Config: config },
+    })
     progress.print(`${name}: ${result.IsChanged ? 'pushed' : 'unchanged'}, ${result.Digest}`)
     printWarnings(session, result)
     return { reference: `${name}@${result.Digest}`, platform: platformOf(local) }
@@ -85,7 +87,8 @@ class BlobUpload {
 
   async #missingOf(Blobs: readonly string[]): Promise<ReadonlySet<string>> {
     const offer = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
-    return new Set((await this.#session.client.images.offer(offer)).Missing)
+    const result = await this.#session.client.call('POST /mesh/images/validate', { body: offer })
+    return new Set(result.Missing)
   }
 
   /** Exports by id, in case a build moves the name meanwhile. */
@@ -116,7 +119,7 @@ class BlobUpload {
     let sentBytes = 0
     compressed.on('data', (chunk: Buffer) => (sentBytes += chunk.length)).pause()
     try {
-      await this.#session.client.images.upload(digest, compressed)
+      await this.#session.client.uploadBlob(digest, compressed)
       return sentBytes
     } finally {
       compressed.destroy()

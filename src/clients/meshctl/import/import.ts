@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
-import type { NetworkCreateBody } from '../../api-client/requests.ts'
+import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -78,9 +78,9 @@ class Importer {
     const { client, io } = this.#session
     const state = this.#state
     const [nodes, presets, networks, services] = await Promise.all([
-      client.nodes(),
-      client.nodePresets(),
-      client.networks(),
+      client.call('GET /nodes'),
+      client.call('GET /mesh/node-presets'),
+      client.call('GET /networks'),
       client.services(),
     ])
     // A machine that joined the Swarm again has an old entry too. The last one counts.
@@ -102,7 +102,7 @@ class Importer {
       )
     }
     for (const kind of ['config', 'secret'] as const) {
-      const existing = await client.listData(kind)
+      const existing = await client.call(`GET /${kind}s`)
       for (const data of state[`${kind}s`]) {
         const same = existing.find(({ Spec }) => Spec.Name === data.Spec.Name)
         await this.#step(`${kind} ${data.Spec.Name}`, (notes) =>
@@ -160,7 +160,9 @@ class Importer {
     if (member === undefined) {
       if (Object.keys(labels).length === 0) return `has not joined yet (it was a ${Spec.Role})`
       if (!this.#isDryRun && !jsonEqual(labels, preset))
-        await client.putNodePreset(Description.Hostname, labels)
+        await client.call('POST /mesh/node-presets/{}', Description.Hostname, {
+          body: { Labels: labels },
+        })
       return `gets its labels when it joins (it was a ${Spec.Role})`
     }
     if (member.Spec.Role !== Spec.Role)
@@ -169,11 +171,9 @@ class Importer {
       return 'has its labels'
     if (!this.#isDryRun) {
       await retryOutOfSequence(async () => {
-        const { ID, Version, Spec: current } = await client.node(member.ID)
-        await client.updateNode(ID, Version.Index, {
-          ...current,
-          Labels: { ...labels, ...current.Labels },
-        })
+        const { ID, Version, Spec: current } = await client.call('GET /nodes/{}', member.ID)
+        const body = { ...current, Labels: { ...labels, ...current.Labels } }
+        await client.call('POST /nodes/{}/update', ID, { query: { version: Version.Index }, body })
       })
     }
     return this.#done('labelled')
@@ -185,7 +185,8 @@ class Importer {
     notes.push(...translated.notes)
     const create = async (spec: NetworkCreateBody): Promise<void> => {
       if (!this.#isDryRun) await client.createNetwork(spec)
-      else if (spec.Driver === 'overlay') await client.validateNetwork(spec)
+      else if (spec.Driver === 'overlay')
+        await client.call('POST /mesh/networks/validate', { body: spec })
     }
     await create(translated.spec).catch(async (error: unknown) => {
       const { IPAM, ...withoutSubnet } = translated.spec
@@ -210,8 +211,10 @@ class Importer {
       return 'exists'
     }
     const spec = kind === 'config' ? Spec : { ...Spec, Data: this.#readSecret(Spec.Name) }
-    if (this.#isDryRun) await this.#session.client.putData(kind, spec, { isDryRun: true })
-    else this.#dataIds.set(ID, (await this.#session.client.createData(kind, spec)).ID)
+    const { client } = this.#session
+    const body = { Spec: spec, DryRun: true }
+    if (this.#isDryRun) await client.call(`POST /mesh/${kind}s/put`, { body })
+    else this.#dataIds.set(ID, (await client.call(`POST /${kind}s/create`, { body: spec })).ID)
     return this.#done('created')
   }
 
@@ -245,17 +248,25 @@ class Importer {
     notes.push(...translated.notes)
     const spec = this.#resolveReferences(translated.spec)
     if (this.#isDryRun) {
-      await client.validateService(spec, { NewNetworks: this.#newNetworks, ChangedServices: [] })
+      await client.call('POST /mesh/services/validate', {
+        body: { Spec: spec, NewNetworks: this.#newNetworks, ChangedServices: [] },
+      })
     } else {
       for (const { name, hostname: Hostname } of translated.homes)
-        await client.volumes.import(name, { Hostname, Service: spec.Name })
+        await client.call('POST /mesh/volumes/{}/import', name, {
+          body: { Hostname, Service: spec.Name },
+        })
       const registryAuth =
         this.#flags.withRegistryAuth === true
           ? (registryLogin(spec.TaskTemplate.ContainerSpec.Image, io) ?? null)
           : null
       // The version makes the update fail if the service was started in the meantime.
       const result = await (same === undefined
-        ? client.createService(spec, registryAuth, { isImported: true })
+        ? client.call('POST /services/create', {
+            query: { imported: true },
+            body: spec,
+            registryAuth,
+          })
         : client.updateService(same.ID, same.Version.Index, {
             spec,
             registryAuth,

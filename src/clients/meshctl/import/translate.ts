@@ -1,6 +1,6 @@
 // Turns the objects of a Swarm into specs for meshd. Ids become names, because no id carries over.
 import type { ApiService } from '#model/responses/objects.ts'
-import type { NetworkCreateBody } from '../../api-client/requests.ts'
+import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'

@@ -23,7 +23,7 @@ const columns = {
  * `ingress ls`: one row for each published port on each node, and one for each unreachable node.
  */
 export async function listIngress(session: Session, flags: ListingOptions): Promise<void> {
-  const nodes = [...(await session.client.ingress())].sort((left, right) =>
+  const nodes = [...(await session.client.call('GET /mesh/ingress'))].sort((left, right) =>
     left.NodeName < right.NodeName ? -1 : 1,
   )
   const ports = nodes.flatMap((node) => node.Ports.map((port) => ({ node, port })))

@@ -98,7 +98,9 @@ export async function listNetworks(
   session: Session,
   flags: ListingOptions & { readonly trunc: boolean },
 ): Promise<void> {
-  const networks = await session.client.networks(parseFilterFlags(flags.filter))
+  const networks = await session.client.call('GET /networks', {
+    query: { filters: parseFilterFlags(flags.filter) },
+  })
   const rows = networks
     .toSorted((left, right) => left.Name.localeCompare(right.Name, 'en', { numeric: true }))
     .map((network) => rowOf(network, flags.trunc))
@@ -126,7 +128,8 @@ export async function inspectNetworks(
   names: readonly string[],
   flags: { readonly format?: string; readonly verbose?: boolean },
 ): Promise<void> {
-  const find = (name: string) => session.client.network(name, { isVerbose: flags.verbose === true })
+  const find = (name: string) =>
+    session.client.call('GET /networks/{}', name, { query: { verbose: flags.verbose && 'true' } })
   await inspectEach(names, session, find, (networks) => printObjects(session.io, networks, flags))
 }
 
@@ -138,7 +141,7 @@ export async function removeNetworks(
 ): Promise<void> {
   await forEachItem(names, session, async (name) => {
     try {
-      await session.client.removeNetwork(name)
+      await session.client.call('DELETE /networks/{}', name)
       session.io.out(`${name}\n`)
     } catch (error) {
       if (flags.force !== true || !isNotFound(error)) throw error
@@ -166,7 +169,8 @@ export async function pruneNetworks(
       hint: 'confirm with y, or add --force',
     })
   }
-  const names = await client.pruneNetworks(filters)
+  const pruned = await client.call('POST /networks/prune', { query: { filters } })
+  const names = pruned.NetworksDeleted ?? []
   if (names.length > 0) io.out(`Deleted Networks:\n${names.join('\n')}\n\n`)
 }
 
@@ -183,10 +187,15 @@ export async function connectContainer(
   container: string,
   { alias, ip, driverOpt }: ConnectFlags,
 ): Promise<void> {
-  await client.connectNetwork(network, container, {
-    ...(alias !== undefined && { Aliases: alias }),
-    ...(ip !== undefined && { IPAMConfig: { IPv4Address: ip } }),
-    ...(driverOpt !== undefined && { DriverOpts: parsePairs('--driver-opt', driverOpt) }),
+  await client.call('POST /networks/{}/connect', network, {
+    body: {
+      Container: container,
+      EndpointConfig: {
+        ...(alias !== undefined && { Aliases: alias }),
+        ...(ip !== undefined && { IPAMConfig: { IPv4Address: ip } }),
+        ...(driverOpt !== undefined && { DriverOpts: parsePairs('--driver-opt', driverOpt) }),
+      },
+    },
   })
 }
 
@@ -197,5 +206,7 @@ export async function disconnectContainer(
   container: string,
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await client.disconnectNetwork(network, container, flags.force === true)
+  await client.call('POST /networks/{}/disconnect', network, {
+    body: { Container: container, Force: flags.force === true },
+  })
 }

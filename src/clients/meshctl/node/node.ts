@@ -36,8 +36,8 @@ const columns = {
 export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
   const { client, io } = session
   const [nodes, info] = await Promise.all([
-    client.nodes(parseFilterFlags(flags.filter)),
-    client.info(),
+    client.call('GET /nodes', { query: { filters: parseFilterFlags(flags.filter) } }),
+    client.call('GET /info'),
   ])
   const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
@@ -74,7 +74,7 @@ export async function inspectNodes(
   names: readonly string[],
   flags: { readonly pretty?: boolean; readonly format?: string },
 ): Promise<void> {
-  const find = (name: string) => session.client.node(name)
+  const find = (name: string) => session.client.call('GET /nodes/{}', name)
   await inspectEach(names, session, find, (nodes) => {
     if (flags.pretty === true) for (const node of nodes) session.io.out(prettyNode(node))
     else printObjects(session.io, nodes, flags)
@@ -138,9 +138,11 @@ export async function listNodeTasks(
   const ids: string[] = []
   const references = names.length === 0 ? ['self'] : names
   await forEachItem(references, session, async (name) => {
-    ids.push((await session.client.node(name)).ID)
+    ids.push((await session.client.call('GET /nodes/{}', name)).ID)
   })
-  const tasks = await session.client.tasks({ ...parseFilterFlags(flags.filter), node: ids })
+  const tasks = await session.client.call('GET /tasks', {
+    query: { filters: { ...parseFilterFlags(flags.filter), node: ids } },
+  })
   await printTasks(session, tasks, flags)
 }
 
@@ -162,7 +164,7 @@ export async function updateNode(
   const role = ifGiven(flags.role, (text) => oneOf('--role', text, ['manager', 'worker']))
   const added = parsePairs('--label-add', labelAdd)
   const id = await retryOutOfSequence(async () => {
-    const node = await session.client.node(name)
+    const node = await session.client.call('GET /nodes/{}', name)
     const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
     const spec: NodeSpec = {
       ...node.Spec,
@@ -170,7 +172,8 @@ export async function updateNode(
       ...(availability === undefined ? {} : { Availability: availability }),
       ...(role === undefined ? {} : { Role: role }),
     }
-    printWarnings(session, await session.client.updateNode(node.ID, node.Version.Index, spec))
+    const change = { query: { version: node.Version.Index }, body: spec }
+    printWarnings(session, await session.client.call('POST /nodes/{}/update', node.ID, change))
     return node.ID
   })
   session.io.out(`${name}\n`)
@@ -190,10 +193,11 @@ export async function changeRole(
 ): Promise<void> {
   await forEachItem(names, session, async (name) => {
     const isUnchanged = await retryOutOfSequence(async () => {
-      const node = await session.client.node(name)
+      const node = await session.client.call('GET /nodes/{}', name)
       if (node.Spec.Role === role) return true
       const spec = { ...node.Spec, Role: role }
-      printWarnings(session, await session.client.updateNode(node.ID, node.Version.Index, spec))
+      const change = { query: { version: node.Version.Index }, body: spec }
+      printWarnings(session, await session.client.call('POST /nodes/{}/update', node.ID, change))
       return false
     })
     session.io.out(
@@ -214,6 +218,9 @@ export async function removeNodes(
   flags: { readonly force?: boolean },
 ): Promise<void> {
   await removeEach(names, session, async (name) =>
-    printWarnings(session, await session.client.removeNode(name, flags.force === true)),
+    printWarnings(
+      session,
+      await session.client.call('DELETE /nodes/{}', name, { query: { force: flags.force } }),
+    ),
   )
 }

@@ -13,9 +13,8 @@ export async function pruneNodes(
   { client, io }: Session,
   { dryRun = false }: { readonly dryRun?: boolean },
 ): Promise<void> {
-  const reports = (await client.pruneNodes(dryRun)).toSorted((left, right) =>
-    left.Name.localeCompare(right.Name, 'en', { numeric: true }),
-  )
+  const reports = await client.call('POST /mesh/prune', { query: { 'dry-run': dryRun } })
+  reports.sort((left, right) => left.Name.localeCompare(right.Name, 'en', { numeric: true }))
   for (const line of reports.flatMap((report) => linesOf(report, dryRun))) io.out(`${line}\n`)
   const failed = reports.filter((report) => report.Error !== undefined)
   if (failed.length === 0) return

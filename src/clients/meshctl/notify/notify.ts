@@ -28,7 +28,9 @@ export async function addReceiver(
   const { client, io } = session
   const CaPem = caFile === undefined ? undefined : await readText(caFile)
   const Url = (url === '-' ? await io.readSecret('URL: ') : url).trim()
-  const added = await client.notifications.add({ Url, Name: name, Format: type, CaPem })
+  const added = await client.call('POST /mesh/notifications/receivers', {
+    body: { Url, Name: name, Format: type, CaPem },
+  })
   const { Name, Format, Address, SigningKey } = added
   const action = added.HasExisted ? 'Changed the CA of' : 'Added'
   io.out(`${action} receiver ${Name} (${Format}, ${Address}).\n`)
@@ -63,7 +65,7 @@ export async function listReceivers(
   { client, io }: Session,
   flags: ListingOptions & { readonly alerts?: boolean },
 ): Promise<void> {
-  const { Receivers, Alerts } = await client.notifications.report()
+  const { Receivers, Alerts } = await client.call('GET /mesh/notifications')
   const ago = (atMs: number): string => `${humanDuration(io.nowMs() - atMs)} ago`
   if (flags.alerts === true) {
     const rows = Alerts.map(({ SinceMs, ...text }) => ({
@@ -96,24 +98,25 @@ function requireNames(names: readonly string[]): void {
 /** Removes receivers. */
 export async function removeReceivers(session: Session, names: readonly string[]): Promise<void> {
   requireNames(names)
-  await removeEach(names, session, (name) => session.client.notifications.remove(name))
+  await removeEach(names, session, (name) =>
+    session.client.call('DELETE /mesh/notifications/receivers/{}', name),
+  )
 }
 
 /** Sends a sample to each named receiver, or to all that are active. It needs no quorum. */
 export async function testReceivers(session: Session, names: readonly string[]): Promise<void> {
   requireNames(names)
-  const { notifications } = session.client
   const chosen = names.length > 0 ? names : await activeNames(session)
   await forEachItem(chosen, session, async (name) => {
-    await notifications.test(name)
+    await session.client.call('POST /mesh/notifications/receivers/{}/test', name)
     session.io.out(`${name} accepted the sample\n`)
   })
 }
 
 async function activeNames({ client }: Session): Promise<string[]> {
   // A follower may not have applied the receiver that was just added through another manager.
-  const { notifications } = client
-  const { Receivers } = await notifications.report().catch(() => notifications.report('stale'))
+  const read = (stale: boolean) => client.call('GET /mesh/notifications', { query: { stale } })
+  const { Receivers } = await read(false).catch(() => read(true))
   const names = Receivers.flatMap(({ Name, Status }) => (Status === 'inactive' ? [] : Name))
   if (names.length > 0) return names
   const hint = 'add one with `meshctl notify add URL`'

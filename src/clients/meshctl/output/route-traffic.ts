@@ -21,7 +21,7 @@ export async function listRouteTraffic(
   flags: ListingOptions,
   isSelected = (_name: string): boolean => true,
 ): Promise<void> {
-  const nodes = await session.client.ingress()
+  const nodes = await session.client.call('GET /mesh/ingress')
   for (const { NodeName, Error: reason } of nodes) {
     if (reason !== undefined) session.io.err(`warning: node ${NodeName} ${reason}\n`)
   }

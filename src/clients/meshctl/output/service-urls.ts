@@ -18,7 +18,9 @@ export async function printUrls(
   const { io } = session
   const all = bindingsOf(service, nodes)
   const filters = { service: [service.ID], 'desired-state': ['running'] }
-  const tasks = all.some(({ isHostMode }) => isHostMode) ? await session.client.tasks(filters) : []
+  const tasks = all.some(({ isHostMode }) => isHostMode)
+    ? await session.client.call('GET /tasks', { query: { filters } })
+    : []
   const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
   const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
   const urls = [
@@ -36,7 +38,7 @@ export async function printUrls(
 async function siteUrls({ client }: Session, { Spec }: ApiService): Promise<string[]> {
   const routes = readLabel(Spec.Labels, routeLabel)
   if (routes === null) return []
-  const settings = await client.edge()
+  const settings = await client.call('GET /mesh/edge', { query: { brief: true } })
   if (!settings.Enabled) return []
   const port = httpsPortOf(settings) === 443 ? '' : `:${httpsPortOf(settings)}`
   return routes.map(({ host, prefix }) => `https://${host}${port}${prefix}`)

@@ -45,7 +45,7 @@ export async function printTasks(
 
 /** Returns the names of all nodes by id. */
 export async function loadNodeNames({ client }: Session): Promise<Map<string, string>> {
-  const nodes = await client.nodes()
+  const nodes = await client.call('GET /nodes')
   return new Map(nodes.map((node) => [node.ID, nodeName(node)]))
 }
 

@@ -24,7 +24,7 @@ export class CanaryWatch {
     const isFresh = io.nowMs() - this.#readAtMs < refreshMs[io.isTerminal ? 'terminal' : 'log']
     if (isFresh && this.#lines[0] === message) return this.#lines
     this.#readAtMs = io.nowMs()
-    const status = await client.traffic.status(ID).catch(nullIfTransient)
+    const status = await client.call('GET /services/{}/traffic', ID).catch(nullIfTransient)
     this.#lines = [message, ...(status === null ? [] : canaryLines(status).slice(1))]
     return this.#lines
   }

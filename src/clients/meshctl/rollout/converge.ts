@@ -86,11 +86,13 @@ class ServiceWatcher {
   async #poll(): Promise<Convergence | null> {
     const { client } = this.#session
     // The tasks are read second, so that they show why an update or a run has failed.
-    const service = (this.#service = await client.service(this.#id))
+    const service = (this.#service = await client.call('GET /services/{}', this.#id))
     if (this.#iteration !== null || isActiveJob(service)) return this.#pollRun(service)
     const [tasks, current] = await Promise.all([
-      client.tasks({ service: [this.#id] }),
-      client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
+      client.call('GET /tasks', { query: { filters: { service: [this.#id] } } }),
+      client.call('GET /tasks', {
+        query: { filters: { service: [this.#id], '_up-to-date': ['true'] } },
+      }),
     ])
     const state = convergenceOf(service, tasks, new Set(current.map(({ ID }) => ID)), this.#change)
     await this.#show(state.progress, await this.#canary.linesOf(service))
@@ -111,7 +113,9 @@ class ServiceWatcher {
       this.#jobOutcome = next ? `is scheduled for ${next}` : 'is not scheduled'
       return null
     }
-    const tasks = await this.#session.client.tasks({ service: [this.#id] })
+    const tasks = await this.#session.client.call('GET /tasks', {
+      query: { filters: { service: [this.#id] } },
+    })
     this.#runTasks = tasks.filter(({ JobIteration }) => JobIteration?.Index === this.#iteration)
     const { run, ...state } = runConvergenceOf(job, tasks, this.#iteration)
     await this.#show(state.progress)
@@ -133,7 +137,8 @@ class ServiceWatcher {
     if (progress.isDone || this.#session.io.nowMs() - this.#startedMs < explainAfterMs) return
     const isWaiting = progress.tasks.some(({ NodeID }) => NodeID === undefined)
     if (!isWaiting && progress.tasks.length >= progress.desired && progress.desired > 0) return
-    const explanation = withTaskErrors(await this.#session.client.explain(this.#id), tasks)
+    const reasons = await this.#session.client.call('GET /services/{}/explanation', this.#id)
+    const explanation = withTaskErrors(reasons, tasks)
     const isNew = explanation.Lines.join('\n') !== this.#explanation.Lines.join('\n')
     if (explanation.Lines.length === 0 || !isNew) return
     this.#explanation = explanation
@@ -150,7 +155,7 @@ class ServiceWatcher {
     if (this.#options.isQuiet) return
     io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
-      await printUrls(this.#session, service, await client.nodes())
+      await printUrls(this.#session, service, await client.call('GET /nodes'))
   }
 
   /** A step without a time has begun, which only another `service promote` ends. */
@@ -174,7 +179,8 @@ class ServiceWatcher {
   async #timedOut(timeoutMs: number): Promise<CommandError> {
     const ps = `meshctl service ps --no-trunc ${this.#name}`
     if (this.#iteration !== null) {
-      const { Lines = [] } = (await this.#session.client.explain(this.#id).catch(() => null)) ?? {}
+      const explanation = this.#session.client.call('GET /services/{}/explanation', this.#id)
+      const { Lines = [] } = (await explanation.catch(() => null)) ?? {}
       const started = this.#runTasks.filter(({ Status }) => Status.State !== 'ready')
       return new CommandError(exitCodes.notConverged, {
         what: `job ${this.#name} did not complete within ${timeoutMs / 1000} s, and continues in the background`,

@@ -63,7 +63,8 @@ export async function resolveImage(
   const registryAuth = sendsAuth && found !== undefined ? (login ?? emptyLogin) : null
   if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
   try {
-    const { Descriptor, Platforms } = await session.client.distribution(Image, login)
+    const found = session.client.call('GET /distribution/{*}/json', Image, { registryAuth: login })
+    const { Descriptor, Platforms } = await found
     return { spec: withPinnedImage(spec, `${Image}@${Descriptor.digest}`, Platforms), registryAuth }
   } catch (error) {
     if (!(error instanceof ClientError) || error.fault.kind !== 'refused') throw error

@@ -1,13 +1,17 @@
 import { StringDecoder } from 'node:string_decoder'
-import type { LogOptions } from '../../api-client/requests.ts'
+import type { TimeRange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
-import type { LogSubject } from '../../api-client/requests.ts'
+import type { LogSubject } from '../../api-client/mesh-client.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
-interface LogFlags extends Partial<LogOptions> {
+interface LogFlags extends TimeRange {
+  readonly follow?: boolean
+  readonly timestamps?: boolean
+  readonly details?: boolean
+  readonly tail?: string
   readonly raw?: boolean
   readonly resolve: boolean
   readonly taskIds: boolean
@@ -60,7 +64,7 @@ interface ResolvedSubject extends LogSubject {
 }
 
 async function findSubject({ client }: Session, reference: string): Promise<ResolvedSubject> {
-  const service = await client.service(reference).catch(nullIfNotFound)
+  const service = await client.call('GET /services/{}', reference).catch(nullIfNotFound)
   if (service !== null) {
     const { ID, Spec } = service
     const { TTY } = Spec.TaskTemplate.ContainerSpec
@@ -69,7 +73,7 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
     ).length
     return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
   }
-  const task = await client.task(reference).catch(nullIfNotFound)
+  const task = await client.call('GET /tasks/{}', reference).catch(nullIfNotFound)
   if (task === null)
     throw new CommandError(exitCodes.notFound, { what: `no such task or service: ${reference}` })
   const hasTerminal = task.Spec.ContainerSpec.TTY === true
@@ -122,11 +126,11 @@ class TaskNames {
     const { client } = this.#session
     const id = context.get('task.id') ?? ''
     const node = context.get('node.id') ?? ''
-    const task = await client.task(id).catch(() => null)
+    const task = await client.call('GET /tasks/{}', id).catch(() => null)
     const slot = String(task?.Slot ?? 0)
     const service = this.#flags.resolve ? task?.ServiceName : context.get('service.id')
     const nodeLabel = this.#flags.resolve
-      ? await client.node(node).then(nodeName, () => node)
+      ? await client.call('GET /nodes/{}', node).then(nodeName, () => node)
       : node
     const idSuffix = this.#flags.taskIds ? `.${this.#flags.trunc ? shortId(id) : id}` : ''
     const padding = ' '.repeat(Math.max(0, this.#padding - slot.length))

@@ -27,7 +27,7 @@ export async function rebalanceServices(
   await forEachItem(selected, session, async (name) => {
     const { ID, Traffic } = await findService(session, name)
     try {
-      await client.traffic.rebalance(ID)
+      await client.call('POST /services/{}/rebalance', ID)
     } catch (error) {
       const { exitCode, text } = toCommandError(error)
       if (!isAll || exitCode !== exitCodes.conflict) throw error
@@ -50,7 +50,7 @@ async function followMoves(
   const hint = `follow it with \`meshctl service ps ${name}\``
   let seen = known?.Index ?? 0
   const hasEnded = await pollUntil(io, async () => {
-    const status = await client.traffic.status(id).catch(nullIfTransient)
+    const status = await client.call('GET /services/{}/traffic', id).catch(nullIfTransient)
     for (const { Index, Kind, Text } of status?.Decisions ?? []) {
       if (Index <= seen) continue
       seen = Index

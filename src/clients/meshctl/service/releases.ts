@@ -12,7 +12,9 @@ export async function promoteService(
 ): Promise<void> {
   const options = waitOptions(flags)
   const { ID } = await findService(session, name)
-  await session.client.traffic.promote(ID, flags.full === true)
+  await session.client.call('POST /services/{}/promote', ID, {
+    query: { full: `${flags.full === true}` },
+  })
   session.io.out(`${name}\n`)
   if (flags.detach !== true) await converge(session, ID, options, 'promote')
 }
@@ -24,7 +26,7 @@ export async function previewService(
   flags: { readonly quiet?: boolean },
 ): Promise<void> {
   const { ID } = await findService(session, name)
-  const { Name, Token } = await session.client.traffic.preview(ID)
+  const { Name, Token } = await session.client.call('POST /services/{}/preview', ID)
   const instructions = [
     `HTTP requests with this header or cookie reach the new version of ${name}, until the canary ends:`,
     `  curl -H '${Name}: ${Token}' URL`,

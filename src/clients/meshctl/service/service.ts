@@ -37,7 +37,10 @@ export async function createService(
   const flagValues = new FlagValues(flags, session.io.env)
   const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
   const { spec, registryAuth } = await pinImage(session, requested, flagValues)
-  const { ID, ...response } = await session.client.createService(spec, registryAuth)
+  const { ID, ...response } = await session.client.call('POST /services/create', {
+    body: spec,
+    registryAuth,
+  })
   printWarnings(session, response)
   session.io.out(`${ID}\n`)
   if (flags.detach !== true) await converge(session, ID, options)
@@ -57,11 +60,13 @@ export async function listServiceTasks(
     const service = await findService(session, name)
     const { ID } = service
     services.push(service)
-    const serviceTasks = await session.client.tasks({ ...filters, service: [ID] })
+    const serviceTasks = await session.client.call('GET /tasks', {
+      query: { filters: { ...filters, service: [ID] } },
+    })
     tasks.push(...serviceTasks)
     notes.push(...trafficLines(await trafficOf(session, service)))
     if (!serviceTasks.some(isWaiting)) return
-    notes.push(...waitingLines(await session.client.explain(ID)))
+    notes.push(...waitingLines(await session.client.call('GET /services/{}/explanation', ID)))
   }
   try {
     await forEachItem(names, session, collect)
@@ -77,7 +82,8 @@ export async function listServiceTasks(
 const trafficOf = async (
   { client }: Session,
   { ID, Traffic }: ApiService,
-): Promise<ApiTrafficStatus | null> => (Traffic === undefined ? null : client.traffic.status(ID))
+): Promise<ApiTrafficStatus | null> =>
+  Traffic === undefined ? null : client.call('GET /services/{}/traffic', ID)
 
 const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
   NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
@@ -97,11 +103,13 @@ export async function inspectServices(
 }
 
 async function printPretty(session: Session, services: readonly ApiService[]): Promise<void> {
-  const nodes = services.length === 0 ? [] : await session.client.nodes()
+  const nodes = services.length === 0 ? [] : await session.client.call('GET /nodes')
   const hasNetworks = services.some(({ Spec }) => Spec.TaskTemplate.Networks?.length)
-  const networks = hasNetworks ? await session.client.networks({ scope: ['swarm'] }) : []
+  const networks = hasNetworks
+    ? await session.client.call('GET /networks', { query: { filters: { scope: ['swarm'] } } })
+    : []
   for (const service of services) {
-    const explanation = await session.client.explain(service.ID)
+    const explanation = await session.client.call('GET /services/{}/explanation', service.ID)
     const closed = unboundPortLines(service, nodes)
     const traffic = await trafficOf(session, service)
     session.io.out(prettyService(service, { explanation, closed, networks, traffic }))
@@ -113,7 +121,9 @@ export async function findService(
   name: string,
   insertDefaults = false,
 ): Promise<ApiService> {
-  const service = await client.service(name, { insertDefaults }).catch(nullIfNotFound)
+  const service = await client
+    .call('GET /services/{}', name, { query: { insertDefaults: insertDefaults && 'true' } })
+    .catch(nullIfNotFound)
   if (service !== null) return service
   throw new CommandError(exitCodes.notFound, {
     what: `no such service: ${name}`,
@@ -162,7 +172,7 @@ async function scaleOne(session: Session, name: string, replicas: number): Promi
 /** `service run`: starts a run of a job, and waits for its outcome unless `--detach` is set. */
 export async function runJob(session: Session, name: string, flags: WaitFlags): Promise<void> {
   await submitAndWait(session, name, flags, async ({ ID }) => {
-    await session.client.runJob(ID)
+    await session.client.call('POST /services/{}/run', ID)
     return { Warnings: null }
   })
 }
@@ -171,7 +181,7 @@ export async function runJob(session: Session, name: string, flags: WaitFlags): 
 export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
   await removeEach(names, session, async (name) => {
     const { ID } = await findService(session, name)
-    await session.client.removeService(ID)
+    await session.client.call('DELETE /services/{}', ID)
   })
 }
 

@@ -46,7 +46,7 @@ export async function wakeServices(
   const ids = new Set<string>()
   await forEachItem(names, session, async (name) => {
     const { ID, Spec } = await findService(session, name)
-    await session.client.traffic.wake(ID)
+    await session.client.call('POST /services/{}/wake', ID)
     ids.add(ID)
     session.io.out(`${Spec.Name}\n`)
   })

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
-import type { ListFilters } from '../../api-client/requests.ts'
+import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import {
   CommandError,
   exitCodes,
@@ -76,7 +76,7 @@ export async function forEachItem<T>(
 export const removeEach = (
   names: readonly string[],
   session: Session,
-  remove: (name: string) => Promise<void>,
+  remove: (name: string) => Promise<unknown>,
 ): Promise<void> =>
   forEachItem(names, session, async (name) => {
     await remove(name)
@@ -116,8 +116,8 @@ export async function confirm({ io }: Session, prompt: string): Promise<void> {
 }
 
 /** Prints the warnings of a response to standard error. */
-export function printWarnings({ io }: Session, { Warnings }: WriteResult): void {
-  for (const warning of Warnings ?? []) io.err(`warning: ${warning}\n`)
+export function printWarnings({ io }: Session, result: WriteResult | null): void {
+  for (const warning of result?.Warnings ?? []) io.err(`warning: ${warning}\n`)
 }
 
 /** The terminal, the environment and the clock, which tests replace with fakes. */

@@ -17,7 +17,7 @@ export async function buildAndPush(
   { isQuiet }: { readonly isQuiet: boolean },
 ): Promise<ReadonlyMap<string, PinnedImage>> {
   const { io, client } = session
-  const descriptions = (await client.nodes()).map(({ Description }) => Description)
+  const descriptions = (await client.call('GET /nodes')).map(({ Description }) => Description)
   // A builder in a container keeps its result to itself unless it is told otherwise.
   const load = io.env['BUILDX_BUILDER'] ? ['--load'] : []
   for (const { image, args, platforms, input, env } of builds) {

@@ -54,7 +54,7 @@ export async function deployStack(
       : await (await import('./build.ts')).buildAndPush(session, builds, wait)
   const [services, networks, data] = await Promise.all([
     client.services(),
-    client.networks(),
+    client.call('GET /networks'),
     putData(session, loaded, { isDryRun: true }),
   ])
   const { stack, registryAuths } = await resolveImages(session, loaded, services, flags, built)
@@ -93,7 +93,7 @@ async function warnOfPushedImages(
   { client, io }: Session,
   steps: readonly ServiceStep[],
 ): Promise<void> {
-  const images = steps.length === 0 ? [] : await client.images.list()
+  const images = steps.length === 0 ? [] : await client.call('GET /mesh/images')
   for (const { spec } of steps) {
     const { Image } = spec.TaskTemplate.ContainerSpec
     const pushed = findListedImage(images, Image)
@@ -104,7 +104,7 @@ async function warnOfPushedImages(
 
 /** Services are removed first, because their ports may now belong to others. */
 async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean): Promise<void> {
-  for (const { ID } of prunes ? plan.orphans : []) await client.removeService(ID)
+  for (const { ID } of prunes ? plan.orphans : []) await client.call('DELETE /services/{}', ID)
   for (const { spec } of plan.networks) {
     if (spec === null) continue
     const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
@@ -121,13 +121,16 @@ async function putData(
   const skipServices = stack.services.map(({ spec }) => spec.Name)
   const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
     if (spec === null) {
-      const found = await client.data(kind, name).catch(nullIfNotFound)
+      const found = await client.call(`GET /${kind}s/{}`, name).catch(nullIfNotFound)
       // A name can also be the prefix of another object's id.
       if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
       return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
     }
-    const result = await client.putData(kind, spec, { isDryRun, skipServices })
-    const former = isDryRun && result.Outcome === 'rotated' ? await client.data(kind, name) : null
+    const result = await client.call(`POST /mesh/${kind}s/put`, {
+      body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
+    })
+    const former =
+      isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
     const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
     const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
     for (const service of isAnnounced ? result.Services : [])

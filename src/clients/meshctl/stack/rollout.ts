@@ -126,7 +126,7 @@ class Rollout {
     this.#failIfIncomplete(entries)
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
-    const nodes = await client.nodes()
+    const nodes = await client.call('GET /nodes')
     for (const { service } of entries)
       if (service !== null) await printUrls(this.#session, service, nodes)
   }
@@ -134,7 +134,7 @@ class Rollout {
   /** Prints those that still hold. A later service of the stack may define a missing middleware. */
   async #printRouteWarnings(): Promise<void> {
     if (this.#routeWarnings.length === 0) return
-    const routers = await this.#session.client.routes()
+    const routers = await this.#session.client.call('GET /mesh/routes')
     for (const [{ step }, warning] of this.#routeWarnings) {
       const problems = routers.flatMap(({ ServiceName, Problems }) =>
         ServiceName === step.spec.Name ? Problems : [],
@@ -188,16 +188,18 @@ class Rollout {
     if (action === 'keep') {
       // Credentials expire, and deploying again is the usual way to renew them.
       if (registryAuth !== null)
-        return retryOutOfSequence(() => client.renewRegistryAuth(entry.id, registryAuth))
+        return retryOutOfSequence(() =>
+          client.call('POST /services/{}/registry-auth', entry.id, { registryAuth }),
+        )
       return { Warnings: null }
     }
     if (action === 'create') {
-      const created = await client.createService(spec, registryAuth)
+      const created = await client.call('POST /services/create', { body: spec, registryAuth })
       entry.id = created.ID
       return created
     }
     return retryOutOfSequence(async () => {
-      const { Version } = await client.service(entry.id)
+      const { Version } = await client.call('GET /services/{}', entry.id)
       return client.updateService(entry.id, Version.Index, { spec, registryAuth })
     })
   }
@@ -219,8 +221,8 @@ class Rollout {
     const label = [`${namespaceLabel}=${this.#stack}`]
     // Tasks are read first: after a rollback they match the spec, and the service then shows why.
     const [tasks, current] = await Promise.all([
-      client.tasks({ label }),
-      client.tasks({ label, '_up-to-date': ['true'] }),
+      client.call('GET /tasks', { query: { filters: { label } } }),
+      client.call('GET /tasks', { query: { filters: { label, '_up-to-date': ['true'] } } }),
     ])
     const services = await client.services({ label })
     const upToDate = new Set(current.map(({ ID }) => ID))

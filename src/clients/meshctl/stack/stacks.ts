@@ -1,7 +1,7 @@
 // `stack ls`, `ps`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
 import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import type { ListFilters } from '../../api-client/requests.ts'
+import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { taskStates } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
@@ -104,11 +104,11 @@ async function removeStack(
   const filters = filterFor(stack)
   const [services, networks, ...data] = await Promise.all([
     client.services(filters),
-    client.networks(filters),
+    client.call('GET /networks', { query: { filters } }),
     ...dataKinds.map(async (kind) =>
-      (await client.listData(kind, filters)).map(({ ID, Spec }) => ({
+      (await client.call(`GET /${kind}s`, { query: { filters } })).map(({ ID, Spec }) => ({
         what: `${kind} ${Spec.Name}`,
-        remove: () => client.removeData(kind, ID),
+        remove: () => client.call(`DELETE /${kind}s/{}`, ID),
       })),
     ),
   ])
@@ -116,12 +116,12 @@ async function removeStack(
     ...data.flat(),
     ...networks.map(({ Id, Name }) => ({
       what: `network ${Name}`,
-      remove: () => client.removeNetwork(Id),
+      remove: () => client.call('DELETE /networks/{}', Id),
     })),
   ]
   if (services.length + others.length === 0) throw noSuchStack(stack)
   for (const { ID, Spec } of services) {
-    await client.removeService(ID)
+    await client.call('DELETE /services/{}', ID)
     io.out(`removed service ${Spec.Name}\n`)
   }
   if (timeoutMs !== null && services.length > 0)
@@ -149,7 +149,10 @@ async function waitForTasks(
   const deadlineMs = io.nowMs() + timeoutMs
   for (;;) {
     try {
-      const [tasks, nodes] = await Promise.all([client.tasks({ service }), client.nodes()])
+      const [tasks, nodes] = await Promise.all([
+        client.call('GET /tasks', { query: { filters: { service } } }),
+        client.call('GET /nodes'),
+      ])
       const reporting = nodes.filter(({ Status }) => Status.State !== 'down').map(({ ID }) => ID)
       const isStopping = tasks.some(
         ({ NodeID = '', Status }) =>

@@ -25,7 +25,10 @@ export async function validatePlan(
     diagnostics.error(locate(what), [what, why, hint].filter(Boolean).join('; '))
   }
   for (const { spec, at } of plan.networks) {
-    if (spec !== null) await client.validateNetwork(spec).catch((error) => report(error, () => at))
+    if (spec !== null)
+      await client
+        .call('POST /mesh/networks/validate', { body: { ...spec, Driver: 'overlay' } })
+        .catch((error) => report(error, () => at))
   }
   const changed = plan.services.filter(({ action }) => action !== 'keep')
   const removed = prunes ? plan.orphans.map(({ ID }) => ID) : []
@@ -35,7 +38,7 @@ export async function validatePlan(
   }
   for (const { spec, written } of changed) {
     await client
-      .validateService(withPlaceholderIds(spec), others)
+      .call('POST /mesh/services/validate', { body: { Spec: withPlaceholderIds(spec), ...others } })
       .catch((error) => report(error, (what) => positionOfError(written, what)))
   }
   orFail(io, diagnostics, plan)

@@ -50,21 +50,23 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
   if (maskLength !== undefined && defaultAddrPool.length === 0) {
     io.err('Warning: --default-addr-pool-mask-length counts only with --default-addr-pool\n')
   }
-  const id = await client.initSwarm({
-    ...entryFields(flags),
-    DataPathPort: parseCount('--data-path-port', dataPathPort),
-    DefaultAddrPool: defaultAddrPool.flatMap((text) => text.split(',')),
-    SubnetSize: parseCount('--default-addr-pool-mask-length', maskLength ?? '0'),
-    ForceNewCluster: flags.forceNewCluster === true,
-    Spec: await applySpecFlags({}, flags),
+  const id = await client.call('POST /swarm/init', {
+    body: {
+      ...entryFields(flags),
+      DataPathPort: parseCount('--data-path-port', dataPathPort),
+      DefaultAddrPool: defaultAddrPool.flatMap((text) => text.split(',')),
+      SubnetSize: parseCount('--default-addr-pool-mask-length', maskLength ?? '0'),
+      ForceNewCluster: flags.forceNewCluster === true,
+      Spec: await applySpecFlags({}, flags),
+    },
   })
   io.out(`Swarm initialized: current node (${id}) is now a manager.\n\n`)
-  await printJoinCommand(session, 'worker', (await client.swarm()).JoinTokens.Worker)
+  await printJoinCommand(session, 'worker', (await client.call('GET /swarm')).JoinTokens.Worker)
   io.out(
     "To add a manager to this swarm, run 'meshctl swarm join-token manager' and follow the instructions.\n",
   )
-  printEntryWarnings(session, (await client.info()).Warnings)
-  const key = await client.unlockKey()
+  printEntryWarnings(session, (await client.call('GET /info')).Warnings)
+  const { UnlockKey: key } = await client.call('GET /swarm/unlockkey')
   if (key !== '') io.out(`\n${describeUnlockKey(key)}`)
 }
 
@@ -80,8 +82,10 @@ export async function joinSwarm(
   flags: JoinFlags & { readonly token: string },
 ): Promise<void> {
   const { client, io } = session
-  await client.joinSwarm({ ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token })
-  const { Swarm, Warnings } = await client.info()
+  await client.call('POST /swarm/join', {
+    body: { ...entryFields(flags), RemoteAddrs: [manager], JoinToken: flags.token },
+  })
+  const { Swarm, Warnings } = await client.call('GET /info')
   const role = Swarm.ControlAvailable ? 'manager' : 'worker'
   io.out(`This node joined a swarm as a ${role}.\n`)
   printEntryWarnings(session, Warnings)
@@ -99,15 +103,15 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
   if (Object.keys(flags).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
   }
-  const keyBefore = await client.unlockKey()
+  const { UnlockKey: keyBefore } = await client.call('GET /swarm/unlockkey')
   let warnings: readonly string[] = []
   await retryOutOfSequence(async () => {
-    const swarm = await client.swarm()
+    const swarm = await client.call('GET /swarm')
     warnings = await client.updateSwarm(swarm, await applySpecFlags(swarm.Spec, flags))
   })
   for (const warning of warnings) io.err(`Warning: ${warning}\n`)
   io.out('Swarm updated.\n')
-  const key = keyBefore === '' ? await client.unlockKey() : ''
+  const key = keyBefore === '' ? (await client.call('GET /swarm/unlockkey')).UnlockKey : ''
   if (key !== '') io.out(describeUnlockKey(key))
 }
 
@@ -165,7 +169,7 @@ export async function printJoinCommand(
   role: string,
   token: string,
 ): Promise<void> {
-  const { Swarm } = await client.info()
+  const { Swarm } = await client.call('GET /info')
   const self = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
   const address = self?.Addr ?? formatHostPort({ host: Swarm.NodeAddr, port: 2377 })
   io.out(`To add a ${role} to this swarm, run the following command:\n\n`)

@@ -1,4 +1,5 @@
 // The `swarm` commands for tokens, keys and the CA, and `swarm leave`.
+import type { RotationQuery } from '#model/responses/endpoints/requests.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
@@ -25,18 +26,24 @@ export async function showJoinToken(
   }
   const { client, io } = session
   if (flags.rotate === true) {
-    await retryOutOfSequence(async () => client.rotateJoinToken(await client.swarm(), role))
+    await rotate(session, role === 'manager' ? 'rotateManagerToken' : 'rotateWorkerToken')
   }
-  const { JoinTokens } = await client.swarm()
+  const { JoinTokens } = await client.call('GET /swarm')
   const token = role === 'manager' ? JoinTokens.Manager : JoinTokens.Worker
   if (flags.quiet === true) return io.out(`${token}\n`)
   if (flags.rotate === true) io.out(`Successfully rotated ${role} join token.\n\n`)
   await printJoinCommand(session, role, token)
 }
 
+const rotate = ({ client }: Session, flag: keyof RotationQuery) =>
+  retryOutOfSequence(async () => {
+    const swarm = await client.call('GET /swarm')
+    return client.updateSwarm(swarm, swarm.Spec, { [flag]: 'true' })
+  })
+
 /** `swarm rotate-gossip-key`. */
 export async function rotateGossipKey({ client, io }: Session): Promise<void> {
-  await client.rotateGossipKey()
+  await client.call('POST /mesh/gossip-key/rotate')
   io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
 }
 
@@ -44,7 +51,7 @@ export async function leaveSwarm(
   { client, io }: Session,
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await client.leaveSwarm(flags.force === true)
+  await client.call('POST /swarm/leave', { query: { force: flags.force } })
   io.out('Node left the swarm.\n')
 }
 
@@ -58,12 +65,10 @@ export async function showUnlockKey(
   flags: { readonly rotate?: boolean; readonly quiet?: boolean },
 ): Promise<void> {
   const { client, io } = session
-  const before = await client.unlockKey()
+  const { UnlockKey: before } = await client.call('GET /swarm/unlockkey')
   if (before === '') throw noUnlockKeyError()
-  if (flags.rotate === true) {
-    await retryOutOfSequence(async () => client.rotateUnlockKey(await client.swarm()))
-  }
-  const key = flags.rotate === true ? await client.unlockKey() : before
+  if (flags.rotate === true) await rotate(session, 'rotateManagerUnlockKey')
+  const key = flags.rotate === true ? (await client.call('GET /swarm/unlockkey')).UnlockKey : before
   if (flags.quiet === true) return io.out(`${key}\n`)
   if (flags.rotate === true) io.out('Successfully rotated manager unlock key.\n\n')
   io.out(describeUnlockKey(key))
@@ -75,13 +80,13 @@ export async function showUnlockKey(
  * @throws CommandError if the node is not locked or the key is empty.
  */
 export async function unlock({ client, io }: Session): Promise<void> {
-  const { Swarm } = await client.info()
+  const { Swarm } = await client.call('GET /info')
   if (Swarm.LocalNodeState !== 'locked') {
     throw new CommandError(exitCodes.conflict, { what: 'swarm is not locked' })
   }
   const key = await io.readSecret('Enter unlock key: ')
   if (key === '') throw usageError('the unlock key is empty', 'type it, or pipe it to stdin')
-  await client.unlock(key)
+  await client.call('POST /swarm/unlock', { body: { UnlockKey: key } })
 }
 
 const noUnlockKeyError = (): CommandError =>
@@ -112,7 +117,7 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
   } else if (Object.keys(flags).some((name) => name !== 'quiet')) {
     throw usageError('all flags except --quiet need --rotate', 'add --rotate')
   }
-  const { TLSInfo } = await client.swarm()
+  const { TLSInfo } = await client.call('GET /swarm')
   io.out(`${TLSInfo.TrustRoot.trim()}\n`)
 }
 
@@ -132,7 +137,7 @@ async function startRotation({ client, io }: Session, flags: CaFlags): Promise<v
     SigningCAKey: caKey === undefined ? '' : await readText(caKey),
   }
   await retryOutOfSequence(async () => {
-    const swarm = await client.swarm()
+    const swarm = await client.call('GET /swarm')
     const spec = await applySpecFlags(swarm.Spec, flags)
     const current = spec.CAConfig
     const CAConfig = { ...current, ...externalCa, ForceRotate: (current?.ForceRotate ?? 0) + 1 }
@@ -147,7 +152,10 @@ async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promi
     if (!isQuiet) io.err(text)
   }
   report('rotating the root CA: all nodes get new certificates …\n')
-  const isComplete = await pollUntil(io, async () => !(await client.swarm()).RootRotationInProgress)
+  const isComplete = await pollUntil(
+    io,
+    async () => !(await client.call('GET /swarm')).RootRotationInProgress,
+  )
   if (isComplete) report('rotation complete; the join tokens have changed\n')
   else report('stopped waiting; the rotation continues in the background\n')
   return isComplete

@@ -10,7 +10,7 @@ export async function showInfo(
   session: Session,
   flags: { readonly format?: string },
 ): Promise<void> {
-  const info = await session.client.info()
+  const info = await session.client.call('GET /info')
   if (flags.format !== undefined) return printObjects(session.io, [info], { format: flags.format })
   session.io.out(prettyInfo(info))
 }
@@ -60,7 +60,7 @@ export async function showVersion(
         ['OS/Arch', `${Client.Os}/${Client.Arch}`],
       ])}`,
     )
-  const server = await client.version().catch((error: unknown) => {
+  const server = await client.call('GET /version').catch((error: unknown) => {
     if (format !== undefined && !format.includes('.Server'))
       printObjects(io, [{ Client, Server: null }], { format })
     throw error

@@ -1,8 +1,8 @@
 // Finds the task for `exec` and `port-forward`, and wakes its service if that sleeps.
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
-import { notRunningCode, type RunningTaskName } from '#wire/task-session/protocol.ts'
+import type { RunningTaskName } from '#model/responses/extensions.ts'
+import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
-import { findRunningTask } from '../../api-client/task-session.ts'
 import type { Session } from '../session/session.ts'
 
 const pollMs = 200
@@ -21,7 +21,7 @@ export async function findOrWakeTask(session: Session, target: string): Promise<
   let deadlineMs: number | undefined
   for (;;) {
     try {
-      return await findRunningTask(client.http, target)
+      return await client.call('GET /mesh/running-task/{}', target)
     } catch (error) {
       if (!isNotRunning(error)) throw error
       deadlineMs ??= io.nowMs() + (await wake(session, target))
@@ -35,10 +35,11 @@ export async function findOrWakeTask(session: Session, target: string): Promise<
 async function wake({ client, io }: Session, target: string): Promise<number> {
   // `SERVICE.SLOT.ID` is one task, which no wake brings back.
   const [, name] = /^([^.]+)(?!\.\w+\.\w{25}$)(?:\.|$)/.exec(target) ?? []
-  const service = name === undefined ? null : await client.service(name).catch(() => null)
+  const service =
+    name === undefined ? null : await client.call('GET /services/{}', name).catch(() => null)
   const { sleep } = trafficSettingsOf(service?.Spec.Labels ?? {})
   if (service === null || sleep === null) return 0
-  await client.traffic.wake(service.ID)
+  await client.call('POST /services/{}/wake', service.ID)
   if (service.Traffic?.IsAsleep) io.err(`waking service ${service.Spec.Name}\n`)
   return sleep.timeoutMs
 }

@@ -33,7 +33,8 @@ export async function showTop(
   const hasTasks = flags.tasks === true || service !== undefined
   const run: TopRun = {
     io,
-    read: (view) => session.client.stats({ service, tasks: view === 'tasks' }),
+    read: (view) =>
+      session.client.call('GET /mesh/stats', { query: { service, tasks: view === 'tasks' } }),
     layout: {
       view: flags.nodes === true ? 'nodes' : hasTasks ? 'tasks' : 'services',
       sort,

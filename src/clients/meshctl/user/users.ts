@@ -47,11 +47,13 @@ export async function addUser(
   }
   const { role: Role, address: Hosts = [] } = flags
   const request = { Name: name, Role, PublicKeyPem: publicKey, ValiditySeconds: seconds, Hosts }
-  const user = await client.access.createUser(request).catch((error: unknown) => {
-    rmSync(keyPath)
-    if (isNew) rmdirSync(directory)
-    throw error
-  })
+  const user = await client
+    .call('POST /mesh/users/create', { body: request })
+    .catch((error: unknown) => {
+      rmSync(keyPath)
+      if (isNew) rmdirSync(directory)
+      throw error
+    })
   writeFileSync(caPath, user.CaCertificatePem)
   writeFileSync(certPath, user.CertificatePem)
   io.out(instructions(user, directory, Hosts))
@@ -91,7 +93,9 @@ To connect with meshctl or with docker:
 
 /** `user ls`. */
 export async function listUsers({ io, client }: Session, flags: ListingOptions): Promise<void> {
-  const users = (await client.access.users()).toSorted((a, b) => a.Name.localeCompare(b.Name))
+  const users = (await client.call('GET /mesh/users')).toSorted((a, b) =>
+    a.Name.localeCompare(b.Name),
+  )
   const rows = users.map((user) => {
     const leftMs = Date.parse(user.ExpiresAt) - io.nowMs()
     const tableOverrides = {
@@ -110,5 +114,5 @@ export async function listUsers({ io, client }: Session, flags: ListingOptions):
 
 /** `user rm`. */
 export function removeUsers(session: Session, names: readonly string[]): Promise<void> {
-  return removeEach(names, session, (name) => session.client.access.removeUser(name))
+  return removeEach(names, session, (name) => session.client.call('DELETE /mesh/users/{}', name))
 }

@@ -19,7 +19,9 @@ export async function moveVolume(
   { detach = false, quiet = false }: MoveFlags,
 ): Promise<void> {
   const { client, io } = session
-  const { ID, Volumes } = await client.volumes.move(reference, node)
+  const { ID, Volumes } = await client.call('POST /mesh/volumes/{}/move', reference, {
+    body: { Node: node },
+  })
   const [first, ...others] = Volumes
   if (ID === '') return io.out(`volume ${first} stays on ${node}\n`)
   if (others.length > 0 && !quiet)

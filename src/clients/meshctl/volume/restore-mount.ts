@@ -29,7 +29,7 @@ export async function restoreMount(
   describeBackup: (backup: ChosenBackup, now: string) => string,
 ): Promise<boolean> {
   const { client, io } = session
-  const all = await client.backups.list()
+  const all = await client.call('GET /mesh/backups')
   const reports = all.filter(({ Volume, Mount, Node, Status }) =>
     Mount === undefined
       ? Status !== 'removed' && [Volume?.Name, `${Volume?.Name}@${Node}`].includes(reference)
@@ -61,15 +61,17 @@ export async function restoreMount(
   if (flags.empty) throw usageError(`${Name} is no kept volume, so it has only backups`)
   const At = parseBackupTime(from ?? flags.at, io.nowMs())
   const request = { Name, At, Target: flags.target, As: flags.as, Node: flags.node }
-  const plan = await client.recovery.restoreMount(request)
+  const plan = await client.call('POST /mesh/backups/restore', { body: request })
   io.out(`${describeBackup(plan.Backup, plan.Now)}\n${describeEffect(plan, flags)}\n`)
   printWarnings(session, plan)
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const { Snapshot, Target } = plan.Backup
   const confirmed = { At: Snapshot, Target, Node: plan.NodeID, IsConfirmed: true }
-  const [before] = await client.backups.list({ name: plan.Repository, target: Target })
+  const [before] = await client.call('GET /mesh/backups', {
+    query: { name: plan.Repository, target: Target },
+  })
   if (before === undefined) throw usageError(`target ${Target} was removed`)
-  await client.recovery.restoreMount({ ...request, ...confirmed })
+  await client.call('POST /mesh/backups/restore', { body: { ...request, ...confirmed } })
   const [, outcome] = await waitForRun(session, before, 'restore')
   if (outcome?.Result !== 'succeeded') {
     const cause =

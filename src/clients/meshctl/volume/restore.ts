@@ -62,7 +62,7 @@ async function run(
     As: flags.as,
     Node: flags.node,
   }
-  const plan = await client.recovery.restoreVolume(route, reference, request)
+  const plan = await client.call(`POST /mesh/volumes/{}/${route}`, reference, { body: request })
   const isHomeDown = plan.IsHomeDown ?? route === 'failover'
   for (const line of describeSources(plan)) io.out(`${line}\n`)
   io.out(`${describeEffect(plan, isHomeDown, flags.as)}\n`)
@@ -96,7 +96,7 @@ export function startConfirmed(
   const isImplied =
     NodeID === '' || (IsCopied === undefined && route === 'restore' && Node === Home)
   const body = { ...request, Node: isImplied ? undefined : NodeID, Confirmed }
-  return client.recovery.restoreVolume(route, reference, body)
+  return client.call(`POST /mesh/volumes/{}/${route}`, reference, { body })
 }
 
 /** One line with the age and the origin of a backup. */

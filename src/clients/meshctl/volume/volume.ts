@@ -26,7 +26,9 @@ const columns = {
  * reference that the other commands accept.
  */
 export async function listVolumes({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const volumes = await client.volumes.list(parseFilterFlags(flags.filter))
+  const volumes = await client.call('GET /mesh/volumes', {
+    query: { filters: JSON.stringify(parseFilterFlags(flags.filter)) },
+  })
   const rows = volumes.map((volume) => rowOf(volume, io.nowMs()))
   const options = flags.quiet === true ? { format: '{{.Reference}}' } : flags
   printListing(io, columns, rows, options)
@@ -74,7 +76,7 @@ export async function inspectVolumes(
   const volumes: VolumeReport[] = []
   try {
     await forEachItem(references, session, async (reference) => {
-      const found = await session.client.volumes.inspect(reference)
+      const found = await session.client.call('GET /mesh/volumes/{}', reference)
       volumes.push(...found.map((volume) => withAges(volume, session.io.nowMs())))
     })
   } finally {
@@ -105,7 +107,10 @@ export async function adoptVolume(
   if (node === undefined && flags.empty !== true)
     throw usageError('name the node whose data the volume continues with, or add --empty')
   const adoption = { Node: node, Empty: flags.empty === true }
-  printWarnings(session, await session.client.volumes.adopt(reference, adoption))
+  printWarnings(
+    session,
+    await session.client.call('POST /mesh/volumes/{}/adopt', reference, { body: adoption }),
+  )
   session.io.out(`${reference}\n`)
 }
 
@@ -117,7 +122,12 @@ export async function removeVolumes(
 ): Promise<void> {
   await forEachItem(references, session, async (reference) => {
     try {
-      printWarnings(session, await session.client.volumes.remove(reference, flags.force === true))
+      printWarnings(
+        session,
+        await session.client.call('DELETE /mesh/volumes/{}', reference, {
+          query: { force: `${flags.force === true}` },
+        }),
+      )
       session.io.out(`${reference}\n`)
     } catch (error) {
       if (flags.force !== true || !isNotFound(error)) throw error

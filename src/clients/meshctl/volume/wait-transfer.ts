@@ -89,7 +89,7 @@ export async function waitForSetup(
   const startedMs = io.nowMs()
   let volumes: VolumeReport[] = []
   const hasEnded = await pollUntil(io, async () => {
-    const listing = Promise.all(ids.map((id) => client.volumes.inspect(id)))
+    const listing = Promise.all(ids.map((id) => client.call('GET /mesh/volumes/{}', id)))
     const isOverdue = io.nowMs() - startedMs > maxWaitMs
     const listed = await (isOverdue ? listing : listing.catch(nullIfTransient))
     if (listed === null) return false
@@ -116,7 +116,7 @@ export async function waitForSetup(
 export async function waitForDrain(session: Session, nodeId: string): Promise<void> {
   const { client, io } = session
   const isHere = ({ HomeID }: VolumeReport): boolean => HomeID === nodeId
-  const used = (await client.volumes.list()).filter(
+  const used = (await client.call('GET /mesh/volumes', { query: { filters: '{}' } })).filter(
     (volume) => isHere(volume) && volume.Services.length > 0,
   )
   if (used.length === 0) return
@@ -153,7 +153,9 @@ async function follow(
   let volumes: VolumeReport[] = []
   let respondedAtMs = io.nowMs()
   const hasEnded = await pollUntil(io, async () => {
-    const listing = client.volumes.list(filters)
+    const listing = client.call('GET /mesh/volumes', {
+      query: { filters: JSON.stringify(filters) },
+    })
     const isOverdue = io.nowMs() - respondedAtMs > maxWaitMs
     const listed = await (isOverdue ? listing : listing.catch(nullIfTransient))
     if (listed === null) return false
@@ -177,7 +179,7 @@ async function waitForTasks(
   const startedMs = io.nowMs()
   await pollUntil(io, async () => {
     const tasks = await client
-      .tasks({ service })
+      .call('GET /tasks', { query: { filters: { service } } })
       .catch((error: unknown) => (isNotFound(error) ? [] : nullIfTransient(error)))
     const waiting = (tasks ?? []).filter(
       ({ DesiredState, Status }) =>

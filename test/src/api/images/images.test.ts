@@ -22,35 +22,39 @@ const refusal = (status: number, text: RegExp) => (error: unknown) => {
 test('a pushed name resolves to its digest in every spelling, and each write of a service warns', async () => {
   await using cluster = await startImageCluster()
   const { client } = cluster
-  const digest = await pushTestImage(client.images, 'app', first)
+  const digest = await pushTestImage(client, 'app', first)
   for (const name of ['app', 'app:latest', 'docker.io/library/app', `other@${digest}`]) {
-    const { Descriptor, Platforms } = await client.distribution(name, null)
+    const { Descriptor, Platforms } = await client.call('GET /distribution/{*}/json', name)
     assert.deepEqual([Descriptor.digest, Platforms], [digest, [Platform]])
   }
-  await assert.rejects(client.distribution('app:2', null), refusal(404, /no digest/))
+  await assert.rejects(
+    client.call('GET /distribution/{*}/json', 'app:2'),
+    refusal(404, /no digest/),
+  )
   cluster.skip(3 * 3_600_000)
   for (const [name, image] of Object.entries({ pinned: `app:latest@${digest}`, named: 'app' })) {
     const { Warnings } = await cluster.createService(name, image)
     assert.match(String(Warnings), /^image app\S* was pushed to the cluster 3 hours ago/)
   }
   assert.equal((await cluster.createService('other', 'app:2')).Warnings, null)
-  const audited = await client.http.call<{ Path: string }[]>({
-    method: 'GET',
-    path: '/mesh/audit/self',
-  })
+  const audited = await client.call('GET /mesh/audit/self')
   assert.ok(audited.some(({ Path }) => Path === '/mesh/images/app/push'))
 })
 
 test('only the blobs that no manager has are missing, and an equal push writes nothing', async () => {
   await using cluster = await startImageCluster()
   const { client, nodes, mesh } = cluster
-  await pushTestImage(client.images, 'app', first)
+  await pushTestImage(client, 'app', first)
   rmSync(nodes[0].directory, { recursive: true })
   const Blobs = second.layers.map((layer) => blobOf(layer).Digest)
-  const { Missing } = await client.images.offer({ Name: 'app', Platform, Blobs })
+  const { Missing } = await client.call('POST /mesh/images/validate', {
+    body: { Name: 'app', Platform, Blobs },
+  })
   assert.deepEqual(Missing, Blobs.slice(1))
   const { index } = mesh.view().catalog
-  const { IsChanged } = await client.images.push('app', blobOf(first.config).Digest)
+  const { IsChanged } = await client.call('POST /mesh/images/{*}/push', 'app', {
+    body: { Config: blobOf(first.config).Digest },
+  })
   assert.deepEqual([IsChanged, mesh.view().catalog.index], [false, index])
   assert.equal(nodes[0].files().length, 3)
 })
@@ -67,32 +71,41 @@ test('a blob that does not match its digest is refused, and leaves no file', asy
     Buffer.alloc(0),
   ]
   for (const body of bodies) {
-    const upload = cluster.client.images.upload(blobOf(content).Digest, Readable.from([body]))
+    const upload = cluster.client.uploadBlob(blobOf(content).Digest, Readable.from([body]))
     await assert.rejects(upload, refusal(400, /a blob is damaged/))
   }
-  await assert.rejects(cluster.client.images.upload('..', compressed(content)), ClientError)
+  await assert.rejects(cluster.client.uploadBlob('..', compressed(content)), ClientError)
   assert.deepEqual(cluster.nodes[0].files(), [])
 })
 
 test('a push that is cut off shows nothing, and keeps its complete layers', async () => {
   await using cluster = await startImageCluster()
-  const { images } = cluster.client
+  const { client } = cluster
   const [base, top] = first.layers
   assert.ok(base && top)
   for (const blob of [first.config, base])
-    await images.upload(blobOf(blob).Digest, compressed(blob))
+    await client.uploadBlob(blobOf(blob).Digest, compressed(blob))
   const body = new PassThrough()
-  const upload = images.upload(blobOf(top).Digest, body)
+  const upload = client.uploadBlob(blobOf(top).Digest, body)
   body.write(zstdCompressSync(top).subarray(0, 5))
   await waitFor('the upload has begun', () => cluster.nodes[0].files().length === 3)
   body.destroy(new Error('cut off'))
   await assert.rejects(upload, /cut off/)
   await waitFor('the partial file is removed', () => cluster.nodes[0].files().length === 2)
   const lacking = new RegExp(`lacks the layer ${blobOf(top).Digest}`)
-  await assert.rejects(images.push('app', blobOf(first.config).Digest), refusal(409, lacking))
-  assert.deepEqual(await images.list(), [])
+  await assert.rejects(
+    client.call('POST /mesh/images/{*}/push', 'app', {
+      body: { Config: blobOf(first.config).Digest },
+    }),
+    refusal(409, lacking),
+  )
+  assert.deepEqual(await client.call('GET /mesh/images'), [])
   const Blobs = [first.config, base, top].map((blob) => blobOf(blob).Digest)
-  assert.deepEqual((await images.offer({ Name: 'app', Platform, Blobs })).Missing, Blobs.slice(2))
+  assert.deepEqual(
+    (await client.call('POST /mesh/images/validate', { body: { Name: 'app', Platform, Blobs } }))
+      .Missing,
+    Blobs.slice(2),
+  )
 })
 
 test('an upload stops before it takes the spare space, also while the client is sending', async () => {
@@ -106,7 +119,7 @@ test('an upload stops before it takes the spare space, also while the client is 
       yield frame
     }
   }
-  const upload = cluster.client.images.upload(blobOf(content).Digest, Readable.from(endless()))
+  const upload = cluster.client.uploadBlob(blobOf(content).Digest, Readable.from(endless()))
   await assert.rejects(upload, refusal(507, /manager n1 has no space.*2GiB must stay free/))
   assert.deepEqual(n1.files(), [])
 })
@@ -118,14 +131,14 @@ test('a push needs a majority of the managers, and the doctor names the one that
   mesh.setMember(n2.id, 'dead')
   n3.space.freeBytes = 0
   const reasons = /majority of the managers: n2: it is down; n3: too little space/
-  await assert.rejects(pushTestImage(client.images, 'app', first), refusal(503, reasons))
-  assert.deepEqual(await client.images.list(), [])
+  await assert.rejects(pushTestImage(client, 'app', first), refusal(503, reasons))
+  assert.deepEqual(await client.call('GET /mesh/images'), [])
   mesh.setMember(n2.id, 'alive')
-  await pushTestImage(client.images, 'app', first)
+  await pushTestImage(client, 'app', first)
   assert.equal(n2.files().length, 3)
   assert.match((await cluster.meshctl(['image', 'ls'])).out, /^app:latest .* 2\/3$/m)
   const findings = async () =>
-    (await client.doctor.report()).Findings.filter(({ Check }) => Check === 'images')
+    (await client.call('GET /mesh/doctor')).Findings.filter(({ Check }) => Check === 'images')
       .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
       .join('\n')
   assert.match(await findings(), /^warning: n3 has no copy of app:latest: too little space[^\n]*$/)
@@ -136,27 +149,32 @@ test('a push needs a majority of the managers, and the doctor names the one that
 
 test('an image that no node can run is refused, and one for some nodes gets a warning', async () => {
   await using cluster = await startImageCluster()
-  const { images } = cluster.client
+  const { client } = cluster
   const arm = testImage(['base'], 'arm64')
   const wrong = refusal(400, /for linux\/arm64, and no node can run it.*--platform linux\/amd64/)
   const offer = { Name: 'app', Platform: { ...Platform, architecture: 'arm64' }, Blobs: [] }
-  await assert.rejects(images.offer(offer), wrong)
-  await assert.rejects(pushTestImage(images, 'app', arm), wrong)
+  await assert.rejects(client.call('POST /mesh/images/validate', { body: offer }), wrong)
+  await assert.rejects(pushTestImage(client, 'app', arm), wrong)
   cluster.changeNode(cluster.nodes[3].id, (node) => ({
     ...node,
     Description: { ...node.Description, Platform: { OS: 'linux', Architecture: 'aarch64' } },
   }))
-  const { Warnings } = await images.push('app', blobOf(arm.config).Digest)
+  const { Warnings } = await client.call('POST /mesh/images/{*}/push', 'app', {
+    body: { Config: blobOf(arm.config).Digest },
+  })
   assert.match(String(Warnings), /cannot run on n\d, n\d and n\d$/)
   for (const Name of ['App', `app@${blobOf(arm.config).Digest}`, 'meshd/whoami', 'a'.repeat(201)])
-    await assert.rejects(images.offer({ ...offer, Name }), refusal(400, /cannot push an image as/))
+    await assert.rejects(
+      client.call('POST /mesh/images/validate', { body: { ...offer, Name } }),
+      refusal(400, /cannot push an image as/),
+    )
 })
 
 test('a removal frees a name and its earlier pushes, but takes no image from a service', async () => {
   await using cluster = await startImageCluster()
   const { client } = cluster
-  const earlier = await pushTestImage(client.images, 'team/app:1', first)
-  const used = await pushTestImage(client.images, 'team/app:1', second)
+  const earlier = await pushTestImage(client, 'team/app:1', first)
+  const used = await pushTestImage(client, 'team/app:1', second)
   await cluster.createService('web', `team/app:1@${used}`)
   assert.equal(
     (await cluster.meshctl(['image', 'ls', '-q', '--unused'])).out,
@@ -165,17 +183,25 @@ test('a removal frees a name and its earlier pushes, but takes no image from a s
   const { out, err } = await cluster.meshctl(['image', 'rm', 'team/app:1'])
   assert.equal(out, `Untagged: team/app:1\nDeleted: ${earlier}\n`)
   assert.match(err, /the layers stay as long as web may need them/)
-  await assert.rejects(client.distribution('team/app:1', null), refusal(404, /no digest/))
-  await assert.rejects(client.images.remove(used), refusal(409, /is in use: web may need it/))
-  await client.removeService('web')
-  assert.deepEqual((await client.images.remove(used.slice(7, 19))).Deleted, [used])
+  await assert.rejects(
+    client.call('GET /distribution/{*}/json', 'team/app:1'),
+    refusal(404, /no digest/),
+  )
+  await assert.rejects(
+    client.call('DELETE /mesh/images/{*}', used),
+    refusal(409, /is in use: web may need it/),
+  )
+  await client.call('DELETE /services/{}', 'web')
+  assert.deepEqual((await client.call('DELETE /mesh/images/{*}', used.slice(7, 19))).Deleted, [
+    used,
+  ])
   assert.equal((await cluster.meshctl(['image', 'rm', 'team/app:1'])).code, 3)
 })
 
 test('a removal warns of a service that then pulls from a registry', async () => {
   await using cluster = await startImageCluster()
-  await pushTestImage(cluster.client.images, 'team/app:1', first)
+  await pushTestImage(cluster.client, 'team/app:1', first)
   await cluster.createService('web', 'team/app:1')
-  const { Warnings } = await cluster.client.images.remove('team/app:1')
+  const { Warnings } = await cluster.client.call('DELETE /mesh/images/{*}', 'team/app:1')
   assert.match(String(Warnings), /^web has no digest .* pull team\/app:1 from a registry/)
 })

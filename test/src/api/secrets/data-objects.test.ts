@@ -74,8 +74,14 @@ test('names follow Swarm, and ignore case', async () => {
   )
   await create(server, 'config', 'a')
   using client = clientOf(server)
-  assert.equal((await client.listData('secret', { name: ['a'] })).length, 2)
-  assert.equal((await client.listData('secret', { names: ['A'] })).length, 1)
+  assert.equal(
+    (await client.call('GET /secrets', { query: { filters: { name: ['a'] } } })).length,
+    2,
+  )
+  assert.equal(
+    (await client.call('GET /secrets', { query: { filters: { names: ['A'] } } })).length,
+    1,
+  )
 })
 
 test('returns the data of a config, and never that of a secret', async () => {
@@ -103,10 +109,12 @@ test('an update changes only labels, and no service', async () => {
   await using server = await startApi()
   using client = clientOf(server)
   const id = await create(server, 'secret', 'pw')
-  await client.createService(serviceWith('web', { Secrets: [secretAt(id, 'pw')] }))
-  const before = await client.service('web')
+  await client.call('POST /services/create', {
+    body: serviceWith('web', { Secrets: [secretAt(id, 'pw')] }),
+  })
+  const before = await client.call('GET /services/{}', 'web')
   const update = async (spec: object, version?: number): Promise<string> => {
-    const index = version ?? (await client.data('secret', 'pw')).Version.Index
+    const index = version ?? (await client.call('GET /secrets/{}', 'pw')).Version.Index
     return statusOf(await server.call('POST', `/secrets/${id}/update?version=${index}`, spec))
   }
   assert.equal(await update({ Name: 'pw', Data: btoa('one') }), '200')
@@ -114,8 +122,11 @@ test('an update changes only labels, and no service', async () => {
   assert.match(await update({ Name: 'pw', Data: btoa('two') }), /^400 only updates to Labels/)
   assert.match(await update({ Name: 'other' }), /^400 only updates to Labels/)
   assert.match(await update({ Name: 'pw' }, 1), /out of sequence/)
-  assert.equal((await client.listData('secret', { label: ['a=b'] })).length, 1)
-  assert.deepEqual(await client.service('web'), before)
+  assert.equal(
+    (await client.call('GET /secrets', { query: { filters: { label: ['a=b'] } } })).length,
+    1,
+  )
+  assert.deepEqual(await client.call('GET /services/{}', 'web'), before)
 })
 
 test('an update with earlier data is refused, unless the services rolled back to it', async () => {
@@ -123,22 +134,23 @@ test('an update with earlier data is refused, unless the services rolled back to
   using client = clientOf(server)
   const id = await create(server, 'config', 'c')
   const Configs = [{ ConfigID: id, ConfigName: 'c', File: fileAt('/c') }]
-  for (const name of ['a', 'b']) await client.createService(serviceWith(name, { Configs }))
-  await client.putData('config', { Name: 'c', Data: btoa('two') })
+  for (const name of ['a', 'b'])
+    await client.call('POST /services/create', { body: serviceWith(name, { Configs }) })
+  await client.call('POST /mesh/configs/put', { body: { Spec: { Name: 'c', Data: btoa('two') } } })
   const update = async (text: string): Promise<string> => {
-    const { ID, Version } = await client.data('config', 'c')
+    const { ID, Version } = await client.call('GET /configs/{}', 'c')
     const path = `/configs/${ID}/update?version=${Version.Index}`
     return statusOf(await server.call('POST', path, { Name: 'c', Data: btoa(text) }))
   }
   for (const name of ['a', 'b']) {
     assert.match(await update('one'), /^400 only updates to Labels.*meshctl config rotate c/s)
-    const { Version } = await client.service(name)
+    const { Version } = await client.call('GET /services/{}', name)
     const rollback = `/services/${name}/update?rollback=previous&version=${Version.Index}`
     assert.equal(statusOf(await server.call('POST', rollback, {})), '200')
   }
   assert.match(await update('three'), /^400 only updates to Labels/)
   assert.equal(await update('one'), '200')
-  const { Spec, Mesh } = await client.data('config', 'c')
+  const { Spec, Mesh } = await client.call('GET /configs/{}', 'c')
   assert.deepEqual([Spec.Data, Mesh?.Revision], [btoa('one'), 3])
 })
 
@@ -175,17 +187,18 @@ test('refuses to remove a secret in use, and to roll back to a removed one', asy
   await using server = await startApi()
   using client = clientOf(server)
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
-  for (const name of ['a', 'b']) await client.createService(serviceWith(name, { Secrets }))
+  for (const name of ['a', 'b'])
+    await client.call('POST /services/create', { body: serviceWith(name, { Secrets }) })
   const refused = await server.call('DELETE', '/secrets/pw')
   assert.match(
     statusOf(refused),
     /^400 secret 'pw' is in use by the following services: (a, b|b, a)/,
   )
-  await client.removeService('a')
-  const { ID, Version } = await client.service('b')
+  await client.call('DELETE /services/{}', 'a')
+  const { ID, Version } = await client.call('GET /services/{}', 'b')
   await client.updateService(ID, Version.Index, { spec: serviceWith('b', {}) })
   assert.equal((await server.call('DELETE', '/secrets/pw')).status, 204)
-  const updated = await client.service('b')
+  const updated = await client.call('GET /services/{}', 'b')
   const rollback = `/services/b/update?rollback=previous&version=${updated.Version.Index}`
   assert.match(
     statusOf(await server.call('POST', rollback, {})),
@@ -216,7 +229,7 @@ test('a service is not stored with a version that was collected in the meantime'
   await using server = await startApi()
   using client = clientOf(server)
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
-  await client.putData('secret', { Name: 'pw', Data: btoa('two') }, {})
+  await client.call('POST /mesh/secrets/put', { body: { Spec: { Name: 'pw', Data: btoa('two') } } })
   const propose = server.mesh.propose.bind(server.mesh)
   server.mesh.propose = async (changes, options) => {
     server.mesh.propose = propose
@@ -232,54 +245,71 @@ test('a rotation adds a version under the same name, and updates its users', asy
   using client = clientOf(server)
   const first = await create(server, 'secret', 'pw')
   const Secrets = [secretAt(first, 'pw')]
-  for (const name of ['web', 'kept']) await client.createService(serviceWith(name, { Secrets }))
+  for (const name of ['web', 'kept'])
+    await client.call('POST /services/create', { body: serviceWith(name, { Secrets }) })
   const idIn = async (name: string) =>
-    (await client.service(name)).Spec.TaskTemplate.ContainerSpec.Secrets?.[0]?.SecretID
+    (await client.call('GET /services/{}', name)).Spec.TaskTemplate.ContainerSpec.Secrets?.[0]
+      ?.SecretID
   const spec = { Name: 'PW', Data: btoa('two') }
   const expected = { Name: 'pw', Revision: 2, Outcome: 'rotated', Services: ['web'], Errors: [] }
   const { index } = server.mesh.view().catalog
-  const planned = await client.putData('secret', spec, { isDryRun: true, skipServices: ['kept'] })
+  const planned = await client.call('POST /mesh/secrets/put', {
+    body: { Spec: spec, DryRun: true, SkipServices: ['kept'] },
+  })
   assert.deepEqual(planned, { ...expected, ID: '' })
   assert.equal(server.mesh.view().catalog.index, index)
 
-  const { ID, ...result } = await client.putData('secret', spec, { skipServices: ['kept'] })
+  const { ID, ...result } = await client.call('POST /mesh/secrets/put', {
+    body: { Spec: spec, SkipServices: ['kept'] },
+  })
   assert.deepEqual(result, expected)
   assert.deepEqual([await idIn('web'), await idIn('kept')], [ID, first])
   assert.deepEqual(
-    (await client.listData('secret')).map((one) => one.ID),
+    (await client.call('GET /secrets')).map((one) => one.ID),
     [ID],
   )
-  assert.equal((await client.data('secret', first)).Mesh?.Revision, 1)
-  await assert.rejects(client.removeData('secret', first), /earlier version/)
+  assert.equal((await client.call('GET /secrets/{}', first)).Mesh?.Revision, 1)
+  await assert.rejects(client.call('DELETE /secrets/{}', first), /earlier version/)
 
-  const repeated = await client.putData('secret', spec)
+  const repeated = await client.call('POST /mesh/secrets/put', { body: { Spec: spec } })
   assert.deepEqual([repeated.Outcome, repeated.Services], ['unchanged', ['kept']])
   assert.equal(
-    (await client.putData('secret', { ...spec, Labels: { a: '' } })).Outcome,
+    (
+      await client.call('POST /mesh/secrets/put', {
+        body: { Spec: { ...spec, Labels: { a: '' } } },
+      })
+    ).Outcome,
     'relabelled',
   )
-  for (const name of ['web', 'kept']) await client.removeService(name)
-  await client.removeData('secret', 'pw')
+  for (const name of ['web', 'kept']) await client.call('DELETE /services/{}', name)
+  await client.call('DELETE /secrets/{}', 'pw')
   assert.deepEqual(server.mesh.view().catalog.list('secret'), [])
-  assert.equal((await client.putData('secret', spec)).Outcome, 'created')
+  assert.equal(
+    (await client.call('POST /mesh/secrets/put', { body: { Spec: spec } })).Outcome,
+    'created',
+  )
 })
 
 test('a rotation updates a job without running it, and marks it until its next run', async () => {
   await using server = await startApi()
   using client = clientOf(server)
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
-  await client.createService({
-    ...serviceWith('migrate', { Secrets }),
-    Mode: { ReplicatedJob: {} },
+  await client.call('POST /services/create', {
+    body: {
+      ...serviceWith('migrate', { Secrets }),
+      Mode: { ReplicatedJob: {} },
+    },
   })
-  const before = await client.service('migrate')
-  const { ID } = await client.putData('secret', { Name: 'pw', Data: btoa('two') })
-  const { Spec, JobStatus, Version } = await client.service('migrate')
+  const before = await client.call('GET /services/{}', 'migrate')
+  const { ID } = await client.call('POST /mesh/secrets/put', {
+    body: { Spec: { Name: 'pw', Data: btoa('two') } },
+  })
+  const { Spec, JobStatus, Version } = await client.call('GET /services/{}', 'migrate')
   assert.equal(Spec.TaskTemplate.ContainerSpec.Secrets?.[0]?.SecretID, ID)
   assert.deepEqual(JobStatus?.JobIteration, before.JobStatus?.JobIteration ?? assert.fail())
   assert.equal(JobStatus?.IsOutdated, true)
   await client.updateService(before.ID, Version.Index, { spec: Spec })
-  const rerun = (await client.service('migrate')).JobStatus
+  const rerun = (await client.call('GET /services/{}', 'migrate')).JobStatus
   assert.deepEqual([rerun?.JobIteration.Index, rerun?.IsOutdated], [1, undefined])
   assert.doesNotMatch(JSON.stringify(rerun?.EarlierRuns), /IsOutdated/)
 })
@@ -294,8 +324,10 @@ test('the largest config rotates within the size of a Raft entry', async () => {
   }
   const Labels = { padding: 'x'.repeat(250_000) }
   for (const fill of 'ab')
-    await client.putData('config', { Name: 'c', Labels, Data: bytes(1_023_999, fill) })
-  assert.equal((await client.data('config', 'c')).Spec.Data, bytes(1_023_999, 'b'))
+    await client.call('POST /mesh/configs/put', {
+      body: { Spec: { Name: 'c', Labels, Data: bytes(1_023_999, fill) } },
+    })
+  assert.equal((await client.call('GET /configs/{}', 'c')).Spec.Data, bytes(1_023_999, 'b'))
 })
 
 test('a restore brings back removed and earlier versions', async () => {
@@ -304,13 +336,15 @@ test('a restore brings back removed and earlier versions', async () => {
   await create(server, 'config', 'rotated')
   await create(server, 'config', 'removed')
   const file = await client.saveSnapshot()
-  await client.putData('config', { Name: 'rotated', Data: btoa('two') })
-  await client.removeData('config', 'removed')
+  await client.call('POST /mesh/configs/put', {
+    body: { Spec: { Name: 'rotated', Data: btoa('two') } },
+  })
+  await client.call('DELETE /configs/{}', 'removed')
   await create(server, 'config', 'removed', btoa('another'))
-  const { Created, Removed } = await client.restoreSnapshot(file, false)
+  const { Created, Removed } = await client.call('POST /mesh/snapshot', { body: file })
   assert.deepEqual([Created, Removed], [1, 2])
   for (const name of ['rotated', 'removed']) {
-    assert.equal((await client.data('config', name)).Spec.Data, btoa('one'))
+    assert.equal((await client.call('GET /configs/{}', name)).Spec.Data, btoa('one'))
   }
 })
 
@@ -318,9 +352,11 @@ test('emits events with the name and version only', async () => {
   await using server = await startApi()
   using client = clientOf(server)
   await create(server, 'secret', 'pw')
-  await client.putData('secret', { Name: 'pw', Data: btoa('one'), Labels: { a: 'b' } })
-  await client.putData('secret', { Name: 'pw', Data: btoa('two') })
-  await client.removeData('secret', 'pw')
+  await client.call('POST /mesh/secrets/put', {
+    body: { Spec: { Name: 'pw', Data: btoa('one'), Labels: { a: 'b' } } },
+  })
+  await client.call('POST /mesh/secrets/put', { body: { Spec: { Name: 'pw', Data: btoa('two') } } })
+  await client.call('DELETE /secrets/{}', 'pw')
   const seen: string[] = []
   for await (const { Action, Actor } of client.events({
     since: '1',

@@ -11,7 +11,7 @@ import { silentLog } from '#mesh/base/log.ts'
 import type { NodeEndpoint } from '#api/server/api-dialer.ts'
 import { toApiError } from '#api/task-sessions/session-server.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
-import { findRunningTask, TaskSession } from '#clients/api-client/task-session.ts'
+import { TaskSession } from '#clients/api-client/task-session.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
@@ -143,7 +143,7 @@ test('the process runtime names what it cannot do', async (t) => {
 
 test('a reader that waits stops the command, and a session outlasts any quiet time', async () => {
   using client = openClient()
-  const task = await findRunningTask(client.http, 'web.2')
+  const task = await client.call('GET /mesh/running-task/{}', 'web.2')
   using session = await TaskSession.open(client.http, task, null, clock)
   const command = await session.exec({ ...plainSpec, Cmd: ['cat'] })
   const stdin = command.openStdin()
@@ -185,7 +185,7 @@ test('a node that cannot be reached, rejects the request or goes silent is named
   status = '101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: mesh-task/1'
   using client = openClient()
   const ownClock = new FakeClock()
-  const task = await findRunningTask(client.http, 'web.3')
+  const task = await client.call('GET /mesh/running-task/{}', 'web.3')
   using session = await TaskSession.open(client.http, task, null, ownClock)
   const started = session.exec({ ...plainSpec, Cmd: ['true'] })
   ownClock.advance(35_000)
@@ -227,7 +227,7 @@ test('a session reaches only what the audit log names, and their number is limit
   const upgrade = (path: string) => client.http.upgrade(path, 'mesh-task/1')
   await assert.rejects(upgrade(`/tasks/other.2.${taskIn(2).id}/exec`), /is not running/)
   await assert.rejects(upgrade(`/tasks/web.2.${taskIn(2).id}/ports/65536`), /invalid port/)
-  const task = await findRunningTask(client.http, 'web.1')
+  const task = await client.call('GET /mesh/running-task/{}', 'web.1')
   using forPort = await TaskSession.open(client.http, task, 80, clock)
   await assert.rejects(forPort.exec({ ...plainSpec, Cmd: ['true'] }), /does not allow/)
   using forExec = await TaskSession.open(client.http, task, null, clock)

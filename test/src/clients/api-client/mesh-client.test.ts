@@ -35,7 +35,7 @@ test("parses unix, tcp and ssh addresses in Docker's syntax", () => {
 test('an error response keeps its status, code and message', async () => {
   await using server = await startApi()
   using client = new MeshClient({ kind: 'unix', path: server.socketPath })
-  await assert.rejects(client.service('no/such'), (error) => {
+  await assert.rejects(client.call('GET /services/{}', 'no/such'), (error) => {
     assert.ok(error instanceof ClientError && error.fault.kind === 'refused')
     assert.equal(error.fault.status, 404)
     assert.equal(error.fault.code, 'api/not-found')
@@ -52,7 +52,7 @@ test('reports a server that does not respond with JSON as unreachable', async ()
   cleanup.defer(() => server.closeAllConnections())
   const { port } = server.address() as AddressInfo
   using client = new MeshClient({ kind: 'tcp', host: '127.0.0.1', port })
-  await assert.rejects(client.info(), (error) => {
+  await assert.rejects(client.call('GET /info'), (error) => {
     assert.ok(error instanceof ClientError && error.fault.kind === 'unreachable')
     assert.match(error.fault.reason, /probably not meshd/)
     return true

@@ -122,7 +122,8 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   await using cluster = await startImageCluster()
   const file = join(cluster.root, 'compose.yaml')
   const deploy = (...flags: string[]) => run(cluster, 'stack', 'deploy', '-dc', file, ...flags, 's')
-  const versionOf = async () => (await cluster.client.service('s_web')).Version.Index
+  const versionOf = async () =>
+    (await cluster.client.call('GET /services/{}', 's_web')).Version.Index
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}}')
   await hold(cluster, testImage(['base']), 'classic')
   await succeeded(deploy('--build', '--dry-run'))
@@ -131,7 +132,7 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   const created = await succeeded(deploy('--build', '--resolve-image', 'never'))
   assert.equal(created.err.match(notice)?.length, 1, created.err)
   assert.equal(callsOf(cluster)[0], 'default build --platform=linux/amd64')
-  const { TaskTemplate } = (await cluster.client.service('s_web')).Spec
+  const { TaskTemplate } = (await cluster.client.call('GET /services/{}', 's_web')).Spec
   assert.match(TaskTemplate.ContainerSpec.Image, /^shop\/web:latest@sha256:/)
   const version = await versionOf()
   for (const flags of [['--build'], []]) {
@@ -141,5 +142,8 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   await hold(cluster, testImage(['other']), 'classic')
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}, x: {build: {target: broken}}}')
   assert.match((await deploy('--build')).err, /the build of s-x has failed/)
-  assert.deepEqual([await versionOf(), (await cluster.client.images.list()).length], [version, 1])
+  assert.deepEqual(
+    [await versionOf(), (await cluster.client.call('GET /mesh/images')).length],
+    [version, 1],
+  )
 })

@@ -16,13 +16,13 @@ const first = testImage(['base', 'one'])
 /** Pushes while `n3` is down, so that no copy is in progress afterwards. */
 async function pushWithoutThird(cluster: ImageCluster, image = first): Promise<string> {
   cluster.mesh.setMember(cluster.nodes[2].id, 'dead')
-  const digest = await pushTestImage(cluster.client.images, 'app', image)
+  const digest = await pushTestImage(cluster.client, 'app', image)
   cluster.mesh.setMember(cluster.nodes[2].id, 'alive')
   return digest
 }
 
 const digestsOf = async ({ client }: ImageCluster): Promise<string[]> =>
-  (await client.images.list()).map(({ Digest }) => Digest).sort()
+  (await client.call('GET /mesh/images')).map(({ Digest }) => Digest).sort()
 
 test('a manager that was down, or that joins later, copies the images, also without a quorum', async () => {
   await using cluster = await startImageCluster()
@@ -60,7 +60,7 @@ test('an image goes 7 days after its last use; tags, specs and rollback targets 
   for (const image of versions) digests.push(await pushWithoutThird(cluster, image))
   const [unused = '', previous = '', current = '', tagged = ''] = digests
   const { ID } = await cluster.createService('web', `app@${previous}`, 0)
-  const { Version, Spec } = await client.service(ID)
+  const { Version, Spec } = await client.call('GET /services/{}', ID)
   const spec = { ...Spec, TaskTemplate: { ContainerSpec: { Image: `app@${current}` } } }
   await client.updateService(ID, Version.Index, { spec })
   cluster.skip(30 * dayMs)
@@ -92,10 +92,10 @@ test('the blobs of a removed image go at once, and those of an unfinished push a
   const [n1] = cluster.nodes
   const layer = Buffer.from('unfinished')
   await pushWithoutThird(cluster)
-  await cluster.client.images.upload(blobOf(layer).Digest, compressed(layer))
+  await cluster.client.uploadBlob(blobOf(layer).Digest, compressed(layer))
   writeFileSync(join(n1.directory, 'crashed.partial'), '')
   await n1.pass()
-  await cluster.client.images.remove('app')
+  await cluster.client.call('DELETE /mesh/images/{*}', 'app')
   cluster.skip(60_000)
   await n1.pass()
   assert.deepEqual(n1.files(), [blobName(blobOf(layer))])

@@ -22,8 +22,8 @@ const foreign = testImage(['foreign'])
 
 /** The registry of the worker, which has a task of `app`. */
 async function startWorker(cluster: ImageCluster) {
-  const digest = await pushTestImage(cluster.client.images, 'Reg.test:5000/team/app', image)
-  await pushTestImage(cluster.client.images, 'foreign', foreign)
+  const digest = await pushTestImage(cluster.client, 'Reg.test:5000/team/app', image)
+  await pushTestImage(cluster.client, 'foreign', foreign)
   await cluster.createService('web', 'Reg.test:5000/team/app', 4)
   await cluster.createService('other', 'foreign', 3)
   const managers = cluster.nodes.slice(0, 3)
@@ -98,7 +98,7 @@ test('a worker learns of and receives only the images of its tasks', async () =>
   await assert.rejects(open(blobServices.inventory, layer), /not a manager/)
   await assert.rejects(open(blobServices.copy, layer), /not a manager/)
   ;(await open(blobServices.read, layer)).destroy()
-  await cluster.client.removeService('web')
+  await cluster.client.call('DELETE /services/{}', 'web')
   assert.deepEqual(projected(), [])
   await assert.rejects(open(blobServices.read, layer), /no task of the calling node/)
 })

@@ -1,0 +1,257 @@
+import type { AddressReport, AddressResult } from '../../addresses/report.ts'
+import type { ProgramProblems } from '../../backup/programs.ts'
+import type { CertificateReport } from '../../certificates/certificate-report.ts'
+import type { NodeLabels } from '../../cluster/node-preset.ts'
+import type { AuditEntry } from '../../cluster/user.ts'
+import type { CallerIdentity } from '../../cluster/watch.ts'
+import type { NodeObservation } from '../../diagnosis/observations.ts'
+import type { RedactedObject } from '../../diagnosis/redaction.ts'
+import type { DoctorReport } from '../../diagnosis/report.ts'
+import type { JobRun, NodeSpec, ServiceSpec } from '../../docker.ts'
+import type { EdgeSettings } from '../../edge/settings.ts'
+import type { AddedReceiver, NewReceiver, NotifyReport } from '../../notify/report.ts'
+import type { DataKind, DataSpec } from '../../secrets/data-object.ts'
+import type { Load } from '../../stats/load.ts'
+import type { ClusterStats, ServiceHistory } from '../../stats/stats-api.ts'
+import type { TrafficReport } from '../../traffic/figures.ts'
+import type { VolumeReport } from '../../volumes/report.ts'
+import type { MoveStarted } from '../../volumes/transfer-report.ts'
+import type * as backups from '../backups.ts'
+import type * as extensions from '../extensions.ts'
+import type * as images from '../images.ts'
+import type * as objects from '../objects.ts'
+import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
+import type * as recovery from '../recovery.ts'
+import type { ApiSettings, GivenSetting } from '../settings.ts'
+import type { ApiInfo, ApiVersion, ImageDistribution } from '../system.ts'
+import type { ApiPreview, ApiTrafficStatus } from '../traffic.ts'
+import type * as requests from './requests.ts'
+import type { BackupSelection, Filtered, Flag, LogOptions, Stale, Versioned } from './requests.ts'
+
+/**
+ * The endpoints that meshd implements, without a version prefix. `/mesh` has its extensions.
+ *
+ * A path has at most one parameter: `{}` matches one path segment, and `{*}` one or more. A
+ * `response` of null is an empty body, and a row without a `response` is a stream or is not JSON.
+ */
+export interface Endpoints extends DataEndpoints {
+  'GET /_ping': object
+  'GET /version': { response: ApiVersion }
+  'GET /info': { response: ApiInfo }
+  'GET /metrics': object
+  /** It ends only if `until` is set. */
+  'GET /events': { query: Filtered & requests.TimeRange }
+  /** Looks up an image's digest and platforms in its registry, through the daemon's engine. */
+  'GET /distribution/{*}/json': { response: ImageDistribution }
+
+  'GET /swarm': { response: objects.ApiSwarm }
+  /** The body must be complete: the spec that was read, with the changes applied. */
+  'POST /swarm/update': {
+    query: Versioned & requests.RotationQuery
+    body: objects.ApiSwarm['Spec']
+    response: WriteResult | null
+  }
+  /** Takes Docker's `InitRequest`, and returns the id of the connected node. */
+  'POST /swarm/init': { body: object; response: string }
+  /** Takes Docker's `JoinRequest`. */
+  'POST /swarm/join': { body: object; response: null }
+  /** It returns once the node's tasks have stopped. */
+  'POST /swarm/leave': { query: { force?: Flag }; response: null }
+  'GET /swarm/unlockkey': { response: objects.ApiUnlockKey }
+  /** Unlocks the connected manager only. */
+  'POST /swarm/unlock': { body: objects.ApiUnlockKey; response: null }
+  /** Starts a rotation, which takes the cluster about 30 s. */
+  'POST /mesh/gossip-key/rotate': { response: null }
+  /** A backup of the catalog. It contains all secrets of the cluster. */
+  'GET /mesh/snapshot': object
+  'POST /mesh/snapshot': {
+    query: { force?: Flag }
+    body: Uint8Array
+    response: extensions.RestoreResult
+  }
+  'GET /mesh/snapshots': { response: extensions.KeptSnapshots }
+  'GET /mesh/snapshots/{}': object
+
+  'GET /nodes': { query: Filtered; response: objects.ApiNode[] }
+  /** Takes an id, a name, an id prefix, or `self`. */
+  'GET /nodes/{}': { response: objects.ApiNode }
+  'DELETE /nodes/{}': { query: { force?: Flag }; response: WriteResult | null }
+  'POST /nodes/{}/update': { query: Versioned; body: NodeSpec; response: WriteResult | null }
+  'GET /mesh/node-presets': { response: extensions.NodePresets }
+  'POST /mesh/node-presets/{}': { body: { Labels: NodeLabels }; response: EmptyResult }
+  /** Removes unused images and the containers of ended tasks. */
+  'POST /mesh/prune': { query: { 'dry-run'?: Flag }; response: extensions.NodePruneReport[] }
+
+  'GET /services': { query: Filtered & { status?: Flag }; response: objects.ApiService[] }
+  'POST /services/create': {
+    query: { imported?: Flag }
+    body: ServiceSpec
+    response: CreateResult & WriteResult
+  }
+  'GET /services/{}': { query: { insertDefaults?: Flag }; response: objects.ApiService }
+  'DELETE /services/{}': { response: null }
+  'POST /services/{}/update': {
+    query: Versioned & { imported?: Flag; rollback?: 'previous'; registryAuthFrom?: string }
+    body: ServiceSpec
+    response: WriteResult
+  }
+  /** Replaces the registry credentials without updating the service. */
+  'POST /services/{}/registry-auth': { response: WriteResult }
+  /** Starts a run of a job without changing its spec. */
+  'POST /services/{}/run': { response: Pick<JobRun, 'JobIteration'> }
+  'GET /services/{}/explanation': { query: Stale; response: extensions.ApiExplanation }
+  'GET /services/{}/traffic': { query: Stale; response: ApiTrafficStatus }
+  /** Ends the step of a canary, or with `full` all of its steps. */
+  'POST /services/{}/promote': { query: { full?: Flag }; response: WriteResult }
+  'POST /services/{}/preview': { response: ApiPreview }
+  /** It returns before the tasks run. */
+  'POST /services/{}/wake': { response: WriteResult }
+  /** Asks the leader to spread the tasks evenly. It returns at once. */
+  'POST /services/{}/rebalance': { response: WriteResult }
+  'GET /services/{}/logs': { query: LogOptions }
+  'POST /mesh/services/validate': { body: requests.ServiceValidation; response: EmptyResult }
+  'GET /tasks': { query: Filtered; response: objects.ApiTask[] }
+  'GET /tasks/{}': { response: objects.ApiTask }
+  'GET /tasks/{}/logs': { query: LogOptions }
+  /** Resolves `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task id. 409 if no such task runs. */
+  'GET /mesh/running-task/{}': { response: extensions.RunningTaskName }
+
+  'GET /networks': { query: Filtered; response: objects.ApiNetwork[] }
+  'POST /networks/create': { body: requests.NetworkCreateBody; response: objects.CreatedNetwork }
+  'POST /networks/prune': { query: Filtered; response: objects.PrunedNetworks }
+  'GET /networks/{}': { query: { verbose?: Flag; scope?: string }; response: objects.ApiNetwork }
+  'DELETE /networks/{}': { response: null }
+  'POST /networks/{}/connect': { body: requests.NetworkConnection; response: null }
+  'POST /networks/{}/disconnect': { body: { Container: string; Force: boolean }; response: null }
+  'POST /mesh/networks/validate': { body: requests.NetworkCreateBody; response: EmptyResult }
+
+  /** `brief` omits the dynamic file, whose reads are audited. */
+  'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
+  'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
+  'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
+  'GET /mesh/ingress': { response: extensions.ApiIngress[] }
+  /** It needs no quorum, and no manager. */
+  'GET /mesh/addresses': { response: readonly AddressReport[] }
+  'POST /mesh/addresses': { body: requests.NewAddress; response: AddressResult }
+  'POST /mesh/addresses/{}/move': { body: { Node: string }; response: AddressResult }
+  'DELETE /mesh/addresses/{}': { response: null }
+  'GET /mesh/certificates': { query: Stale; response: CertificateReport[] }
+  'POST /mesh/certificates': {
+    body: requests.NewCertificate
+    response: extensions.AddedCertificate
+  }
+  /** Takes an id, a DNS name, or an id prefix. */
+  'GET /mesh/certificates/{}': { response: CertificateReport }
+  'DELETE /mesh/certificates/{}': { response: null }
+  /** It does not wait for the CA. */
+  'POST /mesh/certificates/{}/renew': { response: extensions.RenewalResult }
+
+  /** With `service`, it has only the tasks of that service. */
+  'GET /mesh/stats': {
+    query: { service?: string | undefined; tasks?: Flag }
+    response: ClusterStats
+  }
+  'GET /mesh/stats/services/{}': { response: ServiceHistory }
+  'GET /mesh/watch': object
+  'GET /mesh/doctor': { response: DoctorReport }
+  'GET /mesh/debug/state': { response: RedactedObject[] }
+  'GET /mesh/debug/nodes/{}': { response: extensions.NodeFiles }
+  'GET /mesh/settings': { response: ApiSettings }
+  'GET /mesh/notifications': { query: Stale; response: NotifyReport }
+  'POST /mesh/notifications/receivers': { body: NewReceiver; response: AddedReceiver }
+  'DELETE /mesh/notifications/receivers/{}': { response: null }
+  /** It returns once the receiver has accepted a sample. */
+  'POST /mesh/notifications/receivers/{}/test': { response: null }
+
+  'GET /mesh/whoami': { response: CallerIdentity }
+  'GET /mesh/users': { response: extensions.ApiUser[] }
+  'POST /mesh/users/create': { body: requests.UserRequest; response: extensions.CreatedUser }
+  'DELETE /mesh/users/{}': { response: null }
+  'GET /mesh/audit': { query: requests.AuditQuery; response: extensions.AuditReport[] }
+
+  /** `filters` is `ListFilters` as JSON. */
+  'GET /mesh/volumes': { query: Stale & { filters?: string }; response: VolumeReport[] }
+  /** Takes `NAME`, `NAME@NODE`, or the id of a home, and returns one entry for each home. */
+  'GET /mesh/volumes/{}': { response: VolumeReport[] }
+  'DELETE /mesh/volumes/{}': { query: { force?: Flag }; response: WriteResult }
+  'POST /mesh/volumes/{}/adopt': { body: requests.VolumeAdoption; response: WriteResult }
+  /** Records the machine on which a Swarm's service had a volume. */
+  'POST /mesh/volumes/{}/import': { body: { Hostname: string; Service: string }; response: null }
+  /** Starts a move, or cancels a move if `Node` is the home. */
+  'POST /mesh/volumes/{}/move': { body: { Node: string }; response: MoveStarted }
+  'POST /mesh/volumes/{}/restore': VolumeRestore
+  'POST /mesh/volumes/{}/failover': VolumeRestore
+  'GET /mesh/volumes/{}/dump': { query: { at?: string | undefined; target?: string | undefined } }
+
+  'GET /mesh/backup-targets': { response: backups.ApiBackupTarget[] }
+  'POST /mesh/backup-targets': {
+    body: backups.NewBackupTarget
+    response: backups.AddedBackupTarget
+  }
+  'POST /mesh/backup-targets/{}/update': { body: backups.BackupTargetUpdate; response: WriteResult }
+  'DELETE /mesh/backup-targets/{}': { response: null }
+  'GET /mesh/backups': { query: Stale & BackupSelection; response: backups.BackupReport[] }
+  'GET /mesh/backups/gaps': { query: Stale; response: backups.SkippedMount[] }
+  'GET /mesh/backups/passwords': { query: BackupSelection; response: recovery.RepositoryPassword[] }
+  'POST /mesh/backups/run': RunRequest
+  'POST /mesh/backups/verify': RunRequest
+  'POST /mesh/backups/restore': {
+    body: recovery.MountRestoreRequest
+    response: recovery.MountRestorePlan
+  }
+  'POST /mesh/recovery': { body: recovery.RecoveryRequest; response: recovery.RecoveryPlan }
+
+  'GET /mesh/images': { query: Stale & { copies?: Flag }; response: images.ApiImage[] }
+  'POST /mesh/images/validate': { body: images.ImageOffer; response: images.MissingBlobs }
+  /** The body is the blob, compressed with Zstandard. */
+  'POST /mesh/image-blobs/{}': { response: EmptyResult }
+  /** It returns once a majority of the managers has copied the blobs. */
+  'POST /mesh/images/{*}/push': { body: { Config: string }; response: images.ImagePushResult }
+  'DELETE /mesh/images/{*}': { response: images.ImageRemoval }
+
+  // Nodes call these endpoints on each other, and check each response with a schema.
+  'GET /mesh/audit/self': { query: requests.AuditQuery; response: readonly AuditEntry[] }
+  'GET /mesh/doctor/self': { query: { index?: number }; response: NodeObservation }
+  'GET /mesh/ingress/self': { response: extensions.IngressReport }
+  'GET /mesh/logs': object
+  'GET /mesh/programs/self': { response: ProgramProblems }
+  'POST /mesh/prune/self': { query: { 'dry-run'?: Flag }; response: extensions.NodeCleanup }
+  'GET /mesh/settings/self': { response: readonly GivenSetting[] }
+  'GET /mesh/stats/self': { response: object }
+  'GET /mesh/stats/self/{}': { response: Load[] }
+  'GET /mesh/traffic/self': { query: { fresh?: Flag }; response: TrafficReport }
+  'POST /mesh/traffic/wake/{}': { query: { cause?: string }; response: EmptyResult }
+  'DELETE /mesh/volumes/self/{}': { response: null }
+}
+
+/** Secrets and configs. A name or an id prefix selects the current version, and an id any version. */
+type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: objects.ApiData[] }> &
+  Record<
+    `POST /${DataKind}s/create`,
+    { body: DataSpec; response: CreateResult & Partial<WriteResult> }
+  > &
+  Record<`GET /${DataKind}s/{}`, { response: objects.ApiData }> &
+  Record<`DELETE /${DataKind}s/{}`, { response: null }> &
+  Record<`POST /${DataKind}s/{}/update`, DataUpdate> &
+  Record<
+    `POST /mesh/${DataKind}s/put`,
+    { body: requests.PutData; response: extensions.PutDataResult }
+  >
+
+type DataUpdate = { query: Versioned; body: DataSpec; response: WriteResult | null }
+type VolumeRestore = { body: recovery.VolumeRestoreRequest; response: recovery.VolumeRestorePlan }
+/** The response has the affected repositories as they were before. */
+type RunRequest = {
+  query: BackupSelection & { 'accept-size'?: Flag }
+  response: backups.BackupReport[]
+}
+
+/** A method and a path, such as `GET /nodes/{}`. */
+export type EndpointName = keyof Endpoints
+
+type Column<Row, Key extends string> = Row extends Record<Key, infer Value> ? Value : never
+
+/** The query parameters of an endpoint. Like the next two types, it is `never` if the row has none. */
+export type QueryOf<Name extends EndpointName> = Column<Endpoints[Name], 'query'>
+export type BodyOf<Name extends EndpointName> = Column<Endpoints[Name], 'body'>
+export type ResponseOf<Name extends EndpointName> = Column<Endpoints[Name], 'response'>

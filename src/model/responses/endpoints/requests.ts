@@ -1,0 +1,110 @@
+// The queries and bodies of `Endpoints` that are not declared beside their responses.
+import type { UserRole } from '../../cluster/user.ts'
+import type { NetworkSpec, ServiceSpec } from '../../docker.ts'
+import type { AcmeSettings } from '../../edge/acme-settings.ts'
+import type { EdgeSettings } from '../../edge/settings.ts'
+import type { DataSpec } from '../../secrets/data-object.ts'
+
+/** A boolean parameter. A client sends true as `1`, omits false, and sends a string as it is. */
+export type Flag = boolean | `${boolean}` | undefined
+
+/** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
+export type ListFilters = Readonly<Record<string, readonly string[]>>
+export type Filtered = { readonly filters?: ListFilters }
+
+/** `stale` reads the manager's own copy of the catalog, which needs no quorum. */
+export type Stale = { readonly stale?: Flag }
+
+/** The `Version.Index` of the object that an update is based on. */
+export type Versioned = { readonly version: number }
+
+/** Times are Unix seconds or RFC 3339. */
+export type TimeRange = { readonly since?: string | undefined; readonly until?: string | undefined }
+
+export type LogOptions = TimeRange & { readonly tail?: string | undefined } & {
+  readonly [Name in 'stdout' | 'stderr' | 'follow' | 'timestamps' | 'details']?: Flag
+}
+
+export type RotationQuery = {
+  readonly [Name in 'rotateWorkerToken' | 'rotateManagerToken' | 'rotateManagerUnlockKey']?: Flag
+}
+
+/** The last `tail` entries of each node from `since` on, in milliseconds since the epoch. */
+export type AuditQuery = { readonly since?: number; readonly tail?: number }
+
+/** Selects repositories. Without a name, all of them. */
+export type BackupSelection = {
+  /** A service, a volume, or `cluster` for the cluster's state. */
+  readonly name?: string | undefined
+  readonly target?: string | undefined
+}
+
+/** The body of `POST /networks/create`. A driver other than `overlay` goes to the node's engine. */
+export interface NetworkCreateBody extends NetworkSpec {
+  readonly Driver: string
+  readonly Scope?: string
+  readonly EnableIPv6?: boolean
+  readonly ConfigOnly?: boolean
+  readonly CheckDuplicate?: boolean
+}
+
+/** Connects a stand-alone container of the connected node to a network. */
+export interface NetworkConnection {
+  readonly Container: string
+  readonly EndpointConfig: {
+    readonly Aliases?: readonly string[]
+    readonly IPAMConfig?: { readonly IPv4Address: string }
+    readonly DriverOpts?: Readonly<Record<string, string>>
+  }
+}
+
+/** Asks for the checks of a create or update, as if the other changes had been made. */
+export interface ServiceValidation {
+  readonly Spec: ServiceSpec
+  readonly NewNetworks: readonly string[]
+  readonly ChangedServices: readonly string[]
+}
+
+/**
+ * Creates a secret or config, or makes a new version of it if its data or template driver differs.
+ * Services that use another version are updated. The labels are replaced by those of `Spec`.
+ */
+export interface PutData {
+  readonly Spec: DataSpec
+  /** Only reports what would happen. */
+  readonly DryRun?: boolean | undefined
+  /** The names of services that the caller updates itself. */
+  readonly SkipServices?: readonly string[]
+}
+
+/** The body of `POST /mesh/users/create`. */
+export interface UserRequest {
+  readonly Name: string
+  readonly Role: UserRole
+  readonly PublicKeyPem: string
+  readonly ValiditySeconds: number
+  /** Names and addresses to add to the managers' certificates. */
+  readonly Hosts: readonly string[]
+}
+
+export type NewAddress = { readonly Address: string; readonly Constraints: readonly string[] }
+export type VolumeAdoption = { readonly Node: string | undefined; readonly Empty: boolean }
+
+/** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
+export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
+  /** `Enabled: false` turns ACME off. `Removed` names fields. */
+  readonly Acme?: AcmeSettings & {
+    readonly Enabled?: boolean
+    readonly Removed?: readonly string[]
+  }
+  readonly RemovedEntryPoints?: readonly string[]
+}
+
+/** The body of `POST /mesh/certificates`. */
+export interface NewCertificate {
+  readonly ChainPem: string
+  readonly KeyPem: string
+  /** The default is `own`. An `imported` certificate is renewed by ACME. */
+  readonly Source?: 'own' | 'imported'
+  readonly IsDefault?: boolean
+}
