@@ -4,8 +4,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Detours } from '#mesh/transport/detours.ts'
+import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { nodeById } from '#model/node.ts'
-import type { ClusterView } from '#model/observed.ts'
+import { presenceOf, type ClusterView } from '#model/observed.ts'
 import { NodeStreams } from '#node/streams/node-streams.ts'
 import { ApiDialer, requestTo } from './api-dialer.ts'
 import type { ApiDeps } from './deps.ts'
@@ -38,6 +39,9 @@ export function connectPeers(deps: PeerClientDeps, scope: AsyncDisposableStack) 
 export function createStreams({ node, view, clock, detours }: PeerClientDeps): NodeStreams {
   return new NodeStreams({
     roleOf: (peer) => nodeById(view().catalog, peer)?.role,
+    isDown: (peer) => ['dead', 'left'].includes(presenceOf(view().observed, peer)),
+    lostAfterMs: () => lostAfterMs(view().catalog),
+    clock,
     request: (to, path, options) => {
       // A stream never returns its connection, so there is no pool to keep.
       const dialer = new ApiDialer(node, clock, 1, detours)

@@ -1,10 +1,12 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { FramedSocket, heartbeatMs, StreamInterruptedError } from './framed-socket.ts'
 
 /** The services that a node can serve. Any worker can open each of them. */
 export type StreamKind =
@@ -26,7 +28,7 @@ export interface StreamRequest {
 
 /**
  * Authorises a request from the catalog, and resolves with the function that receives the stream. The
- * message of a rejection goes to the peer.
+ * message of a rejection goes to the peer, and so does whether it is a `StreamInterruptedError`.
  */
 export type StreamService = (request: StreamRequest) => Promise<(stream: Duplex) => void>
 
@@ -39,13 +41,24 @@ interface NodeStreamsDeps {
   ) => ClientRequest
   /** Undefined if the catalog does not have this node. */
   readonly roleOf: (node: NodeId) => keyof typeof maxStreamsByRole | undefined
+  /** Whether membership lists the node as dead or left. */
+  readonly isDown: (node: NodeId) => boolean
+  /** How long a node must be down to count as lost. */
+  readonly lostAfterMs: () => number
+  readonly clock: Clock
   /** Default: `defaultIdleTimeoutMs`. */
   readonly idleTimeoutMs?: number | undefined
 }
 
 const pathPrefix = '/mesh/streams/'
 const protocol = 'meshd-stream'
-const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n\r\n`
+const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${protocol}\r\n`
+/** Both sides send this header if they use `FramedSocket`. Version 0.7 sends the bytes as they are. */
+const framingHeader = 'meshd-framing'
+/** The heartbeat of a request whose handler is still at work. */
+const processing = 'HTTP/1.1 102 Processing\r\n\r\n'
+/** After an outage, TCP's back-off can double the silence. */
+const retransmitMs = 7000
 const maxStreams = 128
 /**
  * The most streams of one peer. A worker needs about ten, for two copies, a backup and six image layers.
@@ -55,11 +68,19 @@ const maxStreamsByRole = { worker: 16, manager: 64 } as const
 /** Longer than any run of restic, which sends nothing while it verifies a restore. */
 const defaultIdleTimeoutMs = 25 * 3_600_000
 const maxErrorBytes = 16 * 1024
-/** TCP keep-alive ends the stream of a lost peer. */
+/** Without framing, only TCP keep-alive notices a dead connection. */
 const keepAliveDelayMs = 10_000
 
 /** The other node has declined to serve a stream. Its message gives the reason. */
-export class StreamRefusedError extends Error {}
+export class StreamRefusedError extends Error {
+  /** The node is starting, stopping or busy, so a later request may succeed. */
+  readonly isTemporary: boolean
+
+  constructor(message: string, isTemporary = false) {
+    super(message)
+    this.isTemporary = isTemporary
+  }
+}
 
 /** Whether an upgrade of this URL opens a stream. */
 export const isStreamUrl = (url: string | undefined): boolean =>
@@ -86,9 +107,10 @@ export class NodeStreams implements Disposable {
 
   /**
    * Opens a stream to a service of another node, or of this one. It has no deadline of its own;
-   * `signal` also ends the open stream.
+   * `signal` also ends the open stream. The stream fails with `StreamInterruptedError` once the node is
+   * lost, or the connection is silent or closes early.
    *
-   * @throws StreamRefusedError, or the error of the connection.
+   * @throws StreamRefusedError, StreamInterruptedError, or an AbortError.
    */
   open(
     node: NodeId,
@@ -97,20 +119,32 @@ export class NodeStreams implements Disposable {
     signal: AbortSignal,
   ): Promise<Duplex> {
     const path = `${pathPrefix}${service}?${new URLSearchParams(params).toString()}` as const
-    const headers = { connection: 'Upgrade', upgrade: protocol }
+    const headers = { connection: 'Upgrade', upgrade: protocol, [framingHeader]: '1' }
     return new Promise((resolve, reject) => {
-      this.#deps
-        .request(node, path, { method: 'POST', headers, signal })
+      const request = this.#deps.request(node, path, { method: 'POST', headers, signal })
+      let hasHeartbeats = false
+      // Until the request is sent, silence means that the connection does not open.
+      const bytesRead = (): number | null =>
+        hasHeartbeats ? (request.socket?.bytesRead ?? 0) : request.writableFinished ? null : 0
+      const unwatch = this.#watch(node, bytesRead, (error) => request.destroy(error))
+      request
         .once('socket', (socket) => socket.setKeepAlive(true, keepAliveDelayMs))
-        .once('upgrade', (_response, socket, head) => {
-          const abort = (): void => void socket.destroy()
-          signal.addEventListener('abort', abort, { once: true })
-          socket.once('close', () => signal.removeEventListener('abort', abort))
+        .once('information', () => (hasHeartbeats = true))
+        .once('upgrade', (response, socket, head) => {
+          const isFramed = framingHeader in response.headers
           configure(socket).unshift(head)
-          resolve(socket)
+          const stream = isFramed ? this.#frame(socket) : socket
+          const abort = (): void => void stream.destroy()
+          signal.addEventListener('abort', abort, { once: true })
+          stream.once('close', () => signal.removeEventListener('abort', abort))
+          this.#watchSocket(node, socket, isFramed)
+          resolve(stream)
         })
         .once('response', (response) => void readRefusal(response).then(reject, reject))
-        .on('error', reject)
+        .on('error', (error) =>
+          reject(signal.aborted ? error : new StreamInterruptedError(describeFault(error))),
+        )
+        .once('close', unwatch)
         .end()
     })
   }
@@ -130,20 +164,77 @@ export class NodeStreams implements Disposable {
       if (req.headers.upgrade !== protocol || !(socket instanceof Socket))
         throw new Error(`the request needs an upgrade to ${protocol}, without a body`)
       this.#requireShare(peer)
-      if (handler === undefined) throw new Error('the node does not serve this kind of stream')
+      if (handler === undefined)
+        throw new StreamInterruptedError('the node does not serve this kind of stream')
       this.#accepted.set(configure(socket), peer)
-      socket.setTimeout(this.#deps.idleTimeoutMs ?? defaultIdleTimeoutMs, () => socket.destroy())
+      const isFramed = framingHeader in req.headers
       const params = Object.fromEntries(url.searchParams)
+      using waiting = new DisposableStack()
+      // The peer sends nothing before the response.
+      waiting.defer(
+        this.#watch(
+          peer,
+          () => null,
+          (error) => socket.destroy(error),
+        ),
+      )
+      if (isFramed) {
+        const beat = (): void => void (socket.writableLength === 0 && socket.write(processing))
+        beat()
+        waiting.defer(this.#deps.clock.every(heartbeatMs, beat))
+      } else {
+        socket.setTimeout(this.#deps.idleTimeoutMs ?? defaultIdleTimeoutMs, () => socket.destroy())
+      }
       const receive = await handler({ peer, params, signal: closed.signal })
-      socket.write(switchingProtocols)
-      receive(socket)
+      socket.write(`${switchingProtocols}${isFramed ? `${framingHeader}: 1\r\n` : ''}\r\n`)
+      if (socket.destroyed) return receive(socket)
+      this.#watchSocket(peer, socket, isFramed)
+      receive(isFramed ? this.#frame(socket) : socket)
     } catch (error) {
       const body = JSON.stringify({ message: describeFault(error) })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
-      const response = `HTTP/1.1 403 Refused\r\n${fields}\r\n\r\n${body}`
+      const status = error instanceof StreamInterruptedError ? 503 : 403
+      const response = `HTTP/1.1 ${status} Refused\r\n${fields}\r\n\r\n${body}`
       // The peer could otherwise keep its direction open.
       if (socket.writable) socket.resume().end(response, () => socket.destroy())
     }
+  }
+
+  /**
+   * Calls `end` once a peer is lost, or its connection has been silent for a little longer than that takes.
+   * A connection can die while its node lives, as when the node gets a new address.
+   *
+   * @param bytesRead - Returns null if the peer sends no heartbeats.
+   */
+  #watch(peer: NodeId, bytesRead: () => number | null, end: (error: Error) => void): () => void {
+    const { clock, isDown, lostAfterMs } = this.#deps
+    let downMs = 0
+    let heardBytes: number | null = 0
+    let silentMs = 0
+    // It counts ticks, so that a pause of this process is no silence of the peer.
+    return clock.every(heartbeatMs, () => {
+      const bytes = bytesRead()
+      silentMs = bytes !== null && bytes === heardBytes ? silentMs + heartbeatMs : 0
+      heardBytes = bytes
+      downMs = isDown(peer) ? downMs + heartbeatMs : 0
+      const isLost = downMs >= lostAfterMs()
+      if (!isLost && silentMs < lostAfterMs() + retransmitMs) return
+      const silence = `the connection was silent for ${silentMs / 1000} s`
+      end(new StreamInterruptedError(isLost ? 'the node is down' : silence))
+    })
+  }
+
+  #watchSocket(peer: NodeId, socket: Socket, isFramed: boolean): void {
+    const bytesRead = (): number | null => (isFramed ? socket.bytesRead : null)
+    socket.once(
+      'close',
+      this.#watch(peer, bytesRead, (error) => socket.destroy(error)),
+    )
+  }
+
+  #frame(socket: Socket): Duplex {
+    const { clock, idleTimeoutMs = defaultIdleTimeoutMs } = this.#deps
+    return new FramedSocket(socket, clock, idleTimeoutMs)
   }
 
   /**
@@ -162,7 +253,9 @@ export class NodeStreams implements Disposable {
       if (owner === peer) held++
     }
     if (held >= Math.min(maxStreamsByRole[role], free))
-      throw new Error(`the node serves too many streams, ${held} of them to the caller`)
+      throw new StreamInterruptedError(
+        `the node serves too many streams, ${held} of them to the caller`,
+      )
   }
 
   [Symbol.dispose](): void {
@@ -184,5 +277,6 @@ async function readRefusal(response: IncomingMessage): Promise<StreamRefusedErro
   const message = parseJsonObject(String(body))?.['message']
   return new StreamRefusedError(
     typeof message === 'string' ? message : `status ${response.statusCode}`,
+    response.statusCode === 503,
   )
 }

@@ -17,7 +17,7 @@ export interface ProgramPipe extends AsyncDisposable {
   readonly command: string
   /** What a confined client needs to start the pipe program, which it can then do once. */
   readonly job: Required<Pick<ProgramJob, 'socket' | 'execute'>>
-  /** The latest rejection of `connect`. The client itself sees only that its input ends. */
+  /** The latest rejection of `connect`, or failure of a stream. The client itself sees only that its input ends. */
   readonly error: unknown
 }
 
@@ -43,7 +43,12 @@ export async function openPipe(
     client.on('error', () => client.destroy())
     readArguments(client)
       .then(connect)
-      .then((stream) => joinStreams(client, stream))
+      .then((stream) =>
+        joinStreams(
+          client,
+          stream.once('error', (cause) => (error = cause)),
+        ),
+      )
       .catch((cause: unknown) => {
         // A confined client has a connection also if it fails before it starts the pipe program.
         if (client.bytesRead > 0) error = cause

@@ -3,12 +3,16 @@ import { spawn } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
-import { text } from 'node:stream/consumers'
+import { buffer, text } from 'node:stream/consumers'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { nodeId } from '#mesh/base/ids.ts'
 import { copyFault } from '#node/copy/programs.ts'
+import { StreamInterruptedError } from '#node/streams/framed-socket.ts'
 import { StreamRefusedError, type NodeStreams } from '#node/streams/node-streams.ts'
 import { openPipe, serveProgram } from '#node/streams/pipe.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 
 const one = nodeId('one')
@@ -43,7 +47,7 @@ test('a handler refuses with its reason, and a removed node reaches no handler',
   await assert.rejects(open('transfer'), new StreamRefusedError('not yours'))
   server.serve('image-copy', () => Promise.reject(copyFault('in use', 'stop it')))
   await assert.rejects(open('image-copy'), new StreamRefusedError('in use (try: stop it)'))
-  await assert.rejects(open('other'), /does not serve/)
+  await assert.rejects(open('other'), { message: /does not serve/, isTemporary: true })
   network.members.delete(one)
   await assert.rejects(open('transfer'), /not a member/)
 })
@@ -74,12 +78,87 @@ test('peers at their limits leave streams for others, and a removed one loses it
   assert.equal((await openAll(await network.add(nodeId('w4')))).length, 16)
 })
 
-test('a silent stream ends at the idle limit', async () => {
-  using network = new StreamNetwork()
+/** Two nodes with an open stream, whose seconds pass only by `pass`. */
+async function openPair(network: StreamNetwork, idleTimeoutMs?: number) {
+  const clock = new FakeClock()
+  network.clock = clock
   const client = await network.add(one)
-  const server = await network.add(two, 300)
-  server.serve('transfer', async () => (stream) => void stream.write('open'))
-  const stream = await client.open(two, 'transfer', {}, signal)
-  await once(stream.resume(), 'end')
-  assert.ok(stream.destroy().readableEnded)
+  const server = await network.add(two, idleTimeoutMs)
+  const accepted = Promise.withResolvers<Duplex>()
+  server.serve('transfer', async () => accepted.resolve)
+  server.serve('image-copy', ({ signal: closed }) => once(closed, 'abort').then(() => () => {}))
+  const near = await client.open(two, 'transfer', {}, signal)
+  const pass = async (seconds: number): Promise<void> => {
+    for (let count = 0; count < seconds; count++) {
+      await clock.run(1000)
+      await delay(2)
+    }
+  }
+  return { client, near, far: await accepted.promise, pass }
+}
+
+test('a stream without data ends at the idle limit, and not before', async () => {
+  using network = new StreamNetwork()
+  const { near, pass } = await openPair(network, 40_000)
+  await pass(35)
+  assert.ok(!near.destroyed)
+  await pass(6)
+  await assert.rejects(text(near), StreamInterruptedError)
+})
+
+for (const isFramed of [true, false]) {
+  test(`streams and requests end once their peer is lost, ${isFramed ? 'with' : 'without'} framing`, async () => {
+    using network = new StreamNetwork()
+    if (!isFramed) network.unframed.add(two)
+    const { client, near, far, pass } = await openPair(network)
+    const waiting = client.open(two, 'image-copy', {}, signal).catch((error: unknown) => error)
+    await pass(30)
+    network.down.add(two)
+    await pass(14)
+    far.write('alive')
+    assert.equal(String(await once(near, 'data')), 'alive')
+    await pass(1)
+    assert.deepEqual(near.errored, new StreamInterruptedError('the node is down'))
+    assert.deepEqual(await waiting, new StreamInterruptedError('the node is down'))
+  })
+}
+
+test('a connection that stays silent ends although its node is up, and a short silence ends none', async () => {
+  using network = new StreamNetwork()
+  const { client, near, pass } = await openPair(network)
+  const waiting = client.open(two, 'image-copy', {}, signal).catch((error: unknown) => error)
+  await waitFor('both are connected', () => network.sockets.size === 2)
+  await pass(2)
+  for (const socket of network.sockets) socket.cork()
+  await pass(20)
+  assert.ok(!near.destroyed)
+  await pass(4)
+  assert.match(String(near.errored), /silent for 22 s/)
+  assert.match(String(await waiting), /silent for 22 s/)
+})
+
+test('a reader that pauses holds up only its own direction, and gets all data after the peer has closed', async () => {
+  using network = new StreamNetwork()
+  const { near, far } = await openPair(network)
+  const data = randomBytes(6 << 20)
+  far.end(data, () => far.destroy())
+  near.write('question')
+  assert.equal(String(await once(far, 'data')), 'question')
+  assert.ok(!far.writableFinished)
+  assert.ok((await buffer(near)).equals(data))
+})
+
+test('a connection that closes early is not taken for the end of the data', async () => {
+  using network = new StreamNetwork()
+  const { near, far } = await openPair(network)
+  far.write('half', () => far.destroy())
+  await assert.rejects(text(near), StreamInterruptedError)
+})
+
+test('a peer that sends more than the reader allows loses its stream', async () => {
+  using network = new StreamNetwork()
+  const { near } = await openPair(network)
+  const frames = Buffer.alloc(6 * 100_000, Buffer.from([0, 0, 0, 0, 1, 120]))
+  for (const socket of network.sockets) socket.write(frames)
+  assert.match(String(await once(near, 'error')), /invalid frame/)
 })

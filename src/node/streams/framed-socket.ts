@@ -1,0 +1,212 @@
+// The framing of a stream between two nodes. TCP tells only about the hop to a relay, so acknowledgements,
+// heartbeats and the end of the data travel in frames. A frame starts with a type byte and four more:
+//   0: the length of the data that follows. A length of 0 ends this direction.
+//   1: how many further frames have arrived, and how many the reader has taken, in 16 bits each.
+import type { Socket } from 'node:net'
+import { Duplex } from 'node:stream'
+import { Watchdog, type Clock } from '#mesh/base/clock.ts'
+import { Fifo } from '#mesh/base/fifo.ts'
+import { SendWindow, type SentFrame } from './send-window.ts'
+
+/** The connection has failed or ended early, or the peer cannot serve it yet. A later stream may work. */
+export class StreamInterruptedError extends Error {}
+
+/** How often each side shows that it is alive. */
+export const heartbeatMs = 1000
+
+const headerBytes = 5
+const dataType = 0
+const ackType = 1
+const maxFrameBytes = 128 * 1024
+/** What a peer may send ahead of the reader. It is also the most that Linux's TCP has in flight by default. */
+const maxUnreadBytes = 4 * 1024 * 1024
+/** Each frame counts for this much more, so that small frames cannot fill the memory. */
+const frameOverheadBytes = 512
+
+/** A stream on an upgraded connection. It fails with `StreamInterruptedError` if that closes before the peer's end. */
+export class FramedSocket extends Duplex {
+  readonly #socket: Socket
+  readonly #clock: Clock
+  readonly #idle: Watchdog
+  readonly #window = new SendWindow()
+  readonly #inFlight = new Fifo<SentFrame>()
+  /** The sizes of the frames that the peer's reader has not taken. */
+  readonly #untaken = new Fifo<number>()
+  #untakenBytes = 0
+  /** `data` is null for the end. */
+  #write: { data: Buffer | null; readonly done: () => void } | null = null
+  #onFinished: (() => void) | null = null
+
+  readonly #header = Buffer.alloc(headerBytes)
+  /** The header or the data that is being received. */
+  #target: Buffer = this.#header
+  #filledBytes = 0
+  readonly #unread = new Fifo<Buffer>()
+  #unreadBytes = 0
+  #isReading = false
+  #hasPeerEnded = false
+  /** The counts of the next acknowledgement. */
+  #arrived = 0
+  #taken = 0
+  #ackTimer: NodeJS.Immediate | null = null
+
+  /** @param idleTimeoutMs - It ends after this long without data in either direction. */
+  constructor(socket: Socket, clock: Clock, idleTimeoutMs: number) {
+    super()
+    this.#socket = socket
+    this.#clock = clock
+    this.#idle = new Watchdog(clock, heartbeatMs, (idleMs) =>
+      idleMs >= idleTimeoutMs ? this.#interrupt('the stream was idle') : this.#acknowledge(),
+    )
+    this.on('error', () => {})
+    socket
+      .on('data', (chunk: Buffer) => this.#receive(chunk))
+      .once('end', () => socket.destroy())
+      .once('close', () => this.#onClose())
+  }
+
+  override _write(data: Buffer, _encoding: string, done: () => void): void {
+    if (data.length === 0) return done()
+    this.#write = { data, done }
+    this.#send()
+  }
+
+  /** A socket that closes with unread acknowledgements drops its unsent data, so this waits for the last. */
+  override _final(done: () => void): void {
+    this.#write = { data: null, done }
+    this.#send()
+  }
+
+  override _read(): void {
+    this.#isReading = true
+    this.#deliver()
+  }
+
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    this.#socket.destroy()
+    done(error)
+  }
+
+  #send(): void {
+    while (this.#write !== null) {
+      const { data, done } = this.#write
+      if (this.#socket.destroyed) {
+        this.#write = null
+        return data === null ? done() : this.#interrupt('the connection has closed')
+      }
+      const available = Math.min(maxFrameBytes, this.#window.available(this.#clock.nowMs()))
+      const bytes = Math.min(available, data?.length ?? 0)
+      const cost = bytes + frameOverheadBytes
+      if (data !== null && (bytes === 0 || this.#untakenBytes + cost > maxUnreadBytes)) return
+      const frame = Buffer.allocUnsafe(headerBytes + bytes)
+      frame.writeUInt32BE(bytes, frame.writeUInt8(dataType))
+      data?.copy(frame, headerBytes, 0, bytes)
+      this.#inFlight.push(this.#window.onSent(bytes, this.#clock.monotonicMs()))
+      this.#untaken.push(cost)
+      this.#untakenBytes += cost
+      this.#idle.feed()
+      this.#transmit(frame)
+      if (data !== null && bytes < data.length) this.#write.data = data.subarray(bytes)
+      else {
+        this.#write = null
+        if (data === null) this.#onFinished = done
+        else done()
+      }
+    }
+  }
+
+  #transmit(frame: Buffer): void {
+    if (this.#socket.writableLength > 2 * maxUnreadBytes) this.#interrupt('the peer does not read')
+    else if (this.#socket.writable) this.#socket.write(frame)
+  }
+
+  #receive(chunk: Buffer): void {
+    for (let at = 0; at < chunk.length && !this.destroyed;) {
+      const target = this.#target
+      const bytes = chunk.copy(target, this.#filledBytes, at)
+      at += bytes
+      this.#filledBytes += bytes
+      if (this.#filledBytes < target.length) return
+      this.#filledBytes = 0
+      this.#target = this.#header
+      if (target === this.#header) this.#onHeader(target)
+      else this.#onData(target)
+    }
+  }
+
+  #onHeader(header: Buffer): void {
+    if (header[0] === ackType) return this.#onAck(header.readUInt16BE(1), header.readUInt16BE(3))
+    const bytes = header.readUInt32BE(1)
+    const fits = bytes <= maxFrameBytes && this.#unreadBytes + bytes <= maxUnreadBytes
+    if (header[0] !== dataType || this.#hasPeerEnded || !fits)
+      return this.#interrupt('the peer has sent an invalid frame')
+    if (bytes > 0) this.#target = Buffer.allocUnsafeSlow(bytes)
+    else this.#onData(Buffer.alloc(0))
+  }
+
+  #onData(data: Buffer): void {
+    this.#idle.feed()
+    this.#unread.push(data)
+    this.#unreadBytes += data.length + frameOverheadBytes
+    this.#arrived++
+    this.#hasPeerEnded = data.length === 0
+    // The reader may close the stream as soon as it sees the end.
+    if (this.#hasPeerEnded) this.#acknowledge()
+    else this.#acknowledgeSoon()
+    this.#deliver()
+  }
+
+  #deliver(): void {
+    while (this.#isReading && this.#unread.length > 0) {
+      const data = this.#unread.shift()
+      this.#unreadBytes -= data.length + frameOverheadBytes
+      this.#taken++
+      this.#acknowledgeSoon()
+      this.#isReading = false
+      if (this.push(data.length === 0 ? null : data)) this.#isReading = true
+    }
+  }
+
+  #acknowledgeSoon(): void {
+    if (this.#arrived + this.#taken > maxUnreadBytes / frameOverheadBytes) this.#acknowledge()
+    else this.#ackTimer ??= setImmediate(() => this.#acknowledge())
+  }
+
+  #acknowledge(): void {
+    clearImmediate(this.#ackTimer ?? undefined)
+    this.#ackTimer = null
+    const frame = Buffer.alloc(headerBytes, ackType)
+    frame.writeUInt16BE(this.#taken, frame.writeUInt16BE(this.#arrived, 1))
+    this.#arrived = this.#taken = 0
+    this.#transmit(frame)
+  }
+
+  #onAck(arrived: number, taken: number): void {
+    if (arrived > this.#inFlight.length || taken > this.#untaken.length)
+      return this.#interrupt('the peer has sent an invalid frame')
+    for (let count = 0; count < arrived; count++)
+      this.#window.onAcknowledged(this.#inFlight.shift(), this.#clock.monotonicMs())
+    for (let count = 0; count < taken; count++) this.#untakenBytes -= this.#untaken.shift()
+    if (this.#inFlight.length === 0) this.#finish()
+    this.#send()
+  }
+
+  #finish(): void {
+    const done = this.#onFinished
+    this.#onFinished = null
+    done?.()
+  }
+
+  /** After the peer's end, the reader still gets all data. */
+  #onClose(): void {
+    this.#idle[Symbol.dispose]()
+    if (!this.#hasPeerEnded)
+      return this.#interrupt(this.#socket.errored?.message ?? 'the connection has closed')
+    this.#finish()
+    this.#send()
+  }
+
+  #interrupt(reason: string): void {
+    this.destroy(new StreamInterruptedError(reason))
+  }
+}
