@@ -2,9 +2,9 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
-import type { Alert, AlertChange, AlertState } from '#model/notify/alert.ts'
+import type { Alert, AlertChange, AlertState, AlertText } from '#model/notify/alert.ts'
 import { hasPassed } from '#model/notify/delivery.ts'
-import type { AlertCondition, AlertProblem } from '../health/condition.ts'
+import { defaultHoldMs, isCondition, type Condition, type Verdict } from '../health/condition.ts'
 import { byteLength } from './message.ts'
 
 /** How long a condition has been seen. A new leader starts from zero, which only delays an event. */
@@ -20,7 +20,7 @@ export type ConditionTimers = ReadonlyMap<string, ConditionTimer>
 
 /** One step of the tracker. */
 export interface TrackerInput {
-  readonly conditions: readonly AlertCondition[]
+  readonly conditions: readonly Verdict[]
   /** The monotonic time since the previous step. */
   readonly elapsedMs: number
   readonly nowMs: number
@@ -43,6 +43,8 @@ const maxTitleBytes = 200
 const maxTextBytes = 400
 const eventIdLength = 12
 
+const keyOf = ({ kind, id }: Verdict): string => `${kind}/${id}`
+
 const isFiring = (alert: Alert | undefined): boolean =>
   alert !== undefined && alert.Resolved === undefined
 
@@ -59,10 +61,10 @@ export function advanceTimers(
     if (firing.has(key)) next.set(key, { presentMs: 0, absentMs: absentMs + elapsedMs })
     else if (absentMs < forgetAfterMs) next.set(key, { presentMs, absentMs: absentMs + elapsedMs })
   }
-  for (const [key, { problem }] of new Map(conditions.map((it) => [it.key, it]))) {
+  for (const [key, verdict] of new Map(conditions.map((it) => [keyOf(it), it]))) {
     const before = next.get(key)
-    if (problem === null && before === undefined) continue
-    const addedMs = problem === null || before === undefined || firing.has(key) ? 0 : elapsedMs
+    if (!isCondition(verdict) && before === undefined) continue
+    const addedMs = !isCondition(verdict) || before === undefined || firing.has(key) ? 0 : elapsedMs
     next.set(key, { presentMs: (before?.presentMs ?? 0) + addedMs, absentMs: 0 })
   }
   return next
@@ -86,12 +88,13 @@ export function trackAlerts(
     if (isOver) alerts.set(Key, { ...alert, Resolved: newChange() })
     else if (Math.abs(nowMs - (Resolved?.AtMs ?? nowMs)) < retentionMs) alerts.set(Key, alert)
   }
-  for (const { key, problem } of conditions) {
+  for (const condition of conditions.filter(isCondition)) {
+    const key = keyOf(condition)
     const before = alerts.get(key)
-    if (problem === null || !shouldFire(before, problem, timers.get(key))) continue
+    if (!shouldFire(before, condition, timers.get(key))) continue
     if (before === undefined && alerts.size >= maxAlerts && !evictResolved(alerts)) continue
     const Flaps = flapsOf(before, nowMs)
-    alerts.set(key, { ...boundedText(problem), Key: key, Fired: newChange(), Flaps })
+    alerts.set(key, { ...alertTextOf(condition), Key: key, Fired: newChange(), Flaps })
   }
   return { ...state, Seq, Alerts: [...alerts.values()] }
 }
@@ -99,11 +102,11 @@ export function trackAlerts(
 /** A firing alert fires again only for a new occurrence, or when it becomes an error. */
 function shouldFire(
   alert: Alert | undefined,
-  { holdMs, Severity, Occurrence }: AlertProblem,
+  { holdMs = defaultHoldMs, severity, occurrence }: Condition,
   timer: ConditionTimer | undefined,
 ): boolean {
   if (alert === undefined || !isFiring(alert)) return (timer?.presentMs ?? 0) >= holdMs
-  return Occurrence !== alert.Occurrence || (Severity === 'error' && alert.Severity === 'warning')
+  return occurrence !== alert.Occurrence || (severity === 'error' && alert.Severity === 'warning')
 }
 
 function flapsOf(before: Alert | undefined, nowMs: number): number {
@@ -130,14 +133,16 @@ function cut(text: string, maxBytes: number): string {
   return `${kept.join('')}...`
 }
 
-/** Parts of a text come from workers. */
-function boundedText(problem: AlertProblem): Omit<AlertProblem, 'holdMs'> {
-  const { holdMs: _unstored, ...fields } = problem
+/** Renders a condition as it is stored and sent. Its texts are cut, because parts come from workers. */
+export function alertTextOf(condition: Condition): AlertText & Pick<Alert, 'Occurrence'> {
+  const { kind, subject, severity, what, why = '', detail = why, hint, occurrence } = condition
   return {
-    ...fields,
-    Subject: cut(problem.Subject, maxTitleBytes),
-    Title: cut(problem.Title, maxTitleBytes),
-    Detail: cut(problem.Detail, maxTextBytes),
-    Remedy: cut(problem.Remedy, maxTextBytes),
+    Kind: kind,
+    Subject: cut(subject, maxTitleBytes),
+    Severity: severity,
+    Title: cut(what.charAt(0).toUpperCase() + what.slice(1), maxTitleBytes),
+    Detail: cut(detail, maxTextBytes),
+    Remedy: cut(hint, maxTextBytes),
+    ...(occurrence !== undefined && { Occurrence: occurrence }),
   }
 }

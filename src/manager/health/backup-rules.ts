@@ -1,23 +1,18 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { relevantProblems } from '#model/backup/programs.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
-import {
-  toFinding,
-  type CausedFinding,
-  countOf,
-  listOf,
-  type Finding,
-} from '#model/diagnosis/report.ts'
-import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
-import { dataRemedies } from '#model/remedies.ts'
+import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readDataError } from '#model/node-errors.ts'
-import { readBackupProblem } from '#model/backup/backup-problem.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
+import { defaultHoldMs, detailOfError, type Condition } from './condition.ts'
 
 const problems: Partial<Record<BackupStatus, string>> = {
   failed: 'failed',
@@ -27,8 +22,10 @@ const problems: Partial<Record<BackupStatus, string>> = {
   unrestorable: 'failed its trial restore',
 }
 
-const warning = (names: readonly string[], Problem: string, Remedy: string): Finding[] =>
-  names.length === 0 ? [] : [{ Severity: 'warning', Nodes: [], Problem, Remedy }]
+const listBackups = '`meshctl backup ls`'
+
+const warning = (names: readonly string[], what: string, hint: string): Finding[] =>
+  names.length === 0 ? [] : [{ severity: 'warning', what, hint }]
 
 /** Reports backups that failed, were empty, are overdue or cannot be restored, and volumes at risk. */
 export const backupsCheck: DoctorCheck = {
@@ -56,7 +53,7 @@ function checkBackups({
 }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
-    ...reports.flatMap(checkBackup).map(toFinding),
+    ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
@@ -64,8 +61,8 @@ function checkBackups({
     ),
     ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
       const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
-      const Problem = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
-      return node === undefined ? [] : warning(names, Problem, `upgrade ${node}`)
+      const what = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
+      return node === undefined ? [] : warning(names, what, `upgrade ${node}`)
     }),
     ...toRotate.flatMap(({ target, secret }) =>
       warning(
@@ -121,28 +118,42 @@ function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Findin
     ].map((text) => ({ name, text })),
   )
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
-    const Nodes = affected.map(({ name }) => name)
-    const { why: reason, hint: Remedy } = readDataError(
-      text,
-      'check the secret, and the route to the target',
-    )
-    return { Severity: 'warning', Nodes, Problem: `on ${listOf(Nodes)}, ${reason}`, Remedy }
+    const names = namesOf(affected)
+    const { why, hint } = readDataError(text, 'check the secret, and the route to the target')
+    return { severity: 'warning', nodes: names, what: `on ${listOf(names)}, ${why}`, hint }
   })
 }
 
 /** Reports the problem of one repository, if it has one. */
-export function checkBackup(report: BackupReport): CausedFinding[] {
-  const { Status, Problem: text, Volume, Name, Target, Node } = report
+export function checkBackup(report: BackupReport): Condition[] {
+  const { Status, Problem: text, Outcomes, Volume, Name, Target, Node } = report
   if (text === undefined) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
-  const { why: cause, hint: remedy } = readBackupProblem(report, 'correct the cause')
-  const subject = Volume ? `volume ${name}` : "the cluster's state"
-  const Problem = `the backup of ${subject} on target ${Target} ${problems[Status]}`
-  const Remedy = Status === 'shrunken' ? remedy : `${remedy}; then run \`${command}\``
-  const Nodes = Node === undefined ? [] : [Node]
-  return [{ Severity: 'error', Nodes, Problem, cause, Remedy, followsOutage: Status === 'overdue' }]
+  const { why, hint } = readBackupProblem(report, 'correct the cause')
+  // Only the error of a run may quote a program. All other causes are meshd's own words.
+  const isOfRun = text === Outcomes.backup?.Error || text === Outcomes.verify?.Error
+  return [
+    {
+      kind: 'backup-failed',
+      id: `${Target}/${Name}`,
+      subject: name,
+      severity: 'error',
+      nodes: Node === undefined ? [] : [Node],
+      what: `the backup of ${Volume ? `volume ${name}` : "the cluster's state"} on target ${Target} ${problems[Status]}`,
+      why,
+      detail: isOfRun ? detailOfError(why, listBackups) : why,
+      hint: Status === 'shrunken' ? hint : `${hint}; then run \`${command}\``,
+      followsOutage: Status === 'overdue',
+      // A backup that is overdue after an outage starts within seconds.
+      holdMs: Status === 'overdue' ? defaultHoldMs : 0,
+    },
+  ]
 }
+
+/** A notification lacks the whole error, so its hint first says where to find the error. */
+export const backupConditions = (report: BackupReport): Condition[] =>
+  checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
 
 const countVolumes = (some: BackupReport[]): number =>
   new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size

@@ -1,6 +1,7 @@
-// What each check of the doctor declares.
-import type { ClusterPortKind, Examination } from '#model/diagnosis/observations.ts'
-import { listOf, type Finding, type NodeProblem } from '#model/diagnosis/report.ts'
+// What each check of the doctor declares, and how checks group their findings.
+import { observedNodes } from '#model/diagnosis/observations.ts'
+import type { ClusterPortKind, Examination, ObservedNode } from '#model/diagnosis/observations.ts'
+import { listOf, type Finding } from '#model/diagnosis/report.ts'
 
 /** One row of the doctor's report. */
 export interface DoctorCheck {
@@ -31,6 +32,9 @@ export const gapOf = (prefix: string, names: readonly string[], why: string): Ga
 /** The reason of a gap whose probes have failed for a cause that another check reports. */
 export const explainedElsewhere = 'another finding explains it'
 
+/** Returns the command that shows the tasks of a service with their whole errors. */
+export const listTasks = (service: string): string => `\`meshctl service ps --no-trunc ${service}\``
+
 /** A check that is skipped has the status `skipped`, unless it has findings. */
 export type CheckSummary = string | { readonly skipped: string }
 
@@ -48,3 +52,65 @@ export interface Reachability {
   /** Whether a finding covers this port between two nodes, in either direction. */
   isBlocked(kind: ClusterPortKind, one: string, other: string): boolean
 }
+
+/** A finding of one node. Its text does not name the node, so that equal findings can be merged. */
+export interface NodeProblem extends Finding {
+  readonly node: string
+}
+
+/** Merges equal problems of several nodes into one finding, which starts with their names. */
+export function mergeProblems(problems: readonly NodeProblem[]): Finding[] {
+  const groups = Map.groupBy(problems, ({ what, why, hint }) => [what, why, hint].join('\n'))
+  return [...groups.values()].flatMap((group) => {
+    const nodes = [...new Set(group.map(({ node }) => node))]
+    return group.slice(0, 1).map((it) => ({ ...it, nodes, what: `${listOf(nodes)}: ${it.what}` }))
+  })
+}
+
+/** Applies a rule to each node that responded. */
+export const ofEachNode = (
+  examination: Examination,
+  rule: (node: ObservedNode) => Iterable<Finding>,
+): NodeProblem[] =>
+  observedNodes(examination).flatMap((node) =>
+    [...rule(node)].map((problem) => ({ ...problem, node: node.name })),
+  )
+
+/**
+ * Returns the name of a file, a port or a device that a node reports, for a command in a hint. A node
+ * can report any text, so a name with a space or with syntax of the shell gives `placeholder`.
+ */
+export const asArgument = (name: string, placeholder: string): string =>
+  /^[\w/][\w./@+-]{0,127}$/.test(name) ? name : placeholder
+
+/**
+ * Groups failed probes by their likely cause. Each probe has two suspects, such as its two nodes. The
+ * suspect that most probes share comes first and takes them all (a greedy vertex cover). In a tie, a
+ * first suspect wins.
+ */
+export function groupBySuspect<Probe>(
+  probes: readonly Probe[],
+  suspectsOf: (probe: Probe) => readonly [string, string],
+): [suspect: string, probes: Probe[]][] {
+  const index = new Map<string, Set<Probe>>()
+  for (const side of [0, 1] as const) {
+    for (const probe of probes) {
+      index.getOrInsertComputed(suspectsOf(probe)[side], () => new Set()).add(probe)
+    }
+  }
+  const groups: [string, Probe[]][] = []
+  while (index.size > 0) {
+    const [suspect, shared] = [...index].reduce((a, b) => (b[1].size > a[1].size ? b : a))
+    if (shared.size === 0) break
+    index.delete(suspect)
+    groups.push([suspect, [...shared]])
+    for (const probe of shared) for (const each of suspectsOf(probe)) index.get(each)?.delete(probe)
+  }
+  return groups
+}
+
+/** Returns the distinct values of one field, sorted. */
+export const distinct = <Field extends string>(
+  items: readonly Readonly<Record<Field, string>>[],
+  field: Field,
+): string[] => [...new Set(items.map((item) => item[field]))].sort()

@@ -1,53 +1,69 @@
-// The input of the tracker: what is wrong at this moment.
+// The findings that are also alerts, and what the rules for alerts read.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { Examination, NodeObservation } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
-import type { AlertKind, AlertText } from '#model/notify/alert.ts'
+import type { AlertKind } from '#model/notify/alert.ts'
+import { isPresent, presenceOf, type ClusterView, type NodeRecord } from '#model/observed.ts'
 
-/** A problem that exists now, or one that cannot be judged now. */
-export interface AlertCondition {
-  /** See `Alert.Key`. */
-  readonly key: string
-  /** Null if it is undecided. */
-  readonly problem: AlertProblem | null
+/** A finding that is worth a notification once it has lasted. */
+export interface Condition extends Finding {
+  readonly kind: AlertKind
+  /** Identifies the subject among the subjects of its kind. */
+  readonly id: string
+  /** The name of the node, service, volume or certificate. */
+  readonly subject: string
+  /** How long it must last, like `for` in a rule of Prometheus. The default is `defaultHoldMs`. */
+  readonly holdMs?: number
+  /** Replaces `why` in a notification, which leaves the cluster; see `detailOfError`. */
+  readonly detail?: string
+  /** See `Alert.Occurrence`. */
+  readonly occurrence?: string
 }
 
-/** A problem, and when it is worth a message. */
-export interface AlertProblem extends AlertText {
-  /** How long it must last before it is reported, like `for` in a rule of Prometheus. */
-  readonly holdMs: number
-  /** See `Alert.Occurrence`. */
-  readonly Occurrence?: string
+/** A subject that cannot be judged now. Its alert stays as it is. */
+interface Undecided extends Pick<Condition, 'kind' | 'id'> {
+  readonly what?: never
+}
+
+/** What a rule tells the tracker of alerts about one subject. A healthy subject gets no verdict. */
+export type Verdict = Condition | Undecided
+
+/** Keeps the alert of a subject as it is. */
+export const undecided = (kind: AlertKind, id: string): Verdict => ({ kind, id })
+
+/** Whether the subject is known to have the problem. */
+export const isCondition = (verdict: Verdict): verdict is Condition => verdict.what !== undefined
+
+/** What every rule for an alert reads. An `Examination` has these fields too. */
+export type HealthFacts = Pick<Examination, 'view' | 'nowMs' | 'caNotAfterMs'>
+
+/** What one manager knows of itself. */
+export interface ManagerFacts extends HealthFacts {
+  readonly self: NodeId
+  readonly hasLeader: boolean
+  /** It cannot write its Raft log. A sole manager still leads then, but stores no alert. */
+  readonly isStalled: boolean
+  /** The names of its controllers whose passes keep ending with a bug. */
+  readonly failing: readonly string[]
+  readonly certificate: NodeObservation['certificate']
 }
 
 /** Longer than an election, the restart of a daemon, or the start of a stack in the wrong order. */
 export const defaultHoldMs = 60_000
 /** The time for work on a drained node. */
 export const maintenanceMs: number = 30 * 60_000
+/** A past event stays a condition for this long, so that the next leader reports it if this leader does not. */
+export const eventConditionMs: number = 5 * 60_000
 
-/** @param id - Identifies the subject among those of its kind. */
-export const present = (id: string, problem: AlertProblem): AlertCondition => ({
-  key: `${problem.Kind}/${id}`,
-  problem,
-})
-
-/** Keeps the alert of a subject as it is. */
-export const undecided = (kind: AlertKind, id: string): AlertCondition => ({
-  key: `${kind}/${id}`,
-  problem: null,
-})
-
-/** Words a finding of the doctor. Its whole problem is the title. */
-export function textOf(
-  { Severity, Problem, Remedy }: Finding,
-  Detail = '',
-): Omit<AlertText, 'Kind' | 'Subject'> {
-  return { Severity, Title: Problem.charAt(0).toUpperCase() + Problem.slice(1), Detail, Remedy }
-}
+/** Returns the record of a node that is present. The last record of an absent node says nothing. */
+export const liveRecordOf = ({ observed }: ClusterView, id: NodeId): NodeRecord | undefined =>
+  isPresent(presenceOf(observed, id)) ? observed.nodes.get(id) : undefined
 
 /**
  * Returns the detail for an error that may quote the output of a task or of another program.
  *
- * @param command - The one that shows the whole error.
+ * @param command - The command that shows the whole error.
  */
 export const detailOfError = (error: string, command: string): string =>
   error && (summarizeError(error) || `its error may quote a secret, so only ${command} shows it`)

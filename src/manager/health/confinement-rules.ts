@@ -1,14 +1,15 @@
 // The rules for the privileges of each node's ingress process, and of its programs for volumes.
-import type { Problem } from '#mesh/base/mesh-error.ts'
 import { nodesWhere, observedNodes } from '#model/diagnosis/observations.ts'
 import type {
   Examination,
   IngressPrivileges,
   NodeObservation,
+  ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import { listOf, mergeProblems, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import { listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
-import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
+import { asArgument, gapOf, mergeProblems, ofEachNode } from './check.ts'
+import type { CheckSummary, DoctorCheck } from './check.ts'
 
 const privilegesOf = (examination: Examination) =>
   observedNodes(examination).flatMap(({ name, observation: { ingress } }) =>
@@ -18,11 +19,10 @@ const privilegesOf = (examination: Examination) =>
 /** Warns of an ingress or programs that a root daemon cannot confine, and of a readable join token. */
 export const confinementCheck: DoctorCheck = {
   name: 'confinement',
-  findings: (examination) => [
-    ...checkConfinement(examination),
-    ...checkPrograms(examination),
-    ...checkTokens(examination),
-  ],
+  findings: (examination) =>
+    [checkIngress, checkPrograms, checkToken].flatMap((rule) =>
+      mergeProblems(ofEachNode(examination, rule)),
+    ),
   summary: summarize,
   needsNodes: true,
   gaps: (examination) => [
@@ -39,48 +39,24 @@ export const confinementCheck: DoctorCheck = {
   ],
 }
 
-function checkConfinement(examination: Examination): Finding[] {
-  const failed = privilegesOf(examination).filter((it) => it.isMeantConfined && it.uid === 0)
-  return mergeProblems(
-    failed.map(({ name, error }) => {
-      const { why: reason, hint: remedy } = readHostError(
-        error ?? 'no reason is known',
-        'read the log of meshd',
-      )
-      return {
-        node: name,
-        Severity: 'warning',
-        Problem: `the ingress runs as root, so a fault in it exposes the whole node: ${reason}`,
-        Remedy: `${remedy}, and restart meshd; --ingress-user root accepts the risk`,
-      }
-    }),
-  )
+function checkIngress({ observation: { ingress } }: ObservedNode): Finding[] {
+  if (ingress?.isMeantConfined !== true || ingress.uid !== 0) return []
+  const { why, hint: remedy } = readHostError(ingress.error ?? '', 'read the log of meshd')
+  const what = 'the ingress runs as root, so a fault in it exposes the whole node'
+  const hint = `${remedy}, and restart meshd; --ingress-user root accepts the risk`
+  return [{ severity: 'warning', what, why: ingress.error ? why : 'no reason is known', hint }]
 }
 
-function checkPrograms(examination: Examination): Finding[] {
-  return mergeProblems(
-    observedNodes(examination).flatMap(({ name, observation: { programs, ingress } }) => {
-      const isRoot = ingress !== undefined && (ingress.isMeantConfined || ingress.uid === 0)
-      if (programs !== null || !isRoot) return []
-      return {
-        node: name,
-        Severity: 'warning',
-        Problem: `${describePrograms(null)}, so moves and backups fail, or run unconfined on a processor other than x86-64 and arm64`,
-        Remedy: 'reinstall meshd, and check that no security policy of the host restricts it',
-      }
-    }),
-  )
+function checkPrograms({ observation: { programs, ingress } }: ObservedNode): Finding[] {
+  const isRoot = ingress !== undefined && (ingress.isMeantConfined || ingress.uid === 0)
+  if (programs !== null || !isRoot) return []
+  const what = `${describePrograms(null)}, so moves and backups fail, or run unconfined on a processor other than x86-64 and arm64`
+  const hint = 'reinstall meshd, and check that no security policy of the host restricts it'
+  return [{ severity: 'warning', what, hint }]
 }
 
-function checkTokens(examination: Examination): Finding[] {
-  return mergeProblems(
-    observedNodes(examination).flatMap(({ name, observation: { exposedTokenFile } }) => {
-      if (exposedTokenFile === undefined) return []
-      const { what: Problem, hint: Remedy = '' } = exposedTokenProblem(exposedTokenFile)
-      return { node: name, Severity: 'warning', Problem, Remedy }
-    }),
-  )
-}
+const checkToken = ({ observation: { exposedTokenFile } }: ObservedNode): Finding[] =>
+  exposedTokenFile === undefined ? [] : [exposedToken(exposedTokenFile)]
 
 /** Lists the active protections, for each group of nodes that have the same. */
 function summarize(examination: Examination): CheckSummary {
@@ -144,8 +120,9 @@ function describe(ingress: IngressPrivileges): string {
   return `the ingress has its own user, ${[capabilities, ...named(true), ...rings].join(', ')}${missing}`
 }
 
-/** Returns the problem of a configuration file whose join token is not private, with its remedy. */
-export const exposedTokenProblem = (path: string): Problem => ({
+/** Reports a configuration file whose join token is not private. */
+export const exposedToken = (path: string): Finding => ({
+  severity: 'warning',
   what: `other users can read the join token in ${path}`,
-  hint: `chmod 600 ${path} and restart meshd; if they may have read it, run meshctl swarm join-token --rotate`,
+  hint: `chmod 600 ${asArgument(path, 'FILE')} and restart meshd; if they may have read it, run meshctl swarm join-token --rotate`,
 })

@@ -1,16 +1,11 @@
 // Runs the checks of the doctor, and assembles their report.
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
-import { namesOf } from '#model/diagnosis/report.ts'
-import type {
-  CheckResult,
-  DoctorReport,
-  Finding,
-  ReportedFinding,
-} from '#model/diagnosis/report.ts'
+import { namesOf, toApiFinding, withCause } from '#model/diagnosis/report.ts'
+import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
 import { gapOf, skippedOnWorker, type DoctorCheck, type Gap, type Reachability } from './check.ts'
 import { judgeReachability } from './reachability-rules.ts'
 
-type CheckFinding = Finding & Pick<ReportedFinding, 'Check'>
+type CheckFinding = Finding & { readonly check: string }
 
 /** Applies the checks to an examination. The report keeps their order, with errors first. */
 export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
@@ -23,7 +18,9 @@ export function diagnose(checks: readonly DoctorCheck[], examination: Examinatio
   return {
     Status: statusOf(all),
     Checks: results.map(({ result }) => result),
-    Findings: [...all.filter(isError), ...all.filter((finding) => !isError(finding))],
+    Findings: [...all.filter(isError), ...all.filter((finding) => !isError(finding))].map(
+      (finding) => ({ Check: finding.check, ...toApiFinding(finding) }),
+    ),
     Nodes: examination.nodes.map(({ id, name, result }) => {
       return { ID: id, Name: name, IsChecked: result.kind === 'observed' }
     }),
@@ -48,7 +45,7 @@ function runCheck(
     Summary: isChecked ? summary + (unchecked && `; not checked: ${unchecked}`) : summary.skipped,
     ...(isSkipped && isChecked && { IsPartial: true }),
   }
-  return { result, findings: findings.map((finding) => ({ Check: check.name, ...finding })) }
+  return { result, findings: findings.map((finding) => ({ ...finding, check: check.name })) }
 }
 
 function gapsOf(check: DoctorCheck, examination: Examination, findings: readonly Finding[]): Gap[] {
@@ -77,28 +74,26 @@ function outagesOf(examination: Examination, { down }: Reachability): ReadonlyMa
 function joinConsequences(
   findings: readonly CheckFinding[],
   outages: ReadonlyMap<string, string>,
-): ReportedFinding[] {
-  const causeOf = ({ followsOutage, Nodes }: Finding): CheckFinding | undefined => {
-    const [node = ''] = Nodes
-    if (followsOutage !== true || !Nodes.every((name) => outages.has(name))) return undefined
-    return findings.find((it) => it.Check === outages.get(node) && it.Nodes.includes(node))
+): CheckFinding[] {
+  const causeOf = ({ followsOutage, nodes = [] }: Finding): CheckFinding | undefined => {
+    const [node = ''] = nodes
+    if (followsOutage !== true || !nodes.every((name) => outages.has(name))) return undefined
+    return findings.find((it) => it.check === outages.get(node) && it.nodes?.includes(node))
   }
   const byCause = Map.groupBy(findings, causeOf)
   return (byCause.get(undefined) ?? []).map((finding) => {
-    const effects = byCause.get(finding) ?? []
-    const join = (field: 'Problem' | 'Remedy', separator: string): string =>
-      [...new Set([finding, ...effects].map((it) => it[field]))].join(separator)
+    const all = [finding, ...(byCause.get(finding) ?? [])]
     return {
-      Check: finding.Check,
-      Severity: effects.some(isError) ? 'error' : finding.Severity,
-      Nodes: finding.Nodes,
-      Problem: join('Problem', '; meanwhile, '),
-      Remedy: join('Remedy', '; or else, '),
+      ...finding,
+      severity: all.some(isError) ? 'error' : 'warning',
+      what: [...new Set(all.map(({ what, why }) => withCause(what, why)))].join('; meanwhile, '),
+      why: '',
+      hint: [...new Set(all.map(({ hint }) => hint))].join('; or else, '),
     }
   })
 }
 
-const isError = ({ Severity }: Finding): boolean => Severity === 'error'
+const isError = ({ severity }: Finding): boolean => severity === 'error'
 
 function statusOf(findings: readonly Finding[]): DoctorReport['Status'] {
   if (findings.some(isError)) return 'error'

@@ -45,10 +45,9 @@ function lossOf(lost: readonly ApiImage[]): Finding {
   const effect = services.length > 0 ? `, so ${listOf(services)} cannot start on further nodes` : ''
   const restart = silent.length > 0 ? `bring back ${listOf(silent)}, or ` : ''
   return {
-    Severity: services.length > 0 ? 'error' : 'warning',
-    Nodes: [],
-    Problem: `${holders} has all layers of ${listOf(lost.map(imageTitle))}${effect}`,
-    Remedy: `${restart}push again with \`meshctl image push\` or \`meshctl stack deploy --build\`; backups hold no images`,
+    severity: services.length > 0 ? 'error' : 'warning',
+    what: `${holders} has all layers of ${listOf(lost.map(imageTitle))}${effect}`,
+    hint: `${restart}push again with \`meshctl image push\` or \`meshctl stack deploy --build\`; backups hold no images`,
   }
 }
 
@@ -64,10 +63,10 @@ function checkCopies(
       (error !== null || nowMs - Date.parse(PushedAt) > copyGraceMs),
   )
   if (lacking.length === 0) return []
-  const Problem = `${name} has no copy of ${listOf(lacking.map(imageTitle))}: ${error ?? 'it is still copying'}`
-  const Remedy =
+  const what = `${name} has no copy of ${listOf(lacking.map(imageTitle))}: ${error ?? 'it is still copying'}`
+  const hint =
     error === null
       ? 'wait for it before you remove another manager; `meshctl image ls` shows the copies'
       : 'correct the cause, and the manager tries again; `meshctl image rm` frees space'
-  return [{ Severity: 'warning', Nodes: [name], Problem, Remedy }]
+  return [{ severity: 'warning', nodes: [name], what, hint }]
 }

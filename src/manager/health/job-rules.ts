@@ -1,10 +1,14 @@
+// The rules for jobs.
 import { nodesOfServices, type Examination } from '#model/diagnosis/observations.ts'
-import { toFinding, type CausedFinding, countOf, type Finding } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { problemsOfJob, type JobProblem, type JobProblems } from '#model/jobs/job-problems.ts'
+import { isRunning, runsOf } from '#model/jobs/job.ts'
 import { hasProcess } from '#model/observed.ts'
-import { servicesOf } from '#model/service.ts'
-import { tasksOfService } from '#model/task.ts'
-import { gapOf, type DoctorCheck } from './check.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
+import { tasksOfService, type TaskView } from '#model/task.ts'
+import { gapOf, listTasks, type DoctorCheck } from './check.ts'
+import { defaultHoldMs, detailOfError, maintenanceMs, undecided } from './condition.ts'
+import type { Condition, Verdict } from './condition.ts'
 import { unknownNode } from './reference-rules.ts'
 
 /** Lists the jobs that are not stopped. */
@@ -20,12 +24,12 @@ export const jobsCheck: DoctorCheck = {
   needsManager: true,
   findings: (examination) =>
     jobsOf(examination).flatMap(({ service, problems }) => {
-      const { failed, overdue, skipped } = checkJob(service.name, problems)
-      const findings = [failed, overdue].flatMap((it) => (it ? toFinding(it) : []))
-      // A run that has no node is the cause of the skipped ones, and has its own finding.
+      const { failed, overdue, skipped } = checkJob(service, problems)
+      const findings = [failed, overdue].filter((it) => it !== null)
+      // A run that has no node is the cause of the skipped runs, and has its own finding.
       if (!skipped || overdue || unknownNode(examination.view.catalog, service)) return findings
-      const Nodes = nodesOfServices(examination, [service.name])
-      return [...findings, { ...toFinding(skipped), Nodes, followsOutage: true }]
+      const nodes = nodesOfServices(examination, [service.name])
+      return [...findings, { ...skipped, nodes, followsOutage: true }]
     }),
   gaps(examination) {
     const { catalog, observed } = examination.view
@@ -45,34 +49,57 @@ export const jobsCheck: DoctorCheck = {
 }
 
 /** Words each problem of one job. */
-export function checkJob(
-  name: string,
+function checkJob(
+  { id, name }: ServiceView,
   { failed, overdue, skipped }: JobProblems,
-): Record<keyof JobProblems, CausedFinding | null> {
-  const finding = (
-    problem: JobProblem | null,
-    Severity: Finding['Severity'],
-    Remedy: string,
-  ): CausedFinding | null =>
-    problem && {
-      Severity,
-      Nodes: [],
-      Problem: `job ${name} ${problem.what}`,
-      cause: problem.cause,
-      Remedy,
-    }
-  const ps = `\`meshctl service ps --no-trunc ${name}\``
+): Record<keyof JobProblems, Condition | null> {
+  const about = ({ what, cause: why }: JobProblem) =>
+    ({
+      kind: 'job-overdue',
+      id,
+      subject: name,
+      severity: 'error',
+      what: `job ${name} ${what}`,
+      why,
+    }) as const
+  const ps = listTasks(name)
   return {
-    failed: finding(
-      failed,
-      'error',
-      `read \`meshctl service logs ${name}\`, then run \`meshctl service run ${name}\``,
-    ),
-    overdue: finding(overdue, 'error', `check that the cluster has a leader, and see ${ps}`),
-    skipped: finding(
-      skipped,
-      'warning',
-      skipped?.cause ? `see ${ps}` : `see ${ps}; the label mesh.job.timeout ends a run that hangs`,
-    ),
+    failed: failed && {
+      ...about(failed),
+      kind: 'job-failed',
+      detail: detailOfError(failed.cause, '`meshctl doctor`'),
+      hint: `read \`meshctl service logs ${name}\`, then run \`meshctl service run ${name}\``,
+    },
+    overdue: overdue && {
+      ...about(overdue),
+      hint: `check that the cluster has a leader, and see ${ps}`,
+    },
+    skipped: skipped && {
+      ...about(skipped),
+      severity: 'warning',
+      hint: `see ${ps}${skipped.cause ? '' : '; the label mesh.job.timeout ends a run that hangs'}`,
+      // One run that takes longer than its interval makes a job skip the next.
+      holdMs: maintenanceMs,
+    },
   }
+}
+
+/** A failure is over when a run completes. Retries may end by themselves, as when a database has started. */
+export function jobConditions(
+  service: ServiceView,
+  problems: JobProblems,
+  tasks: readonly TaskView[],
+): Verdict[] {
+  const { JobStatus } = service.body
+  const { failed, overdue, skipped } = checkJob(service, problems)
+  const late = [overdue ?? skipped].filter((it) => it !== null)
+  const lastEnd = JobStatus && runsOf(JobStatus).find((run) => !isRunning(run))?.State
+  if (failed === null && lastEnd === 'completed') return late
+  const isRetrying = lastEnd !== 'failed' && lastEnd !== 'replaced'
+  if (
+    failed === null ||
+    (isRetrying && tasks.every((it) => !it.isRunnable || it.state === 'running'))
+  )
+    return [undecided('job-failed', service.id), ...late]
+  return [{ ...failed, holdMs: isRetrying ? defaultHoldMs : 0 }, ...late]
 }

@@ -65,21 +65,21 @@ function describe(reason: string, bound: LoadObservation['bound']): [string, str
 export function checkLoad(examination: Examination): Finding[] {
   return observedNodes(examination).flatMap(({ name, observation: { load } }) => {
     if (load === undefined) return []
-    const warning = { Severity: 'warning', Nodes: [name] } as const
+    const warning = { severity: 'warning', nodes: [name] } as const
     const { slots, maxSlots, bound } = load
     const recent = load.refusals.flatMap(({ reason, lastAtMs, lastSource }) => {
       const texts = describe(reason, bound)
       const ageMs = examination.nowMs - lastAtMs
       return texts === null || ageMs > recentMs ? [] : { texts, ageMs, lastSource }
     })
-    const findings = [...Map.groupBy(recent, ({ texts }) => texts[0])].map(([what, same]) => {
+    const findings = [...Map.groupBy(recent, ({ texts }) => texts[0])].map(([action, same]) => {
       const minutes = Math.max(0, Math.round(Math.min(...same.map(({ ageMs }) => ageMs)) / 60_000))
       const sources = listOf(same.map(({ lastSource }) => lastSource))
-      const Problem = `the ingress ${what}, last ${sources}, ${minutes} min ago`
-      return { ...warning, Problem, Remedy: same[0]?.texts[1] ?? '' }
+      const what = `the ingress ${action}, last ${sources}, ${minutes} min ago`
+      return { ...warning, what, hint: same[0]?.texts[1] ?? '' }
     })
     if (slots <= maxUsage * maxSlots) return findings
-    const Problem = `the ingress holds ${slots} of at most ${maxSlots} sockets and requests`
-    return [{ ...warning, Problem, Remedy: capacityRemedies[bound] }, ...findings]
+    const what = `the ingress holds ${slots} of at most ${maxSlots} sockets and requests`
+    return [{ ...warning, what, hint: capacityRemedies[bound] }, ...findings]
   })
 }

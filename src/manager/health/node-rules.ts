@@ -1,6 +1,7 @@
-// The checks of each node: its presence, engine, kernel, disk and clock.
+// The rules for each node: its presence, engine, kernel, disk and clock.
 import { nodeId } from '#mesh/base/ids.ts'
-import { describeDiskFault, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
+import { asData } from '#mesh/base/mesh-error.ts'
+import { describeDiskFault, diskFaultOf, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
 import { describeRefusedName } from '#model/cluster/node-names.ts'
 import {
   countObserved,
@@ -14,17 +15,16 @@ import {
   type ExaminedNode,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import {
-  listOf,
-  mergeProblems,
-  rootlessEngine,
-  type Finding,
-  type NodeProblem,
-} from '#model/diagnosis/report.ts'
-import { describeDiskPressure, diskPressureRemedy } from '#model/disk/pressure.ts'
-import { nodeStoppingMessage } from '#model/observed.ts'
+import { listOf, rootlessEngine, type Finding } from '#model/diagnosis/report.ts'
+import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { readHostError } from '#model/node-errors.ts'
-import { gapOf, type DoctorCheck } from './check.ts'
+import type { NodeView } from '#model/node.ts'
+import { hostFaults, nodeStoppingMessage } from '#model/observed.ts'
+import type { ClusterView, HostFault } from '#model/observed.ts'
+import { gapOf, mergeProblems, ofEachNode, type DoctorCheck, type NodeProblem } from './check.ts'
+import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
+import type { Condition, ManagerFacts, Verdict } from './condition.ts'
+import { replacedFiles } from './process-rules.ts'
 
 const mebibyte = 2 ** 20
 /** Twice the reserve below which a manager rejects changes. */
@@ -38,14 +38,10 @@ const warnSkewMs = 2000
 /** A join is refused beyond this difference. */
 const maxSkewMs = 5000
 
-type Problem = Omit<NodeProblem, 'node'>
-
-/** Describes a controller that keeps failing, for the doctor and for notifications. */
-export const failingController = (name: string): Problem => ({
-  Severity: 'error',
-  Problem: `its daemon cannot reconcile ${name}, because an unexpected error recurs`,
-  Remedy:
-    'find `cannot reconcile` in `journalctl -u meshd` there, restart meshd, and report the error',
+const failingController = (name: string): Finding => ({
+  severity: 'error',
+  what: `its daemon cannot reconcile ${name}, because an unexpected error recurs`,
+  hint: 'find `cannot reconcile` in `journalctl -u meshd` there, restart meshd, and report the error',
 })
 
 /** Reports the nodes that do not respond, that have the name of another, or whose daemon keeps failing. */
@@ -157,20 +153,11 @@ const noEngine = { skipped: 'the process runtime needs none' }
 const enginesOf = (examination: Examination) =>
   observedNodes(examination).flatMap(({ observation }) => observation.engine ?? [])
 
-/** Applies a rule to each node that responded. */
-const ofEachNode = (
-  examination: Examination,
-  rule: (node: ObservedNode) => Iterable<Problem>,
-): NodeProblem[] =>
-  observedNodes(examination).flatMap((node) =>
-    [...rule(node)].map((problem) => ({ ...problem, node: node.name })),
-  )
-
 function nameProblems({ name, refusedName }: ExaminedNode): NodeProblem[] {
   if (refusedName === undefined) return []
-  const Problem = `it ${describeRefusedName(refusedName)}`
-  const Remedy = `give it another name, or remove the other node; if you did not rename it, do not trust it`
-  return [{ node: name, Severity: 'warning', Problem, Remedy }]
+  const what = `it ${describeRefusedName(refusedName)}`
+  const hint = `give it another name, or remove the other node; if you did not rename it, do not trust it`
+  return [{ node: name, severity: 'warning', what, hint }]
 }
 
 /** Reports a fault that the free space does not show, such as a hanging disk or an exhausted quota. */
@@ -178,9 +165,9 @@ function reportedDiskProblems({ name, diskFault, result }: ExaminedNode): NodePr
   if (diskFault === undefined) return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (diskFault.kind === 'full' && disks.some(isOwnDiskFull)) return []
-  const Problem = describeDiskFault(diskFault)
-  const Remedy = diskFaultRemedy(diskFault)
-  return [{ node: name, Severity: 'error', Problem, Remedy }]
+  const what = describeDiskFault(diskFault)
+  const hint = diskFaultRemedy(diskFault)
+  return [{ node: name, severity: 'error', what, hint }]
 }
 
 /** Reports disk pressure, except for a full disk, which has a finding of its own. */
@@ -188,60 +175,55 @@ function pressureProblems({ name, diskFault, diskPressure, result }: ExaminedNod
   if (diskPressure === undefined || diskFault?.kind === 'full') return []
   const disks = result.kind === 'observed' ? result.observation.disks : []
   if (disks.some(isDiskFull)) return []
-  const Problem = describeDiskPressure(diskPressure)
-  const Remedy = diskPressureRemedy(diskPressure)
-  return [{ node: name, Severity: 'warning', Problem, Remedy }]
+  const what = describeDiskPressure(diskPressure)
+  const hint = diskPressureRemedy(diskPressure)
+  return [{ node: name, severity: 'warning', what, hint }]
 }
 
 /** Reports the failures of a node's background work on its disks. */
-function* storageProblems({ observation, diskFault }: ObservedNode): Generator<Problem> {
+function* storageProblems({ observation, diskFault }: ObservedNode): Generator<Finding> {
   const { cleanupError, snapshotError, disks } = observation
   // They follow from an unusable disk, which has its own finding.
   if (diskFault !== undefined || disks.some(isOwnDiskFull)) return
   if (cleanupError !== undefined) {
     yield {
-      Severity: 'warning',
-      Problem: `the cleanup of unused images fails, so the disk may fill: ${cleanupError}`,
-      Remedy: 'read `journalctl -u meshd -u docker` there; `meshctl node prune` tries again',
+      severity: 'warning',
+      what: 'the cleanup of unused images fails, so the disk may fill',
+      why: readHostError(cleanupError).why,
+      hint: 'read `journalctl -u meshd -u docker` there; `meshctl node prune` tries again',
     }
   }
   if (snapshotError !== undefined) {
     yield {
-      Severity: 'warning',
-      Problem: `it cannot keep snapshots of the cluster, so recent changes cannot be undone from it: ${snapshotError}`,
-      Remedy:
-        'give its data directory 64 MiB more than a snapshot takes, and check that meshd can write `history` there; meanwhile run `meshctl cluster snapshot save`',
+      severity: 'warning',
+      what: 'it cannot keep snapshots of the cluster, so recent changes cannot be undone from it',
+      why: readHostError(snapshotError).why,
+      hint: 'give its data directory 64 MiB more than a snapshot takes, and check that meshd can write `history` there; meanwhile run `meshctl cluster snapshot save`',
     }
   }
 }
 
-/** The problem of a node with overlay networks whose kernel forwards no packets. */
-export const forwardingProblem: Problem = {
-  Severity: 'error',
-  Problem: 'IP forwarding is off, so containers cannot use overlay networks',
-  Remedy: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
+const forwardingProblem: Finding = {
+  severity: 'error',
+  what: 'IP forwarding is off, so containers cannot use overlay networks',
+  hint: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
 }
 
-/** The problem of each defect of an engine. */
-export const defectProblems: Readonly<Record<EngineDefect, Problem>> = {
-  rootless: { Severity: 'error', ...rootlessEngine },
+const defectProblems: Readonly<Record<EngineDefect, Finding>> = {
+  rootless: { severity: 'error', ...rootlessEngine },
   'rules-flushed': {
-    Severity: 'error',
-    Problem:
-      "the engine's iptables rules were flushed, as by a firewall reload, so containers lose their way out and host-mode ports, and the engine cannot create networks",
-    Remedy:
-      'drain the node and run `systemctl restart docker`; remove `flush ruleset` from /etc/nftables.conf, so that it does not recur',
+    severity: 'error',
+    what: "the engine's iptables rules were flushed, as by a firewall reload, so containers lose their way out and host-mode ports, and the engine cannot create networks",
+    hint: 'drain the node and run `systemctl restart docker`; remove `flush ruleset` from /etc/nftables.conf, so that it does not recur',
   },
   'settings-hidden': {
-    Severity: 'warning',
-    Problem:
-      "meshd does not see the process of dockerd, so the engine's dns, dns-search and dns-opts do not apply on overlay networks",
-    Remedy:
-      "run meshd in the engine's PID namespace, or give the services their own `dns` settings",
+    severity: 'warning',
+    what: "meshd does not see the process of dockerd, so the engine's dns, dns-search and dns-opts do not apply on overlay networks",
+    hint: "run meshd in the engine's PID namespace, or give the services their own `dns` settings",
   },
 }
 
-function* engineProblems(node: ObservedNode, { view }: Examination): Generator<Problem> {
+function* engineProblems(node: ObservedNode, { view }: Examination): Generator<Finding> {
   const { engine } = node.observation
   if (engine === null) return
   if (engine.defect !== undefined) yield defectProblems[engine.defect]
@@ -250,62 +232,54 @@ function* engineProblems(node: ObservedNode, { view }: Examination): Generator<P
     // The agent's own health check can fail although the doctor's request has succeeded.
     const { engineReady, message = '' } = view.observed.nodes.get(nodeId(node.id)) ?? {}
     if (engineReady !== false || node.transition || message === nodeStoppingMessage) return
-    const Remedy = 'read `journalctl -u docker -u containerd` there'
-    return yield { Severity: 'error', Problem: `it takes no tasks, because ${message}`, Remedy }
+    const hint = 'read `journalctl -u docker -u containerd` there'
+    return yield { severity: 'error', what: `it takes no tasks, because ${asData(message)}`, hint }
   }
-  const { why: reason, hint: Remedy } = readHostError(
-    engine.error,
-    'read `journalctl -u docker` there, and run `systemctl restart docker`',
-  )
+  const fallback = 'read `journalctl -u docker` there, and run `systemctl restart docker`'
+  const { why, hint } = readHostError(engine.error, fallback)
   yield {
-    Severity: 'error',
-    Problem: `the container engine does not respond (${reason}), so no task can start or stop`,
-    Remedy,
+    severity: 'error',
+    what: `the container engine does not respond (${why}), so no task can start or stop`,
+    hint,
   }
 }
 
-function* standaloneProblems({ observation }: ObservedNode): Generator<Problem> {
+function* standaloneProblems({ observation }: ObservedNode): Generator<Finding> {
   const { error = null, detached = [] } = observation.standalone ?? {}
   if (error !== null) {
     yield {
-      Severity: 'warning',
-      Problem: `stand-alone containers that mount the Docker socket do not see the cluster: ${error}`,
-      Remedy: 'let meshd write to DATA_DIR-relay and the engine see it, then create them again',
+      severity: 'warning',
+      what: 'stand-alone containers that mount the Docker socket do not see the cluster',
+      why: readHostError(error).why,
+      hint: 'let meshd write to DATA_DIR-relay and the engine see it, then create them again',
     }
   }
   if (detached.length > 0) {
     yield {
-      Severity: 'warning',
-      Problem: `the Docker socket of ${listOf(detached)} does not lead to meshd, whose relay has started later`,
-      Remedy: `run \`docker restart ${detached.join(' ')}\` there`,
+      severity: 'warning',
+      what: `the Docker socket of ${listOf(detached)} does not lead to meshd, whose relay has started later`,
+      hint: `run \`docker restart ${detached.join(' ')}\` there`,
     }
   }
 }
 
-function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Problem> {
+function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Finding> {
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   if (overlayError !== null && !hasBrokenEngine(observation)) {
-    const { why: reason, hint: Remedy } = readHostError(
-      overlayError,
-      'read `journalctl -u meshd` there',
-    )
-    const Severity = hasOverlays ? 'error' : 'warning'
-    yield { Severity, Problem: `overlay networks are not available: ${reason}`, Remedy }
+    const cause = readHostError(overlayError, 'read `journalctl -u meshd` there')
+    const severity = hasOverlays ? 'error' : 'warning'
+    yield { severity, what: 'overlay networks are not available', ...cause }
   }
   if (secretsError !== null) {
-    const { why: reason, hint: Remedy } = readHostError(
-      secretsError,
-      'start meshd with --secrets-dir on a tmpfs',
-    )
-    const Problem = `tasks with secrets or configs cannot run: ${reason}`
-    yield { Severity: 'warning', Problem, Remedy }
+    const cause = readHostError(secretsError, 'start meshd with --secrets-dir on a tmpfs')
+    yield { severity: 'warning', what: 'tasks with secrets or configs cannot run', ...cause }
   }
   if (lacksForwarding) yield forwardingProblem
   if (conntrackUsage > maxConntrackUsage) {
     yield {
-      Severity: 'warning',
-      Problem: 'the connection tracking table is nearly full; a full one drops new connections',
-      Remedy: 'raise the sysctl net.netfilter.nf_conntrack_max',
+      severity: 'warning',
+      what: 'the connection tracking table is nearly full; a full one drops new connections',
+      hint: 'raise the sysctl net.netfilter.nf_conntrack_max',
     }
   }
 }
@@ -318,7 +292,7 @@ const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
 export const isOwnDiskFull = (disk: DiskObservation): boolean =>
   disk.use === 'meshd' && isDiskFull(disk)
 
-function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Problem[] {
+function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Finding[] {
   const { use, path, freeBytes, totalBytes, freeInodes } = disk
   const isFull = isDiskFull(disk)
   const isLow = freeBytes < Math.min(lowBytes, totalBytes * lowShare)
@@ -334,9 +308,9 @@ function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Pr
       : 'the engine needs it for tasks'
   return [
     {
-      Severity: isFull ? 'error' : 'warning',
-      Problem: `the disk of ${path} has only ${left} free; ${effect}`,
-      Remedy: diskFaultRemedy({ kind: 'full', path }),
+      severity: isFull ? 'error' : 'warning',
+      what: `the disk of ${path} has only ${left} free; ${effect}`,
+      hint: diskFaultRemedy({ kind: 'full', path }),
     },
   ]
 }
@@ -361,11 +335,81 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
       return [
         {
           node: name,
-          Severity: certainMs > maxSkewMs ? 'error' : 'warning',
-          Problem: `the clock is ${amount} that of ${median.name}; certificates, schedules and logs depend on it`,
-          Remedy: 'turn on time synchronisation on every node: `timedatectl set-ntp true`',
+          severity: certainMs > maxSkewMs ? 'error' : 'warning',
+          what: `the clock is ${amount} that of ${median.name}; certificates, schedules and logs depend on it`,
+          hint: 'turn on time synchronisation on every node: `timedatectl set-ntp true`',
         },
       ]
     }),
   )
 }
+
+/** A node that gets no catalog updates stays Ready, but takes no tasks and has no vote. */
+export function nodeDown({ observed }: ClusterView, node: NodeView): Condition[] {
+  const { id, name, state, message: why } = node
+  const isCutOff =
+    observed.contacts.get(id)?.isFollowing === false && diskFaultOf(observed, id) === undefined
+  if (state !== 'down' && !isCutOff) return []
+  const what = `node ${name} is ${state === 'down' ? 'down' : 'cut off from the managers'}`
+  const hint = `\`meshctl doctor\` names the cause; if the node is gone for good, run \`meshctl node rm ${name}\``
+  const holdMs = node.availability === 'drain' ? maintenanceMs : defaultHoldMs
+  return [{ kind: 'node-down', id, subject: name, severity: 'error', what, why, hint, holdMs }]
+}
+
+/** Reports the fault or the pressure that a node's record has for its disk. */
+export function unusableDisk(view: ClusterView, { id, name }: NodeView): Verdict[] {
+  if (liveRecordOf(view, id) === undefined) return [undecided('disk', id)]
+  const disk = (
+    state: string,
+    severity: Finding['severity'],
+    why: string,
+    hint: string,
+  ): Condition[] => [
+    {
+      kind: 'disk',
+      id,
+      subject: name,
+      severity,
+      what: `the disk of node ${name} is ${state}`,
+      why,
+      hint,
+    },
+  ]
+  const fault = diskFaultOf(view.observed, id)
+  if (fault) return disk(fault.kind, 'error', describeDiskFault(fault), diskFaultRemedy(fault))
+  const pressure = diskPressureOf(view.observed, id)
+  if (pressure === undefined) return []
+  const texts = [describeDiskPressure(pressure), diskPressureRemedy(pressure)] as const
+  return pressure.level === 'critical'
+    ? disk('nearly full', 'error', ...texts)
+    : disk('filling up', 'warning', ...texts)
+}
+
+/** The first part completes `node n1`. */
+const hostProblems: Readonly<Record<HostFault, [string, Finding]>> = {
+  'replaced-files': ['needs a restart of meshd', replacedFiles],
+  'rules-flushed': ["has lost its engine's firewall rules", defectProblems['rules-flushed']],
+  'forwarding-off': ['forwards no packets', forwardingProblem],
+}
+
+/** Reports the faults that a change of the host has caused. */
+export function faultyHost(view: ClusterView, { id: node, name }: NodeView): Verdict[] {
+  const reported = liveRecordOf(view, node)?.hostFaults
+  return hostFaults.flatMap((fault): Verdict[] => {
+    const id = `${node}/${fault}`
+    if (reported === undefined) return [undecided('host', id)]
+    if (!reported.includes(fault)) return []
+    const [predicate, { severity, what: why, hint }] = hostProblems[fault]
+    const what = `node ${name} ${predicate}`
+    const holdMs = fault === 'replaced-files' ? maintenanceMs : defaultHoldMs
+    return [{ kind: 'host', id, subject: name, severity, what, why, hint, holdMs }]
+  })
+}
+
+/** Reports the controllers of the manager `subject` that keep failing. */
+export const failingControllers = ({ failing, self }: ManagerFacts, subject: string): Condition[] =>
+  failing.map((name) => {
+    const { severity, what: why, hint } = failingController(name)
+    const what = `manager ${subject} cannot reconcile ${name}`
+    return { kind: 'controller', id: `${self}/${name}`, subject, severity, what, why, hint }
+  })

@@ -2,7 +2,9 @@
 import { countOf, type Finding } from '#model/diagnosis/report.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { reportReceivers, type ReceiverReport } from '#model/notify/report.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { gapOf, type DoctorCheck } from './check.ts'
+import { maintenanceMs, type Condition } from './condition.ts'
 
 /** A receiver that fails for this long is not merely restarting. */
 const maxOutageMs = 10 * 60_000
@@ -38,8 +40,8 @@ export function checkReceiver(receiver: ReceiverReport, nowMs: number): Finding[
   const { Name, Address, Status, Pending, Failure } = receiver
   const replace = `replace it with \`meshctl notify rm ${Name}\` and \`meshctl notify add\``
   if (Status === 'inactive') {
-    const Problem = `receiver ${Name} was restored from another cluster, and gets no messages from this one`
-    return [{ Nodes: [], Severity: 'warning', Problem, Remedy: replace }]
+    const what = `receiver ${Name} was restored from another cluster, and gets no messages from this one`
+    return [{ severity: 'warning', what, hint: replace }]
   }
   if (Failure === undefined) return []
   const since = formatRfc3339(Failure.SinceMs).replace(/\.\d+/, '')
@@ -47,10 +49,29 @@ export function checkReceiver(receiver: ReceiverReport, nowMs: number): Finding[
   const end = Status === 'given up' ? ', and is not retried until the next one' : ''
   return [
     {
-      Nodes: [],
-      Severity: nowMs - Failure.SinceMs < maxOutageMs ? 'warning' : 'error',
-      Problem: `messages to receiver ${Name} (${Address}) fail since ${since}: ${Failure.Error}${backlog}${end}`,
-      Remedy: `check that it runs and that every manager reaches it, then run \`meshctl notify test ${Name}\`; or ${replace}`,
+      severity: nowMs - Failure.SinceMs < maxOutageMs ? 'warning' : 'error',
+      what: `messages to receiver ${Name} (${Address}) fail since ${since}: ${Failure.Error}${backlog}${end}`,
+      hint: `check that it runs and that every manager reaches it, then run \`meshctl notify test ${Name}\`; or ${replace}`,
     },
   ]
+}
+
+/** The other receivers learn of a receiver that is dead. */
+export function deadReceivers(view: ClusterView, clusterId: string, nowMs: number): Condition[] {
+  const active = reportReceivers(view.catalog, clusterId).filter((it) => it.Status !== 'inactive')
+  if (active.length < 2) return []
+  return active.flatMap((receiver) =>
+    checkReceiver(receiver, nowMs)
+      .filter(({ severity }) => severity === 'error')
+      .map(({ hint }) => ({
+        kind: 'receiver-failing',
+        id: receiver.ID,
+        subject: receiver.Name,
+        severity: 'warning',
+        what: `receiver ${receiver.Name} gets no notifications`,
+        why: receiver.Failure?.Error,
+        hint,
+        holdMs: maintenanceMs,
+      })),
+  )
 }

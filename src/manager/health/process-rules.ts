@@ -1,16 +1,14 @@
 // The check `processes`: whether an update of the host has reached meshd's own processes.
-import {
-  countObserved,
-  needsRestart,
-  nodesWhere,
-  observedNodes,
-} from '#model/diagnosis/observations.ts'
-import { listOf, mergeProblems, type NodeProblem } from '#model/diagnosis/report.ts'
-import { gapOf, type DoctorCheck } from './check.ts'
+import { countObserved, needsRestart, nodesWhere } from '#model/diagnosis/observations.ts'
+import { listOf, type Finding } from '#model/diagnosis/report.ts'
+import { gapOf, mergeProblems, ofEachNode, type DoctorCheck } from './check.ts'
 
-/** What to do about a process that maps a replaced file. */
-export const restartRemedy =
-  'run `systemctl restart meshd` there, which keeps the connections of published ports; then unlock a manager with autolock'
+/** A process maps a file that an update has replaced. */
+export const replacedFiles: Finding = {
+  severity: 'warning',
+  what: 'an update has replaced a program or a library that its processes still use',
+  hint: 'run `systemctl restart meshd` there, which keeps the connections of published ports; then unlock a manager with autolock',
+}
 
 /** Reports the processes that still run the code from before an update. */
 export const processesCheck: DoctorCheck = {
@@ -18,17 +16,17 @@ export const processesCheck: DoctorCheck = {
   needsNodes: true,
   findings: (examination) =>
     mergeProblems(
-      observedNodes(examination).flatMap(({ name: node, observation }): NodeProblem[] => {
+      ofEachNode(examination, ({ observation }) => {
         const stale = (observation.processes ?? []).filter(needsRestart)
         if (stale.length === 0) return []
         const files = listOf(stale.flatMap(({ replaced }) => replaced ?? []))
         const names = listOf(stale.map(({ name }) => `the ${name}`))
-        const Problem = `an update has replaced ${files}, but has not reached ${names}`
+        const what = `an update has replaced ${files}, but has not reached ${names}`
         const isRelayLeft = stale.every(({ name }) => name === 'socket relay')
-        const Remedy = isRelayLeft
-          ? `${restartRemedy}; without root or Linux 5.6, drain the node and reboot it`
-          : restartRemedy
-        return [{ node, Severity: 'warning', Problem, Remedy }]
+        const reboot = isRelayLeft
+          ? '; without root or Linux 5.6, drain the node and reboot it'
+          : ''
+        return [{ severity: 'warning', what, hint: replacedFiles.hint + reboot }]
       }),
     ),
   gaps: (examination) => [

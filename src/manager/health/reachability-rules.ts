@@ -22,16 +22,11 @@ import {
   isOutboundOnly,
   pathOf,
 } from '#model/diagnosis/paths.ts'
-import {
-  distinct,
-  groupBySuspect,
-  listOf,
-  type Finding,
-  type NodeProblem,
-} from '#model/diagnosis/report.ts'
+import { listOf, type Finding } from '#model/diagnosis/report.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
-import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
+import { asArgument, distinct, explainedElsewhere, gapOf, groupBySuspect } from './check.ts'
+import type { DoctorCheck, NodeProblem, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
 import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
 
@@ -151,8 +146,8 @@ export function judgeReachability(examination: Examination): Reachability {
   const paused = pausedNodesOf(observed.filter(({ id }) => !changing.has(id)))
   for (const { name: node, observation } of paused.values()) {
     const seconds = Math.round((observation.pausedMs ?? 0) / 1000)
-    const Problem = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
-    problems.push({ node, Severity: 'warning', Problem, Remedy: reduceLoad })
+    const what = `the machine is overloaded: meshd did not run for ${seconds} s and missed pings, so its UDP gossip port was not checked`
+    problems.push({ node, severity: 'warning', what, hint: reduceLoad })
   }
   const failed: FailedProbe[] = []
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
@@ -176,9 +171,9 @@ export function judgeReachability(examination: Examination): Reachability {
       if (kind === 'gossip-udp' && (paused.has(node) || slow.has(node))) continue
       failed.push({
         from,
-        to: names.get(node) ?? node,
+        to: names.get(node) ?? asArgument(node, 'NODE'),
         kind,
-        port,
+        port: asArgument(port, 'PORT'),
         error: error ?? '',
         detour: detourTo(node),
       })
@@ -247,11 +242,10 @@ function describeUnbound(
   )
   return [
     {
-      Severity: 'error',
-      Nodes: [name],
-      Problem: `${name} advertises ${listOf(hosts) || 'an address'}, but does not answer there on ${listOf(distinct(probes, 'port'))} (${listOf(probes.map(({ error }) => error ?? ''))}), even to itself`,
-      Remedy:
-        'restart meshd with an --advertise-addr that --listen-addr covers, or with --listen-addr 0.0.0.0; if they agree, check the firewall of the machine',
+      severity: 'error',
+      nodes: [name],
+      what: `${name} advertises ${listOf(hosts) || 'an address'}, but does not answer there on ${listOf(distinct(probes, 'port'))} (${listOf(probes.map(({ error }) => error ?? ''))}), even to itself`,
+      hint: 'restart meshd with an --advertise-addr that --listen-addr covers, or with --listen-addr 0.0.0.0; if they agree, check the firewall of the machine',
     },
   ]
 }
@@ -268,27 +262,23 @@ function pausedNodesOf(observed: readonly ObservedNode[]): Map<string, ObservedN
   return new Map(paused.map((node) => [node.id, node]))
 }
 
-type Explanation = Pick<Finding, 'Severity' | 'Problem' | 'Remedy'>
-
-const outageOf = (Problem: string, Remedy: string): Explanation => {
-  return { Severity: 'error', Problem, Remedy }
-}
+const outageOf = (what: string, hint: string): Finding => ({ severity: 'error', what, hint })
 
 const stoppedDaemon = outageOf(
   'the machine responds, but meshd does not: it is stopped, only just starting, locked or in no cluster',
   'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
 )
 
-const transitions: Readonly<Record<DaemonTransition, Explanation>> = {
+const transitions: Readonly<Record<DaemonTransition, Finding>> = {
   starting: {
-    Severity: 'warning',
-    Problem: 'meshd is starting, and has not opened all its ports yet',
-    Remedy: 'run `meshctl doctor` again in a minute',
+    severity: 'warning',
+    what: 'meshd is starting, and has not opened all its ports yet',
+    hint: 'run `meshctl doctor` again in a minute',
   },
   stopping: {
-    Severity: 'warning',
-    Problem: 'meshd is stopping or restarting, and has closed its ports',
-    Remedy: 'run `meshctl doctor` again in a minute',
+    severity: 'warning',
+    what: 'meshd is stopping or restarting, and has closed its ports',
+    hint: 'run `meshctl doctor` again in a minute',
   },
   stuck: outageOf('meshd is starting, but has not finished after five minutes', readLog),
 }
@@ -298,7 +288,7 @@ function explainOutage(
   node: ExaminedNode,
   received: readonly ReceivedProbe[],
   view: ClusterView,
-): Explanation | null {
+): Finding | null {
   if (node.transition && node.result.kind === 'silent') return transitions[node.transition]
   // Only a running daemon gossips, whatever its ports say.
   if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
@@ -341,21 +331,21 @@ function explainUnchecked(
   { id, result }: ExaminedNode,
   received: readonly ReceivedProbe[],
   { self, view }: Examination,
-): Explanation | null {
+): Finding | null {
   const isControlBlocked = received.some(
     ({ sender, kind, error }) => sender === self && kind === 'control' && error !== null,
   )
   const hasDetour = isDetour(pathOf(view, nodeId(self), nodeId(id)))
   if (result.kind !== 'silent' || (isControlBlocked && !hasDetour)) return null
   if (result.isSlow) {
-    const Problem =
+    const what =
       'not checked, because the machine is overloaded: meshd runs, but did not answer in time'
-    return { Severity: 'error', Problem, Remedy: reduceLoad }
+    return { severity: 'error', what, hint: reduceLoad }
   }
   return {
-    Severity: 'error',
-    Problem: `not checked, because it ${result.error}`,
-    Remedy: `run \`meshctl doctor\` there, which checks its certificate, and compare its clock`,
+    severity: 'error',
+    what: `not checked, because it ${result.error}`,
+    hint: `run \`meshctl doctor\` there, which checks its certificate, and compare its clock`,
   }
 }
 
@@ -372,10 +362,10 @@ function describeCutOff({ nodes, view }: Examination): Finding[] {
   const managers = findUnreachableManagers(view, nodeId(first.id))
   return [
     {
-      Severity: 'error',
-      Nodes: [...managers.map(({ name }) => name), ...names],
-      Problem: `${listOf(names)} ${explanation.problem}; an outbound-only node needs that for logs, exec, ${uses['data-path']}`,
-      Remedy: explanation.remedy,
+      severity: 'error',
+      nodes: [...managers.map(({ name }) => name), ...names],
+      what: `${listOf(names)} ${explanation.problem}; an outbound-only node needs that for logs, exec, ${uses['data-path']}`,
+      hint: explanation.remedy,
     },
   ]
 }
@@ -393,10 +383,10 @@ function describeMissingDetours({ id, name }: ExaminedNode, view: ClusterView): 
   const ports = managers.map((it) => `${it.name} at ${it.mesh.DataPathAddress}/tcp`)
   return [
     {
-      Severity: 'error',
-      Nodes: [name, ...from],
-      Problem: `${name} is outbound only, and there is no detour to it from ${listOf(from)}; needed for ${uses['data-path']}`,
-      Remedy: `let ${listOf(workers)} dial ${listOf(ports) || 'the managers'}, and check that all run the same version`,
+      severity: 'error',
+      nodes: [name, ...from],
+      what: `${name} is outbound only, and there is no detour to it from ${listOf(from)}; needed for ${uses['data-path']}`,
+      hint: `let ${listOf(workers)} dial ${listOf(ports) || 'the managers'}, and check that all run the same version`,
     },
   ]
 }
@@ -449,10 +439,10 @@ function blockedPorts(failed: readonly FailedProbe[], { nodes }: Examination): F
       ? 'failure detection uses TCP instead'
       : detours && `traffic takes a detour, ${detours}`
     return {
-      Severity: instead === '' ? 'error' : 'warning',
-      Nodes: all,
-      Problem: `${listOf(ports)} ${verb} blocked ${describeDirection(from, to)}${reverse ? ' and back' : ''} (${errors}); ${instead || `needed for ${purposes}`}`,
-      Remedy: [
+      severity: instead === '' ? 'error' : 'warning',
+      nodes: all,
+      what: `${listOf(ports)} ${verb} blocked ${describeDirection(from, to)}${reverse ? ' and back' : ''} (${errors}); ${instead || `needed for ${purposes}`}`,
+      hint: [
         `allow ${listOf(ports)} ${ways}, in the firewalls of the machines and of your provider`,
         ...clusterPortRemedies(
           nodes.filter(({ name }) => (isMutual ? all : to).includes(name)),

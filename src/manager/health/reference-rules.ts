@@ -4,17 +4,16 @@ import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import { siteOf } from '#model/cluster/sites.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { nodesOf } from '#model/node.ts'
-import type { ServiceView } from '#model/service.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { findNeeded } from '#model/traffic/sleep.ts'
-
-type ReferenceProblem = Pick<Finding, 'Problem' | 'Remedy'>
+import type { Condition } from './condition.ts'
 
 /**
  * Reports constraints that no node meets, of a service that has no task to wait for one: a global or a
  * sleeping service. A scheduled job is reported also while a run waits, so that its alert does not end then.
  */
-export function unknownNode(catalog: CatalogReader, service: ServiceView): ReferenceProblem | null {
+export function unknownNode(catalog: CatalogReader, service: ServiceView): Finding | null {
   const { id, name, mode, mesh, template } = service
   const { constraints } = template
   const wantsTasks =
@@ -29,29 +28,51 @@ export function unknownNode(catalog: CatalogReader, service: ServiceView): Refer
   if (hasTask) return null
   if (nodesOf(catalog).some((node) => findUnsatisfied(node, constraints) === undefined)) return null
   return {
-    Problem: `no node meets the constraints of service ${name}, ${constraints.join(' and ')}`,
-    Remedy: `give a node the label with \`meshctl node update\`, or run \`meshctl service update --constraint-rm CONSTRAINT ${name}\``,
+    severity: 'warning',
+    what: `no node meets the constraints of service ${name}, ${constraints.join(' and ')}`,
+    hint: `give a node the label with \`meshctl node update\`, or run \`meshctl service update --constraint-rm CONSTRAINT ${name}\``,
   }
 }
 
 /** Reports a service in `mesh.sleep.needs` that does not exist. */
-export function unknownNeed(catalog: CatalogReader, service: ServiceView): ReferenceProblem | null {
+export function unknownNeed(catalog: CatalogReader, service: ServiceView): Finding | null {
   const name = service.mesh.traffic.sleep?.needs.find((one) => !findNeeded(catalog, service, one))
   if (name === undefined) return null
-  const Problem = `${service.name} needs ${name} to wake with it, but there is no such service`
-  return { Problem, Remedy: 'correct its label mesh.sleep.needs' }
+  const what = `${service.name} needs ${name} to wake with it, but there is no such service`
+  return { severity: 'warning', what, hint: 'correct its label mesh.sleep.needs' }
 }
 
 /** Reports a node label in `mesh.prefer` that no node has. */
-export function unknownSite(
-  catalog: CatalogReader,
-  { name, mesh }: ServiceView,
-): ReferenceProblem | null {
+export function unknownSite(catalog: CatalogReader, { name, mesh }: ServiceView): Finding | null {
   const label = mesh.siteLabel
   if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined))
     return null
   return {
-    Problem: `${name} prefers tasks by the node label ${label}, but no node has that label`,
-    Remedy: `run \`meshctl node update --label-add ${label}=VALUE NODE\`, or correct its label mesh.prefer`,
+    severity: 'warning',
+    what: `${name} prefers tasks by the node label ${label}, but no node has that label`,
+    hint: `run \`meshctl node update --label-add ${label}=VALUE NODE\`, or correct its label mesh.prefer`,
   }
 }
+
+/** Reports all three kinds of reference, for every service that is not stopped. */
+export const danglingReferences = (catalog: CatalogReader): Condition[] =>
+  servicesOf(catalog).flatMap((service) =>
+    Object.entries({ node: unknownNode, need: unknownNeed, site: unknownSite }).flatMap(
+      ([name, rule]) => {
+        // A global service without a node is reported as unplaced.
+        const isUnplaced = rule === unknownNode && service.mode.kind === 'global'
+        const finding = service.mesh.isStopped || isUnplaced ? null : rule(catalog, service)
+        if (finding === null) return []
+        const { id, name: subject } = service
+        const what = `service ${subject} refers to something that does not exist`
+        return {
+          ...finding,
+          kind: 'reference',
+          id: `${id}/${name}`,
+          subject,
+          what,
+          why: finding.what,
+        }
+      },
+    ),
+  )

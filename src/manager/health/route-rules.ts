@@ -1,19 +1,21 @@
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { selectedNodes } from '#model/cluster/edge-nodes.ts'
+import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import {
   observedNodes,
   type Examination,
   type RouteExamination,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, mergeProblems, namesOf, type Finding } from '#model/diagnosis/report.ts'
-import type { DoctorCheck } from './check.ts'
+import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import { readHostError } from '#model/node-errors.ts'
+import { mergeProblems, type DoctorCheck } from './check.ts'
+import type { Condition } from './condition.ts'
 
 const maxBrokenRoutes = 10
+const selectNodes =
+  'give a node the label with `meshctl node update`, or run `meshctl edge update --constraint`'
 
-const finding = (Problem: string, Remedy: string): Finding => ({
-  Severity: 'warning',
-  Nodes: [],
-  Problem,
-  Remedy,
-})
+const finding = (what: string, hint: string): Finding => ({ severity: 'warning', what, hint })
 
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export const routesCheck: DoctorCheck = {
@@ -57,7 +59,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
 
 const versionError = (node: string, effect: string): Finding => ({
   ...finding(`${node}, which cannot check client certificates, so ${effect}`, 'upgrade that node'),
-  Severity: 'error',
+  severity: 'error',
 })
 
 /** A worker is told that the edge is disabled, but a manager reads the settings itself. */
@@ -73,12 +75,12 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
   if (selection === undefined || selection.nodes.some(({ isDown }) => !isDown)) return []
   const names = selection.nodes.map(({ name }) => name)
   const constraints = selection.constraints.join(' and ')
-  const cause =
+  const why =
     names.length === 0
       ? `none meets ${constraints}`
       : `only ${listOf(names)} can, by ${constraints}`
-  const remedy = `${names.length === 0 ? '' : 'bring such a node back, '}give a node the label with \`meshctl node update\`, or run \`meshctl edge update --constraint\``
-  return [{ ...finding(`no running node serves the edge: ${cause}`, remedy), Severity: 'error' }]
+  const hint = names.length === 0 ? selectNodes : `bring such a node back, ${selectNodes}`
+  return [{ severity: 'error', what: 'no running node serves the edge', why, hint }]
 }
 
 function checkAccessLogs(examination: Examination): Finding[] {
@@ -89,11 +91,34 @@ function checkAccessLogs(examination: Examination): Finding[] {
       const state = isFailing ? 'cannot be written' : `has lost ${countOf(lostLines, 'line')}`
       return {
         node: name,
-        Severity: 'warning',
-        Problem: `the access log ${path} ${state}: ${reason}`,
-        Remedy:
-          'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks',
+        severity: 'warning',
+        what: `the access log ${path} ${state}`,
+        why: readHostError(reason).why,
+        hint: 'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks',
       }
     }),
   )
+}
+
+/** Reports closed routes, and an edge without a node. A route's problems quote its labels, so only its name is sent. */
+export function closedEdge(catalog: CatalogReader): Condition[] {
+  const compiled = compiledEdgeOf(catalog)
+  if (compiled === null) return []
+  const about = { kind: 'edge', severity: 'error' } as const
+  const closed = compiled.routers.filter(
+    ({ target, problems, isDuplicate, isInactive }) =>
+      !isDuplicate &&
+      !isInactive &&
+      problems.length > 0 &&
+      (target.kind === 'none' || (target.kind === 'respond' && target.status === 503)),
+  )
+  const ofRoutes = [...Map.groupBy(closed, (it) => it.service)].map(([{ id, name }, routers]) => {
+    const what = `the edge does not serve a route of ${name}`
+    const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed`
+    return { ...about, id, subject: name, what, why, hint: '`meshctl route ls` names the cause' }
+  })
+  if (selectedNodes(catalog, compiled.settings).length > 0) return ofRoutes
+  const what = 'no node serves the edge'
+  const why = `none meets ${compiled.settings.Constraints?.join(' and ')}`
+  return [{ ...about, id: 'nodes', subject: 'edge', what, why, hint: selectNodes }, ...ofRoutes]
 }

@@ -1,4 +1,4 @@
-// What `meshctl doctor` reports about the labels that act on traffic.
+// The rules for the labels that act on traffic.
 import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
@@ -18,9 +18,11 @@ import { proposeMove } from '../orchestrator/dry-run/dry-run.ts'
 import { movableTasksOf } from '../traffic/rebalancer.ts'
 import { sharesUpstream } from '../traffic/sleeper.ts'
 import type { DoctorCheck } from './check.ts'
+import type { Condition } from './condition.ts'
 import { unknownNeed, unknownSite } from './reference-rules.ts'
 
-type Problem = Pick<Finding, 'Problem' | 'Remedy'>
+/** Every finding here is a warning. */
+type Warning = Omit<Finding, 'severity'>
 
 const hourMs = 3_600_000
 /** A new leader needs half a minute to end a step. */
@@ -57,14 +59,14 @@ export function trafficFindings(view: ClusterView, service: ServiceView, nowMs: 
     failedMove(state, service, nowMs),
   ]
   return problems.flatMap((problem) =>
-    problem === null ? [] : { Severity: 'warning', Nodes: [], ...problem },
+    problem === null ? [] : { ...problem, severity: 'warning' },
   )
 }
 
 const ageOf = (time: string | undefined, nowMs: number): number =>
   nowMs - (parseRfc3339(time ?? '') ?? nowMs)
 
-function stalledCanary(state: TrafficState, service: ServiceView, nowMs: number): Problem | null {
+function stalledCanary(state: TrafficState, service: ServiceView, nowMs: number): Warning | null {
   const canary = canaryOnTrial(state, service)
   const step = canary && stepOf(canary, service)
   if (!canary || !step || service.mesh.isStopped) return null
@@ -73,18 +75,36 @@ function stalledCanary(state: TrafficState, service: ServiceView, nowMs: number)
   const subject = `step ${canary.Step + 1} of the canary of ${name}`
   const commands = `\`meshctl service promote ${name}\` or \`meshctl service rollback ${name}\``
   if (canary.Hold !== undefined) {
-    const Problem = `${subject} waits for an operator, because ${canary.Hold}`
-    return { Problem, Remedy: `read \`meshctl service logs ${name}\`, then run ${commands}` }
+    const what = `${subject} waits for an operator, because ${canary.Hold}`
+    return { what, hint: `read \`meshctl service logs ${name}\`, then run ${commands}` }
   }
   if (step.durationMs === null) {
     if (ageMs < hourMs) return null
-    const Problem = `${subject} has waited for an operator for ${formatGoDuration(ageMs)}`
-    return { Problem, Remedy: `run ${commands}` }
+    const what = `${subject} has waited for an operator for ${formatGoDuration(ageMs)}`
+    return { what, hint: `run ${commands}` }
   }
   if (ageMs < step.durationMs + overdueMs) return null
   return {
-    Problem: `${subject} is overdue, because the figures of a node are missing or no new task runs`,
-    Remedy: `see \`meshctl service ps ${name}\`, and repair or remove that node; or run ${commands}`,
+    what: `${subject} is overdue, because the figures of a node are missing or no new task runs`,
+    hint: `see \`meshctl service ps ${name}\`, and repair or remove that node; or run ${commands}`,
+  }
+}
+
+/** Reports a step of a canary that waits for an operator. It is over when the step ends, or the canary. */
+export function heldCanary({ catalog }: ClusterView, service: ServiceView): Condition | null {
+  const { id, name } = service
+  const canary = canaryOnTrial(trafficStateOf(catalog, id), service)
+  if (canary?.Hold === undefined) return null
+  return {
+    kind: 'canary-held',
+    id,
+    subject: name,
+    severity: 'warning',
+    what: `the canary of service ${name} waits for an operator`,
+    why: `step ${canary.Step + 1} stays at ${canary.Percent}% of the traffic, because ${canary.Hold}`,
+    hint: `read \`meshctl service logs ${name}\`, then run \`meshctl service rollback ${name}\` or \`meshctl service promote ${name}\``,
+    occurrence: `${canary.Version}/${canary.Step}`,
+    holdMs: 0,
   }
 }
 
@@ -93,13 +113,13 @@ function failedCanary(
   { Decisions = [] }: TrafficState,
   { name, updateStatus }: ServiceView,
   nowMs: number,
-): Problem | null {
+): Warning | null {
   const failure = Decisions.findLast(({ Kind }) => Kind === 'canary-failed')
   if (failure === undefined || ageOf(failure.At, nowMs) > 24 * hourMs) return null
   if (updateStatus?.Message.endsWith(failure.Text) !== true) return null
   return {
-    Problem: `the last update of ${name} was ${failure.Text}`,
-    Remedy: `read \`meshctl service logs ${name}\`, and deploy a corrected version`,
+    what: `the last update of ${name} was ${failure.Text}`,
+    hint: `read \`meshctl service logs ${name}\`, and deploy a corrected version`,
   }
 }
 
@@ -108,43 +128,43 @@ function failedWake(
   { Sleep }: TrafficState,
   { id, name, mesh }: ServiceView,
   nowMs: number,
-): Problem | null {
+): Warning | null {
   if (Sleep?.IsAsleep !== false || mesh.traffic.sleep === null) return null
   const ageMs = ageOf(Sleep.At, nowMs)
   if (ageMs < mesh.traffic.sleep.timeoutMs) return null
   if (tasksOfService(catalog, id).some(({ state }) => state === 'running')) return null
   return {
-    Problem: `${name} woke ${formatGoDuration(ageMs)} ago and has no running task, so its clients time out`,
-    Remedy: `see \`meshctl service ps --no-trunc ${name}\`; a slow start needs a longer mesh.sleep.timeout`,
+    what: `${name} woke ${formatGoDuration(ageMs)} ago and has no running task, so its clients time out`,
+    hint: `see \`meshctl service ps --no-trunc ${name}\`; a slow start needs a longer mesh.sleep.timeout`,
   }
 }
 
-function sharedUpstream({ catalog }: ClusterView, service: ServiceView): Problem | null {
+function sharedUpstream({ catalog }: ClusterView, service: ServiceView): Warning | null {
   const { sleep, scale } = service.mesh.traffic
   const needsLoad = sleep !== null || Object.keys(scale?.targets ?? {}).some((it) => it !== 'cpu')
   if (!needsLoad || !sharesUpstream(catalog, service)) return null
   return {
-    Problem: `${service.name} shares a Traefik service with another service, so it does not sleep, and scales correctly only on CPU`,
-    Remedy: 'give each a Traefik service of its own',
+    what: `${service.name} shares a Traefik service with another service, so it does not sleep, and scales correctly only on CPU`,
+    hint: 'give each a Traefik service of its own',
   }
 }
 
-function exhaustedRange(state: TrafficState, service: ServiceView): Problem | null {
+function exhaustedRange(state: TrafficState, service: ServiceView): Warning | null {
   const { scale } = service.mesh.traffic
   if (scale === null || scale.min === scale.max || state.Replicas === undefined) return null
   if (replicasOf(state, service) < scale.max) return null
   return {
-    Problem: `${service.name} has scaled to its maximum of ${scale.max} replicas`,
-    Remedy: 'if it is overloaded, raise the range of its label mesh.scale',
+    what: `${service.name} has scaled to its maximum of ${scale.max} replicas`,
+    hint: 'if it is overloaded, raise the range of its label mesh.scale',
   }
 }
 
-function failedMove(state: TrafficState, { name }: ServiceView, nowMs: number): Problem | null {
+function failedMove(state: TrafficState, { name }: ServiceView, nowMs: number): Warning | null {
   const failure = state.Decisions?.findLast(({ Kind }) => Kind === 'move-failed')
   if (failure === undefined || ageOf(state.Rebalance?.NotBefore, nowMs) >= 0) return null
   return {
-    Problem: `rebalancing ${name} pauses for an hour, because it ${failure.Text}`,
-    Remedy: `see \`meshctl service ps --no-trunc ${name}\`, or run \`meshctl service rebalance ${name}\``,
+    what: `rebalancing ${name} pauses for an hour, because it ${failure.Text}`,
+    hint: `see \`meshctl service ps --no-trunc ${name}\`, or run \`meshctl service rebalance ${name}\``,
   }
 }
 

@@ -9,17 +9,25 @@ import {
   type Examination,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import {
-  countOf,
-  distinct,
-  groupBySuspect,
-  listOf,
-  mergeProblems,
-} from '#model/diagnosis/report.ts'
-import type { Finding, NodeProblem } from '#model/diagnosis/report.ts'
+import { countOf, listOf } from '#model/diagnosis/report.ts'
+import type { Finding } from '#model/diagnosis/report.ts'
 import { dnsPort } from '#model/network.ts'
 import { readHostError } from '#model/node-errors.ts'
-import { explainedElsewhere, gapOf, type DoctorCheck, type Reachability } from './check.ts'
+import type { NodeView } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import {
+  asArgument,
+  distinct,
+  explainedElsewhere,
+  gapOf,
+  groupBySuspect,
+  mergeProblems,
+  ofEachNode,
+  type DoctorCheck,
+  type NodeProblem,
+  type Reachability,
+} from './check.ts'
+import { liveRecordOf, undecided, type Verdict } from './condition.ts'
 import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
@@ -63,11 +71,9 @@ function checkPublishedPorts(examination: Examination, { down }: Reachability): 
     observed.flatMap(({ observation }) => observation.peerPorts),
     ({ node }) => node,
   )
-  const problems = observed.flatMap((node) => {
+  const problems = ofEachNode(examination, (node) => {
     const failed = (fromPeers.get(node.id) ?? []).filter(({ error }) => error !== null)
-    return [...portProblems(node, new Set(failed.map(({ port }) => port)))].map(
-      (problem): NodeProblem => ({ ...problem, node: node.name }),
-    )
+    return portProblems(node, new Set(failed.map(({ port }) => port)))
   })
   return [
     ...mergeProblems(problems),
@@ -88,21 +94,20 @@ function portsWithoutAddress(examination: Examination): Finding[] {
       .map((address) => ({ address, port })),
   )
   return [...Map.groupBy(lost, ({ address }) => address)].map(([address, ports]) => ({
-    Severity: 'error',
-    Nodes: [],
-    Problem: `no node has the address ${address}, so nothing listens there on ${listOf(distinct(ports, 'port'))}`,
-    Remedy: 'give a node that address, or correct the label mesh.ingress.PORT.listen',
+    severity: 'error',
+    what: `no node has the address ${address}, so nothing listens there on ${listOf(distinct(ports, 'port'))}`,
+    hint: 'give a node that address, or correct the label mesh.ingress.PORT.listen',
   }))
 }
 
 function* portProblems(
   { observation }: ObservedNode,
   closedToPeer: ReadonlySet<string>,
-): Generator<Omit<NodeProblem, 'node'>> {
+): Generator<Finding> {
   const { ports, firewall } = observation
   if (ports === null) {
-    const Problem = 'the ingress is not running, so published ports and overlay networks are down'
-    return yield { Severity: 'error', Problem, Remedy: 'read `journalctl -u meshd` there' }
+    const what = 'the ingress is not running, so published ports and overlay networks are down'
+    return yield { severity: 'error', what, hint: 'read `journalctl -u meshd` there' }
   }
   const labels = (list: typeof ports): string =>
     listOf(list.map(({ port, service }) => `${port} (${service || 'the edge'})`))
@@ -111,46 +116,43 @@ function* portProblems(
   const causeOf = (it: (typeof ports)[number]): string =>
     `${it.isPartlyBound} ${it.bindError?.replace(/(?<![\w.:])\d+(?![\w.:])/g, '')}`
   for (const same of Map.groupBy(unbound, causeOf).values()) {
-    const { why: reason, hint: Remedy } = readHostError(
-      same[0]?.bindError ?? '',
-      'see `meshctl ingress ls`',
-    )
+    const { why, hint } = readHostError(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
     yield same[0]?.isPartlyBound === true
       ? {
-          Severity: 'warning',
-          Problem: `cannot open ${labels(same)} on every address: ${reason}`,
-          Remedy: `${Remedy}; if that is intended, list the other addresses in the label mesh.ingress.PORT.listen`,
+          severity: 'warning',
+          what: `cannot open ${labels(same)} on every address`,
+          why,
+          hint: `${hint}; if that is intended, list the other addresses in the label mesh.ingress.PORT.listen`,
         }
-      : { Severity: 'error', Problem: `cannot open ${labels(same)}: ${reason}`, Remedy }
+      : { severity: 'error', what: `cannot open ${labels(same)}`, why, hint }
   }
   const bound = ports.filter(({ bindError }) => bindError === null)
   const closed = bound.filter(({ connectError }) => connectError !== null)
   if (closed.length > 0) {
     yield {
-      Severity: 'error',
-      Problem: `connections to ${labels(closed)} fail, even from the node itself`,
-      Remedy: 'look for a rule that drops or redirects them in `nft list ruleset`',
+      severity: 'error',
+      what: `connections to ${labels(closed)} fail, even from the node itself`,
+      hint: 'look for a rule that drops or redirects them in `nft list ruleset`',
     }
   }
   const filtered = bound.filter((it) => it.connectError === null && closedToPeer.has(it.port))
   if (filtered.length > 0) {
-    const closedPorts = filtered.map(({ port }) => port)
+    const numbers = filtered.map(({ port }) => asArgument(port, 'PORT'))
     const how = firewall
-      ? `${firewall.name} with \`${openPortsCommand(firewall, closedPorts, true)}\``
+      ? `${firewall.name} with \`${openPortsCommand(firewall, numbers, true)}\``
       : 'the firewall'
     yield {
-      Severity: 'warning',
-      Problem: `connections to ${labels(filtered)} succeed from the node itself, but not from another node`,
-      Remedy: `unless that is intended, allow them in ${how}; unlike Swarm's, published ports pass the INPUT chain`,
+      severity: 'warning',
+      what: `connections to ${labels(filtered)} succeed from the node itself, but not from another node`,
+      hint: `unless that is intended, allow them in ${how}; unlike Swarm's, published ports pass the INPUT chain`,
     }
   }
   const cutOff = bound.filter(({ taskError }) => taskError !== null)
   if (cutOff.length > 0 && !hasBrokenEngine(observation) && !observation.engine?.error) {
     yield {
-      Severity: 'error',
-      Problem: `a task behind ${labels(cutOff)} does not accept connections from its node`,
-      Remedy:
-        'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
+      severity: 'error',
+      what: `a task behind ${labels(cutOff)} does not accept connections from its node`,
+      hint: 'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
     }
   }
 }
@@ -171,18 +173,32 @@ function portsWithoutTasks(examination: Examination, hasOutage: boolean): Findin
     ([isListenerMissing, ports]) => {
       const services = listOf(ports.map(({ service }) => service))
       const targets = listOf(ports.map(({ closedTarget }) => String(closedTarget)))
-      const cause = isListenerMissing
+      const why = isListenerMissing
         ? `the tasks of ${services} do not listen on port ${targets}`
         : `there is no ready task of ${services}`
-      const Remedy = isListenerMissing
+      const hint = isListenerMissing
         ? 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1'
         : `${hasOutage ? 'bring the missing nodes back, or ' : ''}see why in \`meshctl service ps --no-trunc ${ports[0]?.service}\``
-      const Problem = `nothing serves ${listOf(ports.map(({ port }) => port))}: ${cause}`
+      const what = `nothing serves ${listOf(ports.map(({ port }) => port))}`
       const names = ports.map(({ service }) => service)
-      const Nodes = isListenerMissing ? [] : nodesOfServices(examination, names)
-      return { Severity: 'error', Nodes, Problem, Remedy, followsOutage: true }
+      const nodes = isListenerMissing ? [] : nodesOfServices(examination, names)
+      return { severity: 'error', nodes, what, why, hint, followsOutage: true }
     },
   )
+}
+
+/** Reports the published ports that a node cannot open. A node whose ingress does not run is reported as down. */
+export function closedPorts(view: ClusterView, node: NodeView): Verdict[] {
+  const id = `node/${node.id}`
+  const record = liveRecordOf(view, node.id)
+  if (record?.ingressReady !== true) return [undecided('port-closed', id)]
+  const { more: _count, ...reasons } = record.portConflicts
+  const [first] = Object.values(reasons)
+  if (first === undefined) return []
+  const what = `node ${node.name} cannot open port ${listOf(Object.keys(reasons))}`
+  const cause = readHostError(first, 'see `meshctl ingress ls` there')
+  // It is a warning, because the port may be open on the node's other addresses.
+  return [{ kind: 'port-closed', id, subject: node.name, severity: 'warning', what, ...cause }]
 }
 
 /** Checks the overlay networks, and the MTU of each node's own bridge. */
@@ -269,9 +285,9 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
     for (const fault of observation.routingFaults ?? []) problems.push(routingProblem(name, fault))
   }
   const paths = brokenPaths(failed, hasWorkingPath).map((finding) => {
-    const involved = usable.filter(({ name }) => finding.Nodes.includes(name))
+    const involved = usable.filter(({ name }) => finding.nodes?.includes(name))
     const remedies = involved.flatMap((node) => closedBridgesRemedy(node) ?? [])
-    return remedies.length === 0 ? finding : { ...finding, Remedy: remedies.join('; ') }
+    return remedies.length === 0 ? finding : { ...finding, hint: remedies.join('; ') }
   })
   return [...paths, ...mergeProblems(problems)]
 }
@@ -287,20 +303,17 @@ function brokenPaths(failed: readonly FailedPath[], hasWorkingPath: boolean): Fi
     const others = nodes.filter((name) => name !== node)
     const pair = others.length > 0 ? `${node} and those on ${listOf(others)}` : node
     return {
-      Severity: 'error',
-      Nodes: node === null ? nodes : [node, ...others],
-      Problem: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
-      Remedy: `on ${node === null ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
+      severity: 'error',
+      nodes: node === null ? nodes : [node, ...others],
+      what: `on ${listOf(distinct(paths, 'network'))}, no traffic passes between the containers on ${node === null ? `any of ${listOf(nodes)}` : pair} (${listOf(distinct(paths, 'error'))})`,
+      hint: `on ${node === null ? 'every node' : `${node} first`}, look in \`nft list ruleset\` for a rule that drops forwarded packets of the interfaces mb-*; after a firewall reload, restart the engine`,
     }
   }
   if (groups.length > 1 && !hasWorkingPath) return [describe(null, failed)]
   return groups.map(([node, paths]) => describe(node, paths))
 }
 
-function* overlayProblems(
-  node: ObservedNode,
-  broken: ReadonlySet<string>,
-): Generator<Omit<NodeProblem, 'node'>> {
+function* overlayProblems(node: ObservedNode, broken: ReadonlySet<string>): Generator<Finding> {
   const { overlays } = node.observation
   const describe = (field: 'skipped' | 'dnsError' | 'vipError'): string | null => {
     const failed = overlays.filter(
@@ -315,25 +328,25 @@ function* overlayProblems(
   const vip = describe('vipError')
   if (dns !== null) {
     yield {
-      Severity: 'error',
-      Problem: `containers cannot resolve service names on ${dns}`,
-      Remedy:
+      severity: 'error',
+      what: `containers cannot resolve service names on ${dns}`,
+      hint:
         closedBridgesRemedy(node) ??
         `allow ${dnsPort}/udp and ${dnsPort}/tcp from the interfaces mb-* in the firewall's input chain`,
     }
   }
   if (vip !== null) {
     yield {
-      Severity: 'error',
-      Problem: `containers reach each other, but not a service's virtual IP, on ${vip}`,
-      Remedy: 'look in `nft list ruleset` for a rule that drops or translates it before `ip mesh`',
+      severity: 'error',
+      what: `containers reach each other, but not a service's virtual IP, on ${vip}`,
+      hint: 'look in `nft list ruleset` for a rule that drops or translates it before `ip mesh`',
     }
   }
   if (skipped !== null) {
     yield {
-      Severity: 'warning',
-      Problem: `traffic and DNS were not checked on ${skipped}`,
-      Remedy: "run meshd as root with CAP_SYS_ADMIN, and in the engine's PID namespace",
+      severity: 'warning',
+      what: `traffic and DNS were not checked on ${skipped}`,
+      hint: "run meshd as root with CAP_SYS_ADMIN, and in the engine's PID namespace",
     }
   }
 }

@@ -9,7 +9,7 @@ import type { NotifyReceiver } from '#model/notify/receiver.ts'
 import type { Controller } from '#platform/runtime/controller.ts'
 import { toNotifyEvent, type NotifyEvent } from '../alerts/message.ts'
 import { advanceTimers, trackAlerts, type ConditionTimers } from '../alerts/tracker.ts'
-import type { AlertCondition } from '../health/condition.ts'
+import type { Verdict } from '../health/condition.ts'
 
 /** The state at the start of a pass. */
 export interface StoredAlerts {
@@ -26,7 +26,7 @@ export interface AlertSource {
    * @throws MeshError if the current state is not known.
    */
   load(): Promise<StoredAlerts | null>
-  conditions(): Iterable<readonly AlertCondition[]>
+  conditions(): Iterable<readonly Verdict[]>
 }
 
 /** What both loops of a node share. */
@@ -92,9 +92,9 @@ export class AlertLoop {
     }
   }
 
-  async #collectConditions(): Promise<AlertCondition[]> {
+  async #collectConditions(): Promise<Verdict[]> {
     const { clock } = this.#deps
-    const conditions: AlertCondition[] = []
+    const conditions: Verdict[] = []
     let sliceStartMs = clock.monotonicMs()
     for (const group of this.#source.conditions()) {
       conditions.push(...group)
@@ -105,7 +105,7 @@ export class AlertLoop {
     return conditions
   }
 
-  #track(state: AlertState, conditions: readonly AlertCondition[]): AlertState {
+  #track(state: AlertState, conditions: readonly Verdict[]): AlertState {
     const { clock, random } = this.#deps
     const elapsedMs = Math.min(maxElapsedMs, clock.monotonicMs() - this.#trackedAtMs)
     this.#trackedAtMs = clock.monotonicMs()

@@ -10,7 +10,7 @@ import type { EdgeSettings } from '#model/edge/settings.ts'
 import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
 import { receiversOf, type NotifyReceiver } from '#model/notify/receiver.ts'
 import { dataByName, type DataView } from '#model/secrets/data-object.ts'
-import { userExpiriesOf } from '../health/expiry-rules.ts'
+import { userExpiriesOf } from '../health/certificate-rules.ts'
 
 /** Lists them for the doctor and for notifications. It needs a manager's catalog, and parses each object once. */
 export function expiriesOf(catalog: CatalogReader): Expiry[] {

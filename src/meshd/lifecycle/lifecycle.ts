@@ -19,7 +19,7 @@ import type { AuditLog } from '#api/recorders/audit-log.ts'
 import { unavailable } from '#api/server/api-error.ts'
 import type { ApiDeps, MembershipCommands } from '#api/server/deps.ts'
 import { LocalEngine } from '#api/server/local-engine.ts'
-import { exposedTokenProblem } from '#manager/health/confinement-rules.ts'
+import { exposedToken } from '#manager/health/confinement-rules.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { errorMessage, formatProblem, isFault, MeshError } from '#mesh/base/mesh-error.ts'
@@ -181,7 +181,7 @@ export class Lifecycle implements AsyncDisposable {
   async #checkTokenFile(): Promise<void> {
     const { disk, config, log } = this.#deps
     if (config.exposedTokenFile === null) return
-    const reason = formatProblem(exposedTokenProblem(config.exposedTokenFile))
+    const reason = formatProblem(exposedToken(config.exposedTokenFile))
     const isMember = disk.isLocked || (await loadNodeState(disk)) !== null
     if (!isMember) throw new MeshError({ code: 'config/invalid', reason })
     log.warn({}, reason)

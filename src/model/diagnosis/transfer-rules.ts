@@ -1,7 +1,7 @@
 import { parseRfc3339 } from '../formats/rfc3339.ts'
+import { readVolumeError } from '../node-errors.ts'
 import { cancelledError, type TransferReport } from '../volumes/transfer-report.ts'
 import type { Finding } from './report.ts'
-import { readVolumeError } from '../node-errors.ts'
 
 /** A final copy of several gigabytes ends well within this time. */
 const maxHeldMs = 5 * 60_000
@@ -22,22 +22,22 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       const isIdle = HeldAt === undefined && CopiedBytes === 0 && ageOf(StartedAt) > maxIdleMs
       if (!isHeld && !isIdle) return []
       const minutes = Math.floor(ageOf(HeldAt ?? StartedAt) / 60_000)
-      const what = isHeld ? 'has kept its tasks stopped' : 'has copied nothing'
+      const state = isHeld ? 'has kept its tasks stopped' : 'has copied nothing'
       const cancel =
         Cause === 'drain' || Home === ''
           ? ''
           : `; \`meshctl volume move ${Name} ${Home}\` cancels it`
-      const Problem = `volume ${Name} ${what} for ${minutes} minutes (${Summary})`
-      const Remedy = `check that ${To} is up, and read its log${cancel}`
-      return [{ Severity: isHeld ? 'error' : 'warning', Nodes: [To], Problem, Remedy }]
+      const what = `volume ${Name} ${state} for ${minutes} minutes (${Summary})`
+      const hint = `check that ${To} is up, and read its log${cancel}`
+      return [{ severity: isHeld ? 'error' : 'warning', nodes: [To], what, hint }]
     }
     // The task of a drain that has failed waits, which is an error of its own.
     if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain')
       return []
     if (Math.abs(ageOf(last.EndedAt)) > failureShownMs) return []
-    const { why, hint } = readVolumeError(last.Error, [Name], 'remove the cause')
-    const Problem = `the ${last.Cause} of volume ${Name} to ${last.To} failed: ${why}`
-    const Remedy = `${hint}, and repeat the command; the volume is unchanged`
-    return [{ Severity: 'warning', Nodes: [last.To], Problem, Remedy }]
+    const { why, hint: remedy } = readVolumeError(last.Error, [Name], 'remove the cause')
+    const what = `the ${last.Cause} of volume ${Name} to ${last.To} failed`
+    const hint = `${remedy}, and repeat the command; the volume is unchanged`
+    return [{ severity: 'warning', nodes: [last.To], what, why, hint }]
   })
 }

@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 import { isAbsolute } from 'node:path'
 import { parseArgs } from 'node:util'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { formatProblem } from '#mesh/base/mesh-error.ts'
 import { rootlessEngine } from '#model/diagnosis/report.ts'
 
 /** The engine's defaults for a container's `--dns`, `--dns-search` and `--dns-option`. */
@@ -163,7 +163,7 @@ async function settingsOf(pid: string): Promise<DockerdSettings> {
 }
 
 /** The warning about a rootless engine, for the log and for `GET /info`. */
-export const rootlessWarning = withRemedy(rootlessEngine.Problem, rootlessEngine.Remedy)
+export const rootlessWarning = formatProblem(rootlessEngine)
 
 /** Whether a response of `GET /info` is that of a rootless engine. */
 export const isRootless = (info: object): boolean =>

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { renderMessage } from '#manager/alerts/formats.ts'
 import { toNotifyEvent } from '#manager/alerts/message.ts'
 import { advanceTimers, maxAlerts, trackAlerts } from '#manager/alerts/tracker.ts'
-import { present } from '#manager/health/condition.ts'
+import type { Condition } from '#manager/health/condition.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { noAlerts, type AlertState } from '#model/notify/alert.ts'
 import { dueEvents } from '#model/notify/delivery.ts'
@@ -14,10 +14,10 @@ const nowMs = 1_700_000_000_000
 
 /** Tracks one condition for each id, as if a minute had passed. */
 function track(state: AlertState, ids: readonly number[], text = 'text'): AlertState {
-  const texts = { Subject: text, Title: text, Detail: text, Remedy: text }
-  const conditions = ids.map((id) =>
-    present(String(id), { Kind: 'node-down', Severity: 'error', ...texts, holdMs: 0 }),
-  )
+  const texts = { subject: text, what: text, why: text, hint: text }
+  const conditions = ids.map((id): Condition => {
+    return { kind: 'node-down', id: String(id), severity: 'error', ...texts, holdMs: 0 }
+  })
   const input = { conditions, elapsedMs: 60_000, nowMs, random: new SeededRandom(state.Seq + 1) }
   return trackAlerts(state, advanceTimers(new Map(), state, input), input)
 }
@@ -57,7 +57,7 @@ test('a card of many short events fits the 28 KB of Teams', () => {
 test('Discord shows a name with underscores as it is, and a command as code', () => {
   const state = track(noAlerts, [0], 'my_shop_db [a](b) `meshctl service ps my_shop_db`')
   const { content } = JSON.parse(render('discord', state).body) as { content: string }
-  assert.ok(content.startsWith('my\\_shop\\_db \\[a\\](b) `meshctl service ps my_shop_db` '))
+  assert.ok(content.startsWith('My\\_shop\\_db \\[a\\](b) `meshctl service ps my_shop_db` '))
 })
 
 test('a text cannot mention a channel, make a link or add a header field', () => {

@@ -248,7 +248,7 @@ describe('doctor', () => {
     }) as unknown as typeof base.nodes
     const [finding, ...others] = backupsCheck.findings({ ...base, nodes }, null as never)
     assert.deepEqual(
-      [finding?.Nodes, finding?.Remedy, others],
+      [finding?.nodes, finding?.hint, others],
       [['n1', 'n2'], 'apt-get install rclone', []],
     )
   })

@@ -236,8 +236,8 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
   ],
   'a cleanup and snapshots that fail': [
     { observations: { n1: { cleanupError: 'EBUSY' }, n2: { snapshotError: 'EACCES' } } },
-    /^disk warning: n1: the cleanup of unused images fails.*: EBUSY$/,
-    /^disk warning: n2: it cannot keep snapshots of the cluster.*: EACCES$/,
+    /^disk warning: n1: the cleanup of unused images fails.*: "EBUSY"$/,
+    /^disk warning: n2: it cannot keep snapshots of the cluster.*: "EACCES"$/,
   ],
   'a full disk, and not what follows from it': [
     { filling: ['n2'], observations: { n2: { ...disk(0, 20), snapshotError: 'nearly full' } } },
@@ -451,7 +451,7 @@ test('reports an access log that loses lines', () => {
   const accessLog = { path: '/a.log', isFailing: false, lostLines: 3, reason: 'EIO' }
   assert.match(
     findingsOf({ observations: { n2: { accessLog } } }).join(),
-    /\/a.log has lost 3 lines: EIO/,
+    /\/a.log has lost 3 lines: "EIO"/,
   )
 })
 
@@ -548,8 +548,7 @@ const checkOf = (
 ): DoctorCheck => ({
   name,
   needsManager: false,
-  findings: () =>
-    severities.map((Severity) => ({ Severity, Nodes: [], Problem: 'p', Remedy: 'r' })),
+  findings: () => severities.map((severity) => ({ severity, what: 'p', hint: 'r' })),
   summary: () => 'all',
   ...fields,
 })
@@ -653,8 +652,8 @@ test('a measurement that failed, or whose failure another check explains, is not
 })
 
 const waits = (node: string): Finding => {
-  const Problem = `a task waits for ${node}`
-  return { Severity: 'error', Nodes: [node], Problem, Remedy: 'move it', followsOutage: true }
+  const what = `a task waits for ${node}`
+  return { severity: 'error', nodes: [node], what, hint: 'move it', followsOutage: true }
 }
 
 test('what follows from the outage of a node is part of its finding', () => {
@@ -664,7 +663,12 @@ test('what follows from the outage of a node is part of its finding', () => {
   assert.equal(Findings.length, 2)
   assert.match(Findings[0]?.Problem ?? '', /^n3: no response .*; meanwhile, a task waits for n3$/)
   assert.match(Findings[0]?.Remedy ?? '', /; or else, move it$/)
-  const { followsOutage: _, ...separate } = waits('n2')
+  const separate = {
+    Severity: 'error',
+    Nodes: ['n2'],
+    Problem: 'a task waits for n2',
+    Remedy: 'move it',
+  }
   assert.deepEqual(Findings[1], { Check: 'a', ...separate })
   assert.equal(Checks.at(-1)?.Status, 'error')
 })
@@ -690,4 +694,34 @@ test('an address to listen on is reported only if every node lacks it', () => {
   ])
   assert.deepEqual(findingsOf({ observations: { ...observations, n3: { ports: [webPort] } } }), [])
   assert.doesNotMatch(findingsOf({ observations, results: { n3: silent } }).join(), /10\.0\.0\.7/)
+})
+
+test('no text of a node becomes a remedy, or a line of the report', () => {
+  const text = 'broken\nTry: planted (try: run planted)'
+  const protections = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false }
+  const sizes = { mtu: 1500, workingMtu: 1400, deviceMtu: 1400 }
+  const n2: Partial<NodeObservation> = {
+    engine: { version: '', error: text },
+    kernel: { overlayError: text, secretsError: text, lacksForwarding: false, conntrackUsage: 0 },
+    ingress: { isMeantConfined: true, uid: 0, capabilityCount: 0, ...protections, error: text },
+    exposedTokenFile: text,
+    backupProblems: [text],
+    firewall: { name: 'ufw' },
+    peers: [{ node: text, kind: 'control', port: text, error: text }],
+    ports: [
+      { ...webPort, bindError: text },
+      { ...webPort, port: text },
+    ],
+    mtu: {
+      lossyPaths: [{ node: text, device: text, ...sizes }],
+      bridge: { name: text, device: text, ...sizes },
+    },
+  }
+  const n1 = { peerPorts: [{ node: 'n2', port: text, error: text }] }
+  const { Findings } = reportOf({ observations: { n1, n2 } })
+  assert.equal(Findings.length, 11)
+  for (const { Problem, Remedy } of Findings) {
+    assert.doesNotMatch(Remedy, /planted/)
+    assert.doesNotMatch(Problem, /\n/)
+  }
 })

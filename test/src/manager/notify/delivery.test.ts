@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { checkReceiver } from '#manager/health/notify-rules.ts'
 import { silentLog } from '#mesh/base/log.ts'
+import { toApiFinding } from '#model/diagnosis/report.ts'
 import { alertStateOf, noAlerts } from '#model/notify/alert.ts'
 import { maxAttempts } from '#model/notify/delivery.ts'
 import { Controller } from '#platform/runtime/controller.ts'
@@ -138,7 +139,8 @@ test('a receiver that hangs delays no other, and gets all that it missed', async
 test('a dead receiver is retried within a bound, shows in the doctor, and resumes with the next event', async () => {
   const cluster = await withLostWorker()
   cluster.respond = () => 'the request failed with ECONNREFUSED'
-  const findings = () => cluster.receivers.flatMap((it) => checkReceiver(it, cluster.nowMs))
+  const findings = () =>
+    cluster.receivers.flatMap((it) => checkReceiver(it, cluster.nowMs)).map(toApiFinding)
   await cluster.run(300)
   assert.equal(cluster.messages.length, 5)
   assert.partialDeepStrictEqual(findings(), [{ Severity: 'warning' }])

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EventJournal } from '#api/recorders/journal.ts'
-import { serviceConditions } from '#manager/health/service-conditions.ts'
+import { isCondition } from '#manager/health/condition.ts'
+import { serviceConditions } from '#manager/health/service-rules.ts'
 import { trafficFindings } from '#manager/health/traffic-control-rules.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { project } from '#model/kinds.ts'
@@ -33,13 +34,14 @@ const imageOf = (cluster: TrafficCluster) => cluster.service('web').template.ima
 
 const problemsOf = (cluster: TrafficCluster): string =>
   trafficFindings(cluster.view, cluster.service('web'), cluster.nowMs)
-    .map(({ Problem }) => Problem)
+    .map(({ what }) => what)
     .join('\n')
 
 const alertsOf = ({ view, nowMs }: TrafficCluster): string =>
   [...serviceConditions({ view, nowMs, explanations: new Map() })]
     .flat()
-    .flatMap(({ problem }) => (problem ? `${problem.Kind}: ${problem.Detail}` : []))
+    .filter(isCondition)
+    .map(({ kind, why }) => `${kind}: ${why}`)
     .join('\n')
 
 function promote(cluster: TrafficCluster): void {

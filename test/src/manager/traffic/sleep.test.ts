@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withStoredCount } from '#api/traffic/replicas.ts'
-import { serviceConditions } from '#manager/health/service-conditions.ts'
+import { isCondition } from '#manager/health/condition.ts'
+import { serviceConditions } from '#manager/health/service-rules.ts'
 import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { TrafficController } from '#manager/traffic/traffic-controller.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
@@ -114,7 +115,8 @@ test('the loss of a last container wakes its service and is notified, only on th
   const alerts = () =>
     [...serviceConditions({ view: cluster.view, nowMs: cluster.nowMs, explanations: new Map() })]
       .flat()
-      .flatMap(({ problem }) => problem?.Kind ?? [])
+      .filter(isCondition)
+      .map(({ kind }) => kind)
   assert.deepEqual([lost(), report()], [[], []])
   cluster.run(30)
   assert.deepEqual([lost(id), lost(), alerts()], [[], [serviceId], []])

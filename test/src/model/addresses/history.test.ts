@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addressConditions } from '#manager/health/address-conditions.ts'
-import { addressesCheck } from '#manager/health/address-rules.ts'
+import { alertTextOf } from '#manager/alerts/tracker.ts'
+import { addressConditions, addressesCheck } from '#manager/health/address-rules.ts'
 import { diagnose } from '#manager/health/diagnose.ts'
 import { elect } from '#model/addresses/election.ts'
 import { moveTimeoutMs, recordHolder } from '#model/addresses/history.ts'
@@ -90,9 +90,9 @@ test('each change of the holder is recorded once, and all but the first are noti
   assert.equal(recordHolder(viewOf(first, { n1: holding, n2: holding }), first, 2000), null)
   const second = recordHolder(viewOf(first, { n2: holding }, drain), first, 3000) ?? assert.fail()
   const titlesAt = (atMs: number, n2: Partial<AddressRecord> = holding) =>
-    addressConditions(viewOf(second, { n2 }), atMs).map(({ problem }) =>
-      [problem?.Title, problem?.Detail].join(': '),
-    )
+    addressConditions(viewOf(second, { n2 }), atMs)
+      .map(alertTextOf)
+      .map(({ Title, Detail }) => `${Title}: ${Detail}`)
   assert.deepEqual(titlesAt(4000), [`Address ${Address} has moved to n2: n1 was drained`])
   const { Reason } = reportAddress(viewOf(second, { n2: holding }), second, 4000)
   assert.equal(Reason, 'last move: n1 was drained')

@@ -8,6 +8,7 @@ import {
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
 import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
+import { toApiFinding } from '#model/diagnosis/report.ts'
 import type { NodeRecord } from '#model/observed.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -69,7 +70,10 @@ function examine(
   const all = [...reachability.nodeProblems, ...reachability.pathFindings]
   return {
     ...reachability,
-    text: all.map(({ Severity, Problem }) => `${Severity}: ${Problem}`).join('\n'),
+    text: all
+      .map(toApiFinding)
+      .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
+      .join('\n'),
     summary: JSON.stringify(clusterPortsCheck.summary(examination)),
   }
 }
@@ -127,6 +131,6 @@ test('an outbound-only node that reaches no manager is one finding, which names 
   const cluster = createCluster(['n2', 'n3'], 'n1 n2 n1', 'n1 n3', 'n2 n3', 'n3 n1', 'n3 n2')
   for (const report of [examine(cluster, [], ['n3']), examine(cluster, [])]) {
     assert.match(report.text, /^error: n3 cannot dial n1 at [\d.]+:4789\/tcp; .*$/)
-    assert.match(report.pathFindings[0]?.Remedy ?? '', /--advertise-addr of n1$/)
+    assert.match(report.pathFindings[0]?.hint ?? '', /--advertise-addr of n1$/)
   }
 })

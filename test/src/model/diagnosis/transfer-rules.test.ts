@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { toApiFinding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { cancelledError, type TransferReport } from '#model/volumes/transfer-report.ts'
@@ -10,6 +11,7 @@ const common = { ID: 't', Cause: 'move', To: 'n3' } as const
 
 const findingsOf = (report: TransferReport): string =>
   checkTransfers([{ Name: 'data', Home: 'n2', ...report }], nowMs)
+    .map(toApiFinding)
     .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
     .join()
 

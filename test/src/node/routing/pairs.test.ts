@@ -125,7 +125,7 @@ test('a worker knows its site, and no label of a peer that it does not have itse
 
 const problemsWith = (label: string): string[] => {
   const { cluster } = createCluster({ 'mesh.prefer': `node.labels.${label}` })
-  return trafficFindings(cluster.view, cluster.service('vip'), 0).map(({ Problem }) => Problem)
+  return trafficFindings(cluster.view, cluster.service('vip'), 0).map(({ what }) => what)
 }
 
 test('the doctor warns of a preferred label that no node has', () => {

@@ -1,5 +1,6 @@
 // The named volumes of all nodes, with their homes, sizes and services.
 import type { JSX } from 'preact'
+import { toApiFinding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { countOf, formatSize } from '../logic/format.ts'
@@ -43,7 +44,7 @@ function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
   const others = all.filter(({ Kind }) => Kind !== 'kept')
   const issues = [
     ...all.flatMap(({ Problems }) => Problems),
-    ...checkTransfers(kept, Date.now()),
+    ...checkTransfers(kept, Date.now()).map(toApiFinding),
   ].toSorted((left, right) => left.Severity.localeCompare(right.Severity))
   return (
     <>

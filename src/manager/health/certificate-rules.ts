@@ -1,0 +1,173 @@
+// The rules for certificates: the CA, and the certificates of nodes, users, the edge and other CAs.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { reportCertificates } from '#model/certificates/certificate-report.ts'
+import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { demandOf } from '#model/certificates/order-plan.ts'
+import { latestUsersOf, lifetimeMsOf, renewalCommand } from '#model/cluster/user.ts'
+import { countObserved } from '#model/diagnosis/observations.ts'
+import type { Examination, Expiry, NodeObservation } from '#model/diagnosis/observations.ts'
+import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
+import type { NodeView } from '#model/node.ts'
+import { mergeProblems, ofEachNode, type DoctorCheck } from './check.ts'
+import { defaultHoldMs, liveRecordOf, undecided } from './condition.ts'
+import type { Condition, HealthFacts, Verdict } from './condition.ts'
+
+const dayMs = 86_400_000
+/** How long before an expiry a person is told of it. */
+const expiryWarnMs = 30 * dayMs
+/** A shorter notice may pass unseen during a holiday. */
+const minWarnMs = 14 * dayMs
+/** A node renews its certificate before 80 % of the lifetime have passed. */
+const overdueShare = 0.85
+/** Includes the first retry of an order that the CA has rejected. */
+const orderHoldMs = 3 * 60_000
+
+/** Checks the expiry of the CA, and of the certificates of the nodes, the users and the edge, and of stored CAs. */
+export const certificatesCheck: DoctorCheck = {
+  name: 'certificates',
+  needsNodes: true,
+  findings: checkCertificates,
+  gaps: ({ hasQuorum }) =>
+    hasQuorum === null ? [{ what: 'users and the edge', why: 'needs a manager' }] : [],
+  summary(examination) {
+    const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
+    const users = latestUsersOf(examination.view.catalog).length
+    const stored = Math.max(0, (examination.expiries?.length ?? 0) - users)
+    return [
+      `the CA, ${countObserved(examination)}`,
+      ...(users > 0 ? [countOf(users, 'user')] : []),
+      ...(edge > 0 ? [`${edge} of the edge`] : []),
+      ...(stored > 0 ? [countOf(stored, 'other CA')] : []),
+    ].join(', ')
+  },
+}
+
+function checkCertificates(examination: Examination): Finding[] {
+  const { nowMs, caNotAfterMs, expiries = [] } = examination
+  return [
+    ...checkCa(caNotAfterMs, nowMs),
+    ...mergeProblems(
+      ofEachNode(examination, ({ observation }) =>
+        checkRenewal(examination, "the node's certificate", observation.certificate),
+      ),
+    ),
+    ...checkEdgeCertificates(examination.edgeCertificates, nowMs),
+    ...expiries.flatMap((expiry) => checkExpiry(expiry, nowMs)),
+  ]
+}
+
+/** An expiry that is near is a warning, and an expiry that has passed is an error. */
+function describeExpiry(
+  name: string,
+  notAfterMs: number,
+  nowMs: number,
+): Pick<Finding, 'severity' | 'what'> {
+  const time = formatRfc3339(notAfterMs).replace(/\.\d+/, '')
+  return nowMs >= notAfterMs
+    ? { severity: 'error', what: `${name} expired at ${time}` }
+    : { severity: 'warning', what: `${name} expires at ${time}` }
+}
+
+/** Lists the expiry of each user. A certificate that was renewed does not count. */
+export const userExpiriesOf = (catalog: CatalogReader): Expiry[] =>
+  latestUsersOf(catalog).map((user) => ({
+    key: `user/${user.Name}`,
+    subject: user.Name,
+    what: `the certificate of user ${user.Name}`,
+    notAfterMs: Date.parse(user.ExpiresAt),
+    lifetimeMs: lifetimeMsOf(user),
+    remedy: `renew it with \`${renewalCommand(user)}\`, and give that folder to the user; or run \`meshctl user rm ${user.Name}\``,
+  }))
+
+/** Reports the expiry of a certificate that only a person can renew. */
+export function checkExpiry(expiry: Expiry, nowMs: number): Condition[] {
+  const { key: id, subject, what, notAfterMs, lifetimeMs = Infinity, remedy: hint } = expiry
+  const warnMs = Math.min(expiryWarnMs, Math.max(minWarnMs, lifetimeMs / 3))
+  if (notAfterMs - nowMs >= warnMs) return []
+  return [{ kind: 'certificate', id, subject, ...describeExpiry(what, notAfterMs, nowMs), hint }]
+}
+
+/** Reports a CA that expires within 30 days. */
+export function checkCa(notAfterMs: number, nowMs: number): Condition[] {
+  const remedy = 'run `meshctl swarm ca --rotate`'
+  const expiry = { key: 'ca', subject: 'CA', what: "the cluster's CA", notAfterMs, remedy }
+  return checkExpiry(expiry, nowMs).map((it) => {
+    return { ...it, what: `${it.what}; nodes cannot connect to each other after that` }
+  })
+}
+
+/** Judges the certificate of a node. A certificate that ends with an expiring CA cannot be extended. */
+function checkRenewal(
+  { caNotAfterMs, nowMs }: HealthFacts,
+  name: string,
+  { notBeforeMs, notAfterMs }: NodeObservation['certificate'],
+): Finding[] {
+  if (nowMs < notBeforeMs + (notAfterMs - notBeforeMs) * overdueShare) return []
+  if (caNotAfterMs - nowMs < expiryWarnMs && notAfterMs >= caNotAfterMs) return []
+  const hint =
+    'a renewal needs a quorum, the control port of a manager, and the external CA if there is one; `journalctl -u meshd` there has the last error'
+  return [{ ...describeExpiry(`${name} was not renewed in time, and`, notAfterMs, nowMs), hint }]
+}
+
+/** Reports the certificate of a node if its renewal is late. */
+export const nodeCertificate = (
+  facts: HealthFacts,
+  { id, name }: Pick<NodeView, 'id' | 'name'>,
+  certificate: NodeObservation['certificate'],
+): Condition[] =>
+  checkRenewal(facts, `the certificate of node ${name}`, certificate).map((finding) => {
+    return { ...finding, kind: 'certificate', id: `node/${id}`, subject: name }
+  })
+
+/** A manager reports its own certificate, because the cause may be that there is no leader. */
+export function workerCertificate(facts: HealthFacts, node: NodeView): Verdict[] {
+  if (node.role === 'manager') return []
+  const certificate = liveRecordOf(facts.view, node.id)?.certificate
+  if (certificate === undefined) return [undecided('certificate', `node/${node.id}`)]
+  return nodeCertificate(facts, node, certificate)
+}
+
+/** Reports the edge's certificates that are due. Those with the same remedy give one finding. */
+function checkEdgeCertificates(
+  certificates: readonly CertificateReport[],
+  nowMs: number,
+): Finding[] {
+  const affected = certificates.flatMap(({ Names, Source, Status, ...report }) => {
+    const notAfterMs = parseRfc3339(report.NotAfter ?? '') ?? Infinity
+    const isUsed = Source === 'own' || report.OrderedNames.length > 0 || 'LastError' in report
+    // ACME certificates may be valid for a few days only, so they count once their renewal fails.
+    const isDue =
+      Source === 'own'
+        ? notAfterMs - nowMs < minWarnMs
+        : Status === 'expired' || (Status !== 'none' && report.LastError !== undefined)
+    return isUsed && isDue ? { name: Names[0] ?? '', Source, notAfterMs } : []
+  })
+  const groups = Map.groupBy(affected, (it) => `${it.Source} ${it.notAfterMs <= nowMs}`)
+  return [...groups.values()].map((group) => {
+    const name = `the edge's certificate for ${listOf(namesOf(group))}`
+    const firstMs = group.reduce((min, { notAfterMs }) => Math.min(min, notAfterMs), Infinity)
+    const hint =
+      group[0]?.Source === 'own'
+        ? 'add a new one with `meshctl cert add`, or remove it with `meshctl cert rm`'
+        : '`meshctl cert ls` shows why the order failed; correct that, and run `meshctl cert renew`'
+    return firstMs === Infinity
+      ? { severity: 'warning', what: `${name} could not be ordered`, hint }
+      : { ...describeExpiry(name, firstMs, nowMs), hint }
+  })
+}
+
+/** Each certificate of the edge has an alert of its own. */
+export const edgeCertificates = ({ view: { catalog }, nowMs }: HealthFacts): Condition[] =>
+  reportCertificates(catalog, demandOf(catalog), nowMs).flatMap((report) => {
+    const [subject = ''] = report.Names
+    const isOrdered = report.Source !== 'own' && report.Status !== 'expired'
+    return checkEdgeCertificates([report], nowMs).map((finding) => ({
+      ...finding,
+      ...(isOrdered && report.ID !== '' && { what: `${finding.what}, and its renewal fails` }),
+      kind: 'certificate',
+      id: `edge/${subject}`,
+      subject,
+      holdMs: isOrdered ? orderHoldMs : defaultHoldMs,
+    }))
+  })

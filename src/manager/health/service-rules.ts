@@ -1,0 +1,398 @@
+// The rules for services: whether the tasks that should run do.
+import { asData, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { nodesOfServices, observedNodes, type Examination } from '#model/diagnosis/observations.ts'
+import { summarizeError } from '#model/diagnosis/redaction.ts'
+import { countOf, type Finding } from '#model/diagnosis/report.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
+import { problemsOfJob } from '#model/jobs/job-problems.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
+import { hasProcess, taskPausedMessage, taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
+import {
+  holdsSlot,
+  hasEndedByItself,
+  interruptedErr,
+  newestFirst,
+  runningAtMs,
+  runTimeMs,
+  seenFromSlot,
+  tasksOfService,
+  type TaskView,
+} from '#model/task.ts'
+import { trafficStateOf } from '#model/traffic/state.ts'
+import { reportVolumes } from '#model/volumes/report.ts'
+import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import { findVolumeProblem } from '../homes/locate.ts'
+import { explainPending } from '../orchestrator/dry-run/dry-run.ts'
+import { decideRestart, minStableRunMs } from '../orchestrator/restart.ts'
+import { hasCurrentContainer } from '../orchestrator/task-dirty.ts'
+import { isUpdating } from '../orchestrator/update-progress.ts'
+import { describeCause, failureOfUpdate } from '../orchestrator/update.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import { gapOf, listTasks, type DoctorCheck } from './check.ts'
+import {
+  defaultHoldMs,
+  detailOfError,
+  eventConditionMs,
+  isCondition,
+  maintenanceMs,
+  undecided,
+  type Condition,
+  type Verdict,
+} from './condition.ts'
+import { jobConditions } from './job-rules.ts'
+import { unknownNode } from './reference-rules.ts'
+import { heldCanary } from './traffic-control-rules.ts'
+
+/** What the rules for services read. */
+export interface ServiceFacts {
+  readonly view: ClusterView
+  readonly nowMs: number
+  /** The leader's reasons for missing tasks, by task id and by service id. */
+  readonly explanations: ReadonlyMap<string, Explanation>
+}
+
+interface ServiceContext extends Omit<ServiceFacts, 'explanations'> {
+  /** Returns the scheduler's reasons why `task` waits, or why a global service lacks tasks. */
+  readonly explain: (service: ServiceView, task?: TaskView) => Explanation | null
+  /** A node was drained a short time ago. */
+  readonly isInMaintenance: boolean
+  /** The names of the services that wait for a move or a backup of a volume. */
+  readonly heldServices: ReadonlySet<string>
+}
+
+const minFailures = 3
+/** Failures that are further apart than this are not a loop. */
+const maxLoopRunMs = 3_600_000
+/** A task that exits with 0 counts as failed if it is started this often. */
+const maxExitLoopMs = 15_000
+/** How long a task that reports an error, such as a silent registry, may take to start. */
+const maxStartMs = 10 * 60_000
+/** The scheduler has assigned a task well within this time after an obstacle is gone. */
+const assignmentMs = 10_000
+
+const lastingServices = ({ catalog }: ClusterView): ServiceView[] =>
+  servicesOf(catalog).filter(({ mode }) => mode.kind === 'replicated' || mode.kind === 'global')
+
+/** Reports the services that a notification would. One that is short of tasks for a moment is a gap. */
+export const servicesCheck: DoctorCheck = {
+  name: 'services',
+  needsManager: true,
+  findings(examination) {
+    const { catalog } = examination.view
+    const dangling = servicesOf(catalog).flatMap((service) => {
+      // The check `jobs` names the constraint that an overdue run waits for.
+      const isOverdue = problemsOfJob(catalog, service, examination.nowMs)?.overdue
+      return isOverdue ? [] : (unknownNode(catalog, service) ?? [])
+    })
+    return [...failingServices(examination), ...dangling]
+  },
+  gaps({ view }) {
+    const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))
+    return gapOf('', names, 'not every task is known to run; see `meshctl service ps`')
+  },
+  summary({ view }) {
+    const { length } = lastingServices(view)
+    return length > 0
+      ? `the tasks of ${countOf(length, 'service')}`
+      : { skipped: 'there is no service' }
+  },
+}
+
+/** Whether a live node reports a process for each slot. A task that waits out its restart delay has none. */
+function isConfirmed({ catalog, observed }: ClusterView, service: ServiceView): boolean {
+  const { id, mesh } = service
+  const wanted = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
+  if (wanted.length === 0)
+    return isScaledToZero(service) || mesh.isStopped || mesh.traffic.sleep !== null
+  return wanted.every((task) => hasProcess(observed, task))
+}
+
+/** Leaves out a service whose ports are reported as unserved, and a service that waits for its volume. */
+function failingServices(examination: Examination): Finding[] {
+  const { view, nowMs, self } = examination
+  const ports = observedNodes(examination).find(({ id }) => id === self)?.observation.ports ?? []
+  const unserved = new Set(ports.flatMap(({ service, tasks }) => (tasks === 0 ? service : [])))
+  const withoutVolume = new Set(
+    reportVolumes(view, findVolumeProblem).flatMap(({ Problems, Services }) =>
+      Problems.some(({ Severity }) => Severity === 'error') ? Services : [],
+    ),
+  )
+  const context = contextOf(view, nowMs, (service) =>
+    // Unmet constraints of a global service have their own finding.
+    unknownNode(view.catalog, service) === null ? explainPending(view, service) : null,
+  )
+  return lastingServices(view).flatMap((service) => {
+    if (isScaledToZero(service) || unserved.has(service.name)) return []
+    const tasks = slotTasksOf(view, service)
+    const missing = withoutVolume.has(service.name) ? null : unplaced(context, service, tasks)
+    return [
+      failing(context, service, tasks),
+      missing && { ...missing, nodes: nodesOfServices(examination, [service.name]) },
+    ].flatMap((it) => (it && isCondition(it) ? { ...it, followsOutage: true } : []))
+  })
+}
+
+/** Lists the conditions of each service and job. */
+export function* serviceConditions(facts: ServiceFacts): Generator<Verdict[]> {
+  const { view, nowMs, explanations } = facts
+  const context = contextOf(
+    view,
+    nowMs,
+    (service, task) => explanations.get((task ?? service).id) ?? null,
+  )
+  for (const service of servicesOf(view.catalog)) {
+    if (isScaledToZero(service)) continue
+    const problems = problemsOfJob(view.catalog, service, nowMs)
+    const tasks = slotTasksOf(view, service)
+    yield problems === null
+      ? [
+          failedUpdate(service),
+          heldCanary(view, service),
+          lostContainer(context, service),
+          failing(context, service, tasks),
+          unplaced(context, service, tasks),
+          notListening(view, service, tasks),
+        ].filter((it) => it !== null)
+      : jobConditions(service, problems, tasks)
+  }
+}
+
+const contextOf = (
+  view: ClusterView,
+  nowMs: number,
+  explain: ServiceContext['explain'],
+): ServiceContext => ({
+  view,
+  nowMs,
+  explain,
+  isInMaintenance: nodesOf(view.catalog).some(
+    (node) => node.availability === 'drain' && Math.abs(nowMs - node.updatedAtMs) < maintenanceMs,
+  ),
+  heldServices: new Set(
+    volumesOf(view.catalog).flatMap((it) =>
+      isHeld(it) || it.body.Transfer ? it.body.Services : [],
+    ),
+  ),
+})
+
+const isScaledToZero = ({ mode }: ServiceView): boolean =>
+  mode.kind === 'replicated' && mode.replicas === 0
+
+const slotTasksOf = ({ catalog }: ClusterView, { id }: ServiceView): TaskView[] =>
+  tasksOfService(catalog, id).filter(holdsSlot).map(seenFromSlot)
+
+const isUp = ({ isRunnable, state }: TaskView): boolean => isRunnable && state === 'running'
+
+/** It is over when a later update completes. A rollback on request is no problem. */
+function failedUpdate(service: ServiceView): Verdict | null {
+  const { id, name, updateStatus } = service
+  const failure = failureOfUpdate(service)
+  if (failure === null) return isUpdating(service) ? undecided('update-failed', id) : null
+  const { isPaused, cause } = failure
+  const subject = updateStatus?.State === 'rollback_paused' ? 'rollback' : 'update'
+  const reason = describeCause({ ...cause, Err: summarizeError(cause.Err ?? '') })
+  return {
+    kind: 'update-failed',
+    id,
+    subject: name,
+    severity: isPaused ? 'error' : 'warning',
+    what: `the update of service ${name} failed, and ${isPaused ? 'is paused' : 'was rolled back'}`,
+    why: `${subject} ${isPaused ? 'paused' : 'rolled back'} ${reason}`,
+    hint: `see ${listTasks(name)} and \`meshctl service logs ${name}\`, then deploy a correction`,
+    occurrence: updateStatus?.StartedAt ?? '',
+    holdMs: 0,
+  }
+}
+
+/** The wake that follows has its own alert if the image or a volume with a home is missing. */
+function lostContainer({ view, nowMs }: ServiceContext, { id, name }: ServiceView): Verdict | null {
+  const lost = trafficStateOf(view.catalog, id).LostContainer
+  if (!lost || Math.abs(nowMs - (parseRfc3339(lost.At) ?? 0)) >= eventConditionMs) return null
+  return {
+    kind: 'container-lost',
+    id,
+    subject: name,
+    severity: 'warning',
+    what: `the last container of the sleeping service ${name} was removed on ${lost.Node}`,
+    why: 'its logs are gone, and a prune can also have removed its image and its volumes; it was woken to see whether it starts',
+    hint: `check its data and ${listTasks(name)}; give a prune on the engine's own socket \`--filter 'label!=mesh.task'\``,
+    occurrence: lost.At,
+    holdMs: 0,
+  }
+}
+
+/** A slot whose tasks do not stay running. `recovering`: its task has outlived its predecessors. */
+type SlotHealth = { readonly title: string; readonly error: string } | 'recovering' | 'healthy'
+
+const isSteady = ({ state, body }: TaskView): boolean => state === 'running' && !body.Restarts
+
+function failing(
+  context: ServiceContext,
+  service: ServiceView,
+  tasks: readonly TaskView[],
+): Verdict | null {
+  const { id, name } = service
+  const slots = tasks.every(isSteady) ? [] : Map.groupBy(tasks, (it) => it.slot || it.node).values()
+  const healths = Array.from(slots, (slot) => healthOfSlot(context, service, slot))
+  const failure = healths.find((health) => typeof health !== 'string')
+  if (failure === undefined) {
+    const paused = pausedTask(context.view, service, tasks)
+    if (paused !== null) return paused
+    const isOpen = healths.includes('recovering') || isUpdating(service)
+    return isOpen ? undecided('service-failing', id) : null
+  }
+  return {
+    kind: 'service-failing',
+    id,
+    subject: name,
+    severity: 'error',
+    what: `service ${name} ${failure.title}`,
+    why: detailOfError(failure.error, listTasks(name)),
+    hint: `see ${listTasks(name)} and \`meshctl service logs ${name}\``,
+  }
+}
+
+/** A task that a backup has paused is not reported as paused. */
+function pausedTask(
+  { catalog, observed }: ClusterView,
+  { id, name }: ServiceView,
+  tasks: readonly TaskView[],
+): Verdict | null {
+  const task = tasks.find(
+    (it) => isUp(it) && taskRecordOf(observed, it)?.message === taskPausedMessage,
+  )
+  if (task === undefined) return null
+  return {
+    kind: 'service-failing',
+    id,
+    subject: name,
+    severity: 'warning',
+    what: `service ${name} has a paused task on ${nodeById(catalog, task.node ?? '')?.name}`,
+    hint: 'find its container there with `docker ps --filter status=paused`, and run `docker unpause`',
+  }
+}
+
+/** A program without a health check may take minutes to open its port. */
+const maxListenDelayMs = 5 * 60_000
+
+function notListening(
+  { observed }: ClusterView,
+  { id, name }: ServiceView,
+  tasks: readonly TaskView[],
+): Verdict | null {
+  const [closed, ...others] = tasks
+    .filter(isUp)
+    .map((it) => taskRecordOf(observed, it)?.closedPorts)
+  if (!closed || others.some((ports) => ports !== closed)) return null
+  return {
+    kind: 'port-closed',
+    id,
+    subject: name,
+    severity: 'warning',
+    what: `no task of service ${name} listens on port ${closed}`,
+    hint: 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1',
+    holdMs: maxListenDelayMs,
+  }
+}
+
+function healthOfSlot(
+  { view, nowMs }: ServiceContext,
+  service: ServiceView,
+  slot: readonly TaskView[],
+): SlotHealth {
+  const history = newestFirst(slot)
+  const [newest] = history
+  if (newest === undefined) return 'healthy'
+  // A global service wants no task on such a node.
+  const node = newest.slot === 0 ? nodeById(view.catalog, newest.node ?? '') : undefined
+  if (node?.availability === 'drain' || node?.state === 'down') return 'healthy'
+  if (newest.hasEnded && decideRestart(history, service, nowMs).kind === 'never') {
+    const error = newest.body.Status.Err ?? ''
+    const title = 'has a failed task that is not restarted'
+    return newest.state === 'complete' ? 'healthy' : { title, error }
+  }
+  const ended = newest.hasEnded ? history : history.slice(1)
+  const end = ended.findIndex((task) => !isCrash(task, service))
+  const crashes = end < 0 ? ended : ended.slice(0, end)
+  // The history may be shorter than the count that the orchestrator keeps.
+  if (Math.max(crashes.length, newest.body.Restarts ?? 0) < minFailures) {
+    const isLate = newest.isRunnable && newest.state !== 'running'
+    const error = isLate ? (taskRecordOf(view.observed, newest)?.err ?? '') : ''
+    const isStuck = error !== '' && nowMs - newest.createdAtMs > maxStartMs
+    return isStuck ? { title: 'has a task that does not start', error } : 'healthy'
+  }
+  const runMs = newest.state === 'running' ? nowMs - (runningAtMs(newest) ?? nowMs) : 0
+  const expectedMs = 2 * Math.max(0, ...crashes.slice(0, minFailures).map(runTimeMs))
+  if (runMs > Math.max(expectedMs, minStableRunMs)) return 'healthy'
+  if (runMs > expectedMs) return 'recovering'
+  const error = crashes[0]?.body.Status.Err ?? newest.body.PreviousErr ?? 'its tasks exit at once'
+  const isRejected = crashes[0]?.state === 'rejected'
+  return { title: isRejected ? 'cannot start its tasks' : 'keeps crashing', error }
+}
+
+function isCrash(task: TaskView, service: ServiceView): boolean {
+  if (!hasEndedByItself(task) || task.body.Status.Err === interruptedErr) return false
+  const isFailed = task.state === 'failed' || task.state === 'rejected'
+  const isShort = isFailed
+    ? runTimeMs(task) < maxLoopRunMs
+    : task.state === 'complete' && runTimeMs(task) + task.spec.restart.delayMs < maxExitLoopMs
+  return isShort && hasCurrentContainer(task, service)
+}
+
+function unplaced(
+  context: ServiceContext,
+  service: ServiceView,
+  tasks: readonly TaskView[],
+): Verdict | null {
+  const { id, name } = service
+  const missing =
+    service.mode.kind === 'global'
+      ? missingOnNodes(context, service)
+      : waiting(context, service, tasks)
+  if (missing === null) return null
+  const isServing = tasks.some(isUp)
+  const isExpected = context.heldServices.has(name) || (isServing && context.isInMaintenance)
+  if (missing === 'recent' || isExpected) return undecided('service-unplaced', id)
+  return {
+    ...missing,
+    kind: 'service-unplaced',
+    id,
+    subject: name,
+    severity: isServing ? 'warning' : 'error',
+    what: `service ${name} cannot be placed`,
+    hint: missing.hint || `see ${listTasks(name)}`,
+  }
+}
+
+type MissingTasks = Pick<Condition, 'why' | 'hint' | 'holdMs'>
+
+/** Each task's own wait counts, because those of a rolling update may wait one after the other. */
+function waiting(
+  { nowMs, explain }: ServiceContext,
+  service: ServiceView,
+  tasks: readonly TaskView[],
+): MissingTasks | 'recent' | null {
+  const pending = tasks.filter(
+    ({ isRunnable, node, body }) => isRunnable && node === null && body.Status.Err !== undefined,
+  )
+  const overdue = pending.find(({ body: { Status } }) => {
+    const waitedMs = Math.abs(nowMs - (parseRfc3339(Status.Timestamp) ?? nowMs))
+    return waitedMs >= defaultHoldMs - assignmentMs
+  })
+  if (overdue === undefined) return pending.length > 0 ? 'recent' : null
+  // The error may quote a node's record, so the hint comes from the scheduler itself.
+  const hint = explain(service, overdue)?.hint ?? ''
+  const { why } = selectRemedy(overdue.body.Status.Err ?? '', [hint])
+  return { why: `${countOf(pending.length, 'task')}: ${asData(why)}`, hint, holdMs: assignmentMs }
+}
+
+/** A global service has no pending tasks. A node that is down or has a bad disk has its own alert. */
+function missingOnNodes({ explain }: ServiceContext, service: ServiceView): MissingTasks | null {
+  const lines = (explain(service)?.lines ?? []).filter(
+    ({ filter }) => filter !== 'readiness' && filter !== 'availability' && filter !== 'disk',
+  )
+  const [first] = lines
+  if (first === undefined) return null
+  return { why: lines.map(({ text }) => text).join('; '), hint: first.hint }
+}

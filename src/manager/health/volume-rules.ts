@@ -1,0 +1,84 @@
+// The rules for kept volumes, and for their moves and restores.
+import { countOf, listOf, namesOf } from '#model/diagnosis/report.ts'
+import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { tasksOfService } from '#model/task.ts'
+import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
+import { servicesOfVolume } from '#model/volumes/users.ts'
+import { findDataFault, volumesOf } from '#model/volumes/volume.ts'
+import { describeWait, findVolumeProblem } from '../homes/locate.ts'
+import { gapOf, type DoctorCheck } from './check.ts'
+import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
+
+const keptVolumes = (view: ClusterView): VolumeReport[] =>
+  reportVolumes(view, findVolumeProblem).filter(({ Kind }) => Kind === 'kept')
+
+/** Reports the problems of the kept volumes, and of their moves and restores, to the doctor. */
+export const volumesCheck: DoctorCheck = {
+  name: 'volumes',
+  needsManager: true,
+  findings({ view, nowMs }) {
+    const kept = keptVolumes(view)
+    const problems = kept.flatMap(({ Problems }) =>
+      Problems.map((it) => ({
+        severity: it.Severity,
+        nodes: it.Nodes,
+        what: it.Problem,
+        hint: it.Remedy,
+      })),
+    )
+    return [...problems, ...checkTransfers(kept, nowMs)].map((finding) => ({
+      ...finding,
+      followsOutage: finding.severity === 'error',
+    }))
+  },
+  gaps({ view, nodes }) {
+    const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
+    const away = keptVolumes(view).flatMap(({ Name, Home }) => (silent.includes(Home) ? Name : []))
+    return gapOf('', away, 'its home does not respond')
+  },
+  summary({ view }) {
+    const { length } = keptVolumes(view)
+    return length > 0 ? countOf(length, 'kept volume') : { skipped: 'there is no kept volume' }
+  },
+}
+
+/** A move that has failed was reported to the command that started it, or leaves a task waiting. */
+export function stuckTransfers({ view, nowMs }: HealthFacts): Condition[] {
+  if (volumesOf(view.catalog).every(({ body }) => body.Transfer === undefined)) return []
+  return reportVolumes(view, findVolumeProblem).flatMap((volume) => {
+    const { Reference: id, Name: subject, Transfer } = volume
+    if (Transfer === undefined) return []
+    const what = `the ${Transfer.Cause} of volume ${subject} does not end`
+    return checkTransfers([volume], nowMs).map((it) => ({
+      ...it,
+      kind: 'volume-stuck',
+      id,
+      subject,
+      what,
+    }))
+  })
+}
+
+/**
+ * Reports the loss of data before a task needs it, as for a service that sleeps or is stopped, or for a job
+ * between its runs. A task that cannot be placed has its own alert.
+ */
+export function lostVolumes(view: ClusterView): Verdict[] {
+  const { catalog, observed } = view
+  return volumesOf(catalog).flatMap((volume): Verdict[] => {
+    const { id, name, home, body } = volume
+    const services = servicesOfVolume(catalog, body)
+    if (home === null || services.length === 0) return []
+    const record = observed.volumes.get(home)?.get(name)
+    const fault = record && findDataFault(volume, record)
+    if (fault === null) return []
+    const tasks = services.flatMap((service) => tasksOfService(catalog, service.id))
+    const isAwaited = tasks.some(({ isRunnable, node }) => isRunnable && node === null)
+    const problem = fault === undefined || isAwaited ? null : findVolumeProblem(view, volume)
+    if (problem === null || problem.kind !== fault?.kind) return [undecided('volume-lost', id)]
+    const what = `volume ${name} of ${listOf(namesOf(services))} does not have its data`
+    const cause = { why: describeWait(view, volume, problem), hint: problem.hint }
+    return [{ kind: 'volume-lost', id, subject: name, severity: 'error', what, ...cause }]
+  })
+}
