@@ -358,6 +358,8 @@ export interface TransferRecord {
   readonly error: string
   /** The failure does not depend on the destination, so a drain tries no other. */
   readonly isSourceFault?: boolean
+  /** The failure says nothing about the data or the nodes, so the leader starts another attempt. */
+  readonly isInterrupted?: boolean
 }
 
 /**

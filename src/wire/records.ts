@@ -99,6 +99,7 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
   totalBytes: count,
   error: text,
   isSourceFault: z.boolean().exactOptional(),
+  isInterrupted: z.boolean().exactOptional(),
 })
 
 /** Decodes the value of a `transfer/<id>` record, like `decodeTaskRecord`. */

@@ -80,10 +80,11 @@ function newVolume(context: ApiContext, view: ClusterView, name: string): Volume
   return requireIdle(view, volume)
 }
 
-/** A transfer to a node that is down gives way to the new one. */
+/** A transfer that waits for a node that is down gives way to the new one. */
 function requireIdle(view: ClusterView, volume: VolumeView): VolumeView {
-  const { name, body } = volume
+  const { name, body, home } = volume
   if (body.Transfer === undefined || isNodeLost(view, body.Transfer.To)) return volume
+  if (body.Transfer.Cause !== 'failover' && home !== null && isNodeLost(view, home)) return volume
   throw conflict(
     `volume ${name} is already being copied to ${nameOfNode(view, body.Transfer.To)}`,
     undefined,

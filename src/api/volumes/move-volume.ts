@@ -14,6 +14,7 @@ import {
   startTransfer,
   transfersOf,
 } from '#model/volumes/transfer-groups.ts'
+import { firstIdOf } from '#model/volumes/transfer.ts'
 import { updateVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -41,7 +42,8 @@ export async function moveVolume(context: ApiContext, request: RequestContext): 
     const running = volume.body.Transfer
     const group = groupOf(view.catalog, volume)
     const Volumes = group.volumes.map(({ name }) => name)
-    if (running?.Source.Kind === 'node' && running.To === To) return { ID: running.Id, Volumes }
+    if (running?.Source.Kind === 'node' && running.To === To)
+      return { ID: firstIdOf(running), Volumes }
     // A home of version 0.6 cannot undo a restore.
     const destination = running && nodeById(view.catalog, running.To)
     const isFinal = running?.Phase === 'installing' && destination && explainOldNode(destination)

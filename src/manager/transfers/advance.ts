@@ -1,6 +1,6 @@
 // The leader's state machine of a transfer. `src/node/transfer` does the work between its steps.
 import { backoffMs } from '#mesh/base/backoff.ts'
-import type { NodeId } from '#mesh/base/ids.ts'
+import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
@@ -12,15 +12,22 @@ import {
   type RunningTransfer,
 } from '#model/volumes/transfer-groups.ts'
 import { transferRecordOf } from '#model/volumes/transfer-report.ts'
-import type { DrainState, Transfer, TransferPhase } from '#model/volumes/transfer.ts'
+import { firstIdOf, type DrainState, type Transfer } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { nameOf } from '../homes/home-store.ts'
-import { checkDestination, isGone, type TransferPass, type TransferStore } from './destination.ts'
+import {
+  checkDestination,
+  isGone,
+  pickDestination,
+  type TransferPass,
+  type TransferStore,
+} from './destination.ts'
 
 type Step =
   | { readonly kind: 'wait' | 'complete' }
-  | { readonly kind: 'enter'; readonly phase: TransferPhase }
+  /** `change` is applied to the transfer of each volume. */
+  | { readonly kind: 'update'; readonly change: (transfer: Transfer) => Transfer }
   /** With `isSourceFault`, no other destination would do better. */
   | { readonly kind: 'fail'; readonly error: string; readonly isSourceFault?: boolean | undefined }
 
@@ -28,7 +35,17 @@ type Step =
 const minHoldLimitMs = 15 * 60_000
 /** Into a mount point or a link, an installation copies both the former and the new data. */
 const installFactor = 4
-const maxUnbegunMs = 60 * 60_000
+const maxUnbegunMs = 50 * 60_000
+/** A transfer waits this long for a node, which is enough for a reboot. */
+const maxWaitMs = 5 * 60_000
+/** A drain that has another destination waits only this long for one. */
+const maxDrainWaitMs = 60_000
+/** With the back-off between them, so many attempts without progress take over five minutes. */
+const maxFailures = 15
+const firstResumeMs = 2000
+const maxResumeMs = 30_000
+/** How often the tasks are stopped in vain. */
+const maxHolds = 5
 const firstRetryMs = 15_000
 const maxRetryMs = 60 * 60_000
 
@@ -64,32 +81,90 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const destination = store.node(To)
   if (destination === undefined) return fail('the destination was removed')
   if (destination.runtime !== 'docker') return fail(`${nameOf(store, To)} has no container engine`)
-  if (record?.stage === 'failed') return fail(record.error, record.isSourceFault)
+  const isInterrupted = record?.stage === 'failed' && record.isInterrupted === true
+  if (record?.stage === 'failed' && !isInterrupted) return fail(record.error, record.isSourceFault)
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
   if (Phase === 'installing' && volumes.some(({ home }) => home === To)) {
     if (isInstalled) return { kind: 'complete' }
     // A home of version 0.6 cannot undo what it has begun, so only it can end this.
     if (explainOldNode(destination) !== null) return { kind: 'wait' }
   }
-  if (isGone(store, To)) return fail(`${nameOf(store, To)} is down`)
+  const home = volumes[0]?.home ?? null
+  const isDrained = home === null || store.node(home)?.availability === 'drain'
+  if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')
+  if (isGone(store, To)) return waitFor(pass, running, To, 'is down')
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
   if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
   if (isInstalled) return { kind: 'complete' }
-  const home = volumes[0]?.home ?? null
   if (Cause !== 'failover' && home !== null && isGone(store, home))
-    return fail(`${nameOf(store, home)} is down`, true)
+    return waitFor(pass, running, home, 'is down')
+  if (isInterrupted) return resume(store, running, fail(record.error))
+  // A destination that has just restarted has no record either.
+  if (Phase === 'copying' && record === undefined && isIgnored(store, transfer))
+    return waitFor(pass, running, To, 'has not begun it')
+  if (transfer.WaitingAt !== undefined)
+    return { kind: 'update', change: ({ WaitingAt: _ended, ...own }) => own }
   if (Phase === 'copying') {
-    if (Cause === 'drain' && home !== null && store.node(home)?.availability !== 'drain')
-      return fail('the drain has ended')
-    if (record === undefined && isIgnored(store, transfer))
-      return fail(`${nameOf(store, To)} has not begun it`)
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
   } else if (hasHeldTooLong(store, transfer)) {
     return fail('it kept the tasks stopped for too long')
   }
   const canInstall = Source.Kind !== 'node' && volumes.every((one) => isUnused(store, one))
   const phase = canInstall || Phase === 'installing' ? 'installing' : 'stopping'
-  return phase === Phase ? { kind: 'wait' } : { kind: 'enter', phase }
+  const change = (own: Transfer): Transfer => ({ HeldAt: store.timestamp, ...own, Phase: phase })
+  return phase === Phase ? { kind: 'wait' } : { kind: 'update', change }
+}
+
+/** Stopped tasks wait for no node. They start again, and the next attempt waits beside them. */
+function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state: string): Step {
+  const { store } = pass
+  const { To, Phase, WaitingAt, Cause } = running.transfer
+  const failure = fail(`${nameOf(store, id)} ${state}`, id !== To)
+  if (store.node(id) === undefined) return failure
+  if (Phase !== 'copying') return resume(store, running, failure)
+  if (WaitingAt === undefined)
+    return { kind: 'update', change: (own) => ({ ...own, WaitingAt: store.timestamp }) }
+  if (hasPassed(store, WaitingAt, maxWaitMs)) return failure
+  const [first] = running.volumes
+  if (Cause !== 'drain' || id !== To || !first || !hasPassed(store, WaitingAt, maxDrainWaitMs))
+    return { kind: 'wait' }
+  const tried = [To, ...(first.body.Drain?.Tried ?? [])]
+  const other = pickDestination(pass, groupOf(store.catalog, first), tried)
+  return 'reason' in other ? { kind: 'wait' } : failure
+}
+
+/** Starts the next attempt, which keeps what has arrived. Returns `failure` if too many were in vain. */
+function resume(store: TransferStore, { transfer, volumes }: RunningTransfer, failure: Step): Step {
+  const { Resumed: earlier, Phase } = transfer
+  const isHeld = Phase !== 'copying'
+  // A forced recovery may have brought back a restore that had ended. It must not replace newer data.
+  const isForced = volumes.some(({ body, epoch }) => body.ForcedRecovery?.Epoch === epoch)
+  const before = earlier?.CopiedBytes ?? 0
+  const CopiedBytes = Math.max(before, transferRecordOf(store.observed, transfer)?.copiedBytes ?? 0)
+  const Failures = CopiedBytes > before ? 0 : (earlier?.Failures ?? 0) + 1
+  const Holds = (earlier?.Holds ?? 0) + Number(isHeld)
+  if (Failures >= maxFailures || Holds >= maxHolds || (isForced && Phase === 'installing'))
+    return failure
+  const delayMs = backoffMs(Failures, firstResumeMs, maxResumeMs)
+  if (!isHeld && earlier && !hasPassed(store, earlier.StartedAt, delayMs)) return { kind: 'wait' }
+  const Id = generateId(store.random)
+  const FirstId = firstIdOf(transfer)
+  const Resumed = { FirstId, StartedAt: store.timestamp, CopiedBytes, Failures, Holds }
+  const change = ({ HeldAt: _held, WaitingAt: _waiting, ...own }: Transfer): Transfer => ({
+    ...own,
+    Id,
+    Phase: 'copying',
+    Resumed,
+  })
+  return { kind: 'update', change }
+}
+
+/** Whether `limitMs` have passed since an RFC 3339 time. A time far in the future comes from a wrong clock. */
+function hasPassed(store: TransferStore, since: string, limitMs: number): boolean {
+  const sinceMs = parseRfc3339(since) ?? 0
+  if (Math.abs(store.nowMs - sinceMs) >= limitMs) return true
+  store.requeueAt(null, sinceMs + limitMs)
+  return false
 }
 
 /** The tasks must be able to run at the destination, or the move would only stop them. */
@@ -120,13 +195,11 @@ const isUnused = (store: TransferStore, { id, home }: VolumeView): boolean =>
   store.tasksOn(home).every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(id))
 
 /** A destination that runs other transfers lets this one wait. It ends by itself those that stall. */
-function isIgnored(store: TransferStore, { To, StartedAt }: Transfer): boolean {
+function isIgnored(store: TransferStore, { To, StartedAt, Resumed }: Transfer): boolean {
   const { nodes, transfers } = store.observed
   // A new leader may not have the records of that node yet.
   if (!nodes.has(To) || (transfers?.get(To)?.size ?? 0) > 0) return false
-  const startedAtMs = parseRfc3339(StartedAt) ?? 0
-  store.requeueAt(null, startedAtMs + maxUnbegunMs)
-  return Math.abs(store.nowMs - startedAtMs) >= maxUnbegunMs
+  return hasPassed(store, Resumed?.StartedAt ?? StartedAt, maxUnbegunMs)
 }
 
 function hasHeldTooLong(
@@ -137,15 +210,12 @@ function hasHeldTooLong(
   const copyMs = heldAtMs - (parseRfc3339(StartedAt) ?? 0)
   const limitMs =
     Math.max(minHoldLimitMs, 2 * copyMs) * (Phase === 'installing' ? installFactor : 1)
-  store.requeueAt(null, heldAtMs + limitMs)
-  // A time far in the future comes from a wrong clock.
-  return Math.abs(store.nowMs - heldAtMs) >= limitMs
+  return hasPassed(store, HeldAt, limitMs)
 }
 
 function apply(store: TransferStore, body: Volume, transfer: Transfer, step: Step): Volume {
   const { timestamp } = store
-  if (step.kind === 'enter')
-    return { ...body, Transfer: { HeldAt: timestamp, ...transfer, Phase: step.phase } }
+  if (step.kind === 'update') return { ...body, Transfer: step.change(transfer) }
   if (step.kind !== 'fail') return completeTransfer(store.catalog, body, transfer, timestamp)
   const failed = failTransfer(body, step.error, timestamp)
   if (transfer.Cause !== 'drain') return failed

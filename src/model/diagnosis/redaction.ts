@@ -26,7 +26,7 @@ const allowedFields = setOf(`
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust PingEntryPoint Failure KeptVolumes Home Services Device Setup
   FormerHost SilentNodes
-  Transfer LastTransfer Id To Cause Phase HeldAt EndedAt Drain Tried RetryAt
+  Transfer LastTransfer Id Resumed FirstId To Cause Phase HeldAt WaitingAt EndedAt Drain Tried RetryAt
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance

@@ -7,7 +7,7 @@ import { taskRecordOf, type ClusterView, type Observed } from '../observed.ts'
 import { serviceByName, type ServiceView } from '../service.ts'
 import { hasEnded, tasksOfNode } from '../task.ts'
 import { classifyMounts } from './mounts.ts'
-import type { Transfer, TransferSource } from './transfer.ts'
+import type { Transfer, TransferOutcome, TransferSource } from './transfer.ts'
 import { deviceOf } from './users.ts'
 import {
   isOnSharedStorage,
@@ -148,8 +148,11 @@ export function failTransfer(
   EndedAt: string,
 ): Volume {
   if (transfer === undefined) return body
-  const { Id, To, Cause } = transfer
-  return { ...body, LastTransfer: { Id, To, Cause, EndedAt, Error: error } }
+  return { ...body, LastTransfer: { ...outcomeOf(transfer, EndedAt), Error: error } }
+}
+
+function outcomeOf({ Id, To, Cause, Resumed }: Transfer, EndedAt: string): TransferOutcome {
+  return { Id, ...(Resumed && { FirstId: Resumed.FirstId }), To, Cause, EndedAt }
 }
 
 /** Returns the body with which the destination's copy becomes the valid one. */
@@ -163,9 +166,10 @@ export function completeTransfer(
     OldCopies: earlier,
     ...body
   }: Volume,
-  { Id, To, Cause }: Transfer,
+  transfer: Transfer,
   EndedAt: string,
 ): Volume {
+  const { To, Cause } = transfer
   // After a failover, the former home may have taken writes that the operator does not know of.
   const left = Cause !== 'failover' && body.Home !== null ? { [body.Home]: body.Epoch } : {}
   const copies = Object.entries({ ...earlier, ...left }).filter(
@@ -177,7 +181,7 @@ export function completeTransfer(
     ...(HasHadData && ended?.Source.Kind === 'node' && { HasHadData }),
     Home: To,
     Epoch: body.Epoch + 1,
-    LastTransfer: { Id, To, Cause, EndedAt },
+    LastTransfer: outcomeOf(transfer, EndedAt),
     ...(copies.length > 0 && { OldCopies: Object.fromEntries(copies) }),
   }
 }

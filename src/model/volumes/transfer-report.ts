@@ -4,7 +4,7 @@ import { humanBytes } from '../formats/units.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, Observed, TransferRecord } from '../observed.ts'
 import { transfersOf } from './transfer-groups.ts'
-import type { Transfer, TransferCause } from './transfer.ts'
+import { firstIdOf, type Transfer, type TransferCause } from './transfer.ts'
 import type { VolumeView } from './volume.ts'
 
 /** A transfer in progress. */
@@ -51,13 +51,13 @@ export const transferRecordOf = (
 
 const nameOf = ({ catalog }: ClusterView, id: NodeId): string => nodeById(catalog, id)?.name ?? id
 
-export function reportTransfers(view: ClusterView, { body }: VolumeView): TransferReport {
+export function reportTransfers(view: ClusterView, { body, home }: VolumeView): TransferReport {
   const { Transfer: transfer, LastTransfer: last, Drain: drain } = body
   return {
-    ...(transfer && { Transfer: progressOf(view, transfer) }),
+    ...(transfer && { Transfer: progressOf(view, transfer, home) }),
     ...(last && {
       LastTransfer: {
-        ID: last.Id,
+        ID: last.FirstId ?? last.Id,
         Cause: last.Cause,
         To: nameOf(view, last.To),
         EndedAt: last.EndedAt,
@@ -68,12 +68,16 @@ export function reportTransfers(view: ClusterView, { body }: VolumeView): Transf
   }
 }
 
-function progressOf(view: ClusterView, transfer: Transfer): TransferProgress {
-  const { Id: ID, Cause, StartedAt, HeldAt, Source } = transfer
+function progressOf(view: ClusterView, transfer: Transfer, home: NodeId | null): TransferProgress {
+  const { Cause, StartedAt, HeldAt, Source } = transfer
+  const ID = firstIdOf(transfer)
   const record = transferRecordOf(view.observed, transfer)
   const { copiedBytes: CopiedBytes = 0, totalBytes: TotalBytes = 0, error = '' } = record ?? {}
   const To = nameOf(view, transfer.To)
-  const Step = stepOf(transfer, record)
+  const down = [transfer.To, Cause === 'failover' ? null : home].find(
+    (id) => id !== null && nodeById(view.catalog, id)?.state === 'down',
+  )
+  const Step = down ? `waiting for ${nameOf(view, down)}, which is down` : stepOf(transfer, record)
   const percent = Math.min(100, Math.floor((100 * CopiedBytes) / TotalBytes))
   const amount =
     Step === 'copying' && TotalBytes > 0 ? `, ${percent} % of ${humanBytes(TotalBytes)}` : ''
@@ -87,6 +91,7 @@ function stepOf({ Phase, Source }: Transfer, record: TransferRecord | undefined)
   if (Phase === 'stopping')
     return Source.Kind === 'node' ? 'stopping the tasks and copying the rest' : 'stopping the tasks'
   if (record === undefined) return waitingStep
+  if (record.isInterrupted === true) return 'waiting to try again'
   return record.stage === 'preparing' ? 'preparing' : 'copying'
 }
 
@@ -99,7 +104,7 @@ export function describeMovesFrom(view: ClusterView, node: string): string | nul
   if (first === undefined) return null
   const others = moves.flatMap(({ volumes }) => volumes).length - 1
   const name = `volume ${first.volumes[0]?.name}${others > 0 ? ` (and ${others} more)` : ''}`
-  return `${name} is ${progressOf(view, first.transfer).Summary}`
+  return `${name} is ${progressOf(view, first.transfer, first.volumes[0]?.home ?? null).Summary}`
 }
 
 /** The error of a move that an operator has ended. */

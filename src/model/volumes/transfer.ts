@@ -37,13 +37,33 @@ export type TransferCause = 'move' | 'drain' | 'restore' | 'failover'
  * - `stopping`: the tasks stop. From a node, the destination then copies the rest and installs it.
  * - `installing`: only in a restore. The tasks have ended, and the destination replaces `_data`.
  *
- * One write then changes the home, raises the epoch and removes the transfer.
+ * One write then changes the home, raises the epoch and removes the transfer. After an interruption, a new
+ * attempt begins with `copying`.
  */
 export type TransferPhase = 'copying' | 'stopping' | 'installing'
 
+/** What an attempt knows of the earlier ones. */
+export interface Resumption {
+  /** The id of the first attempt, by which operators know the transfer. */
+  readonly FirstId: string
+  /** When this attempt began. RFC 3339. */
+  readonly StartedAt: string
+  /** The most that an earlier attempt has reported. */
+  readonly CopiedBytes: number
+  /** The attempts in a row that have not copied more. */
+  readonly Failures: number
+  /** The attempts that were interrupted after they had stopped the tasks. */
+  readonly Holds: number
+}
+
 /** A transfer in progress. All volumes that move together have an equal one, apart from `Source` and `Device`. */
 export interface Transfer {
+  /** Each attempt has its own, so that no node or leader takes a late report of an earlier one for current. */
   readonly Id: string
+  /** Absent in the first attempt. */
+  readonly Resumed?: Resumption
+  /** Since when the transfer waits for a node. RFC 3339. */
+  readonly WaitingAt?: string
   readonly Source: TransferSource
   /** The directory that a spec names for this volume. The destination takes a path from nothing else. */
   readonly Device?: string
@@ -60,8 +80,13 @@ export interface Transfer {
   readonly MaxBytes?: number
 }
 
+/** The id that all attempts of a transfer share. */
+export const firstIdOf = ({ Id, Resumed }: Transfer): string => Resumed?.FirstId ?? Id
+
 /** How the latest transfer of a volume ended. */
 export interface TransferOutcome extends Pick<Transfer, 'Id' | 'To' | 'Cause'> {
+  /** `Resumption.FirstId`, if there were several attempts. */
+  readonly FirstId?: string
   /** RFC 3339. */
   readonly EndedAt: string
   /** Absent if it succeeded. */

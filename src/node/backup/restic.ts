@@ -7,6 +7,7 @@ import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
 import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { requireProgram } from './program.ts'
@@ -232,12 +233,20 @@ export class Restic {
   /**
    * Writes the paths of a snapshot into the folder `target`, and reads them back to verify them. It
    * takes no lock, so neither a dead node's lock nor read-only credentials prevent it.
+   *
+   * @param isResumed - `target` is not empty. Needs `canResumeRestore`.
    */
-  async restore(id: string, target: string): Promise<void> {
+  async restore(id: string, target: string, isResumed = false): Promise<void> {
     const args = ['restore', id, '--no-lock', '--verify', '--target', target]
+    if (isResumed) args.push('--overwrite=always', '--delete')
     await mkdir(target, { recursive: true, mode: 0o700 })
     const files = { access: 'copy', write: [target] } as const
     await this.#run(args, { movesData: true, files, output: () => {} })
+  }
+
+  /** Whether a restore compares the content of existing files, and fetches only what differs. */
+  async canResumeRestore(): Promise<boolean> {
+    return isAtLeast((this.#program ??= await requireProgram('restic')).version, '0.17.0')
   }
 
   /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. */

@@ -4,14 +4,15 @@ import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
-import { diskUsage, removeTree, usableBytes } from '../copy/programs.ts'
+import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
+import { hasEntries } from '../transfer/transfer-files.ts'
 import type { Restic } from './restic.ts'
 
 /** What to restore, and where. */
 export interface RestoreRequest {
   /** The id of a snapshot, or its first digits. */
   readonly snapshot: string
-  /** An empty folder. It is replaced by the backup's `_data`, or receives its `dump`. */
+  /** A folder that is empty, or has what an interrupted restore has left. It is replaced by the backup's `_data`, or receives its `dump`. */
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
@@ -40,14 +41,16 @@ export async function restoreInto(restic: Restic, request: RestoreRequest): Prom
   }
   await restic.prepareRestore()
   const bytes = await restic.sizeOf(snapshot.id)
-  const usable = await usableBytes(folder)
+  const isResumed = (await hasEntries(folder)) && (await restic.canResumeRestore())
+  if (!isResumed && (await hasEntries(folder))) await emptyFolder(folder, signal)
+  const usable = (await usableBytes(folder)) + (isResumed ? await diskUsage(folder, signal) : 0)
   if (bytes > usable) {
     const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
     throw failure(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
   }
   onProgress(0, bytes)
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
-  await restic.restore(snapshot.id, folder).finally(stopWatching)
+  await restic.restore(snapshot.id, folder, isResumed).finally(stopWatching)
   onProgress(bytes, bytes)
   if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump')
     return chmod(folder, 0o755)

@@ -23,6 +23,11 @@ interface PassOptions {
   readonly signal: AbortSignal
   /** Tasks still write, so a file may change or disappear. True by default only for `pre-copy`. */
   readonly isLive?: boolean
+  /**
+   * `to` holds an interrupted pre-copy. Each file is compared by its content, because a power cut can leave
+   * zeros behind the right size and mtime.
+   */
+  readonly isResumed?: boolean
   /** Receives the bytes of files that this pass has copied so far. */
   readonly onProgress?: ((bytes: number) => void) | undefined
 }
@@ -60,10 +65,10 @@ export async function runPass(
   pass: CopyPass,
   source: CopySource,
   to: string,
-  { signal, onProgress, isLive = pass === 'pre-copy' }: PassOptions,
+  { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false }: PassOptions,
 ): Promise<void> {
   // `--inplace` would write through a hard link that the source has split since.
-  if (hasList(pass)) {
+  if (hasList(pass) || isResumed) {
     const job = { access: 'change', write: [to] } as const
     await runCopyProgram('find', [`${to}/`, '!', '-type', 'd', '-links', '+1', '-delete'], {
       signal,
@@ -71,9 +76,13 @@ export async function runPass(
     })
   }
   const isRemote = 'pipe' in source
+  // A part of a file outlasts a power cut only under the file's own name. A new file has no old bytes.
+  const isResumable = isRemote && pass === 'pre-copy'
   const isInPlace =
     pass === 'changed' ||
-    (pass === 'changed-sparse' && isAtLeast(await requireRsync(), minSparseInPlaceVersion))
+    (isResumable && !isResumed) ||
+    ((isResumable || pass === 'changed-sparse') &&
+      isAtLeast(await requireRsync(), minSparseInPlaceVersion))
   const args = [
     ...fidelityFlags,
     ...sharedFlags[pass],
@@ -83,7 +92,8 @@ export async function runPass(
     // Compares nanoseconds, and replaces a directory that has become a file.
     '--modify-window=-1',
     '--force',
-    ...(isInPlace ? ['--inplace'] : []),
+    ...(isInPlace ? ['--inplace'] : isResumable ? ['--partial'] : []),
+    ...(isResumed ? ['--ignore-times'] : []),
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) && isRemote ? [blockFlag] : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
@@ -117,7 +127,8 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
   `-e.${features.replaceAll(/[^a-zA-Z]/g, '').slice(0, 32)}`,
   ...sharedFlags[pass],
   // Here, `--inplace` only restricts the matches, which suits a receiver without it too.
-  ...(hasList(pass) ? ['--inplace', blockFlag, `--files-from=${listPath}`] : []),
+  ...(pass === 'rest' ? [] : ['--inplace']),
+  ...(hasList(pass) ? [blockFlag, `--files-from=${listPath}`] : []),
   '.',
   './',
 ]

@@ -1,19 +1,33 @@
 // The work of the destination for one transfer, from the first check to the installed copy.
 import { lstat, mkdir } from 'node:fs/promises'
 import type * as z from 'zod'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
-import type { CopyOnNode, Transfer, TransferSource } from '#model/volumes/transfer.ts'
+import {
+  firstIdOf,
+  type CopyOnNode,
+  type Transfer,
+  type TransferSource,
+} from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { isRetryable, isUnreachable } from '../containers/engine-fault.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { receivePatch } from '../copy/block-patch.ts'
-import { copyFault, diskUsage, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
+import {
+  copyFault,
+  diskUsage,
+  emptyFolder,
+  removeTree,
+  syncFileSystem,
+  usableBytes,
+} from '../copy/programs.ts'
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
+import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import {
@@ -35,6 +49,7 @@ import {
 } from './transfer-context.ts'
 import {
   copyPath,
+  hasEntries,
   readState,
   unlessMissing,
   writeState,
@@ -42,11 +57,11 @@ import {
   type UndoRecord,
 } from './transfer-files.ts'
 
-/** A request to restore a backup into an empty folder. */
+/** A request to restore a backup into a folder. */
 export interface BackupFill {
   readonly volume: VolumeView
   readonly source: Extract<TransferSource, { readonly Kind: 'backup' }>
-  /** It becomes `_data`, with its owner and mode. */
+  /** It becomes `_data`, with its owner and mode. It may hold what an interrupted fill has left. */
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
@@ -66,6 +81,15 @@ export interface IncomingTransferDeps extends TransferContext {
 
 /** A failure that another destination would have too. */
 class SourceFault extends Error {}
+
+/** The end of an attempt that says nothing about the data, so that the leader starts another. */
+class Interruption extends Error {}
+
+const isInterruption = (error: unknown): boolean =>
+  error instanceof Interruption ||
+  error instanceof StreamInterruptedError ||
+  isUnreachable(error) ||
+  isFault(error, 'backup/interrupted')
 
 /** One volume of the transfer. */
 interface Part {
@@ -118,17 +142,19 @@ export class IncomingTransfer {
     } catch (cause) {
       if (signal.aborted) return
       const error = describeFault(this.#signal.aborted ? this.#signal.reason : cause)
-      log.warn({ volumes: this.#volumes.map(({ name }) => name), reason: error }, 'transfer failed')
-      report({ stage: 'failed', error, isSourceFault: cause instanceof SourceFault })
+      const isInterrupted = !this.#signal.aborted && isInterruption(cause)
+      const facts = { volumes: this.#volumes.map(({ name }) => name), reason: error }
+      log.warn(facts, isInterrupted ? 'transfer interrupted' : 'transfer failed')
+      report({ stage: 'failed', error, isSourceFault: cause instanceof SourceFault, isInterrupted })
     }
   }
 
   async #move(parts: readonly Part[]): Promise<void> {
     const { report } = this.#deps
-    // The leader may already have the report of an earlier daemon, so its result must stay as it is.
-    const hasBegun = (await this.#stepsOf(parts)).some((step) => step?.startsWith('install'))
-    if (this.#transfer.Phase !== 'copying' || hasBegun)
-      throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the move`)
+    const steps = await this.#stepsOf(parts)
+    // The leader may already have a report of an earlier daemon, and must not stop the tasks for a long copy.
+    if (steps.includes('installed')) return this.#saveInstalled(parts)
+    if (this.#transfer.Phase !== 'copying' || steps.some(Boolean)) throw this.#restarted()
     await requireRsync().catch((error: unknown) => {
       throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
     })
@@ -136,9 +162,13 @@ export class IncomingTransfer {
     for (const part of parts)
       sources.push({ part, ...(await this.#call(part, 'describe', descriptionSchema)) })
     const totalBytes = sources.reduce((sum, { bytes }) => sum + bytes, 0)
-    await this.#requireCompatible(totalBytes, sources[0]?.idRange ?? '')
-    report({ totalBytes })
-    for (const { part, labels } of sources) await this.#prepare(part, labels)
+    // Until the home has responded, the copy that an earlier attempt has installed may be the only one.
+    await this.#takeOver(parts)
+    const isResumed = sources.every(({ canResume }) => canResume) && (await this.#hasCopies(parts))
+    const arrivedBytes = isResumed ? Math.min(totalBytes, await this.#sizeOf(parts)) : 0
+    await this.#requireCompatible(totalBytes, sources[0]?.idRange ?? '', arrivedBytes)
+    report({ totalBytes, copiedBytes: arrivedBytes })
+    for (const { part, labels } of sources) await this.#prepare(part, labels, isResumed)
     await this.#pullImages()
     using scope = new DisposableStack()
     scope.defer(this.#watchSpace())
@@ -148,6 +178,7 @@ export class IncomingTransfer {
       const before = doneBytes
       report({ stage: 'copying', copiedBytes: before })
       await this.#copy(part, 'pre-copy', {
+        isResumed,
         onProgress: (copied) => report({ copiedBytes: before + Math.min(copied, bytes) }),
       })
       doneBytes += bytes
@@ -194,16 +225,17 @@ export class IncomingTransfer {
   }
 
   async #restore(parts: readonly Part[]): Promise<void> {
+    await this.#takeOver(parts)
     const steps = await this.#stepsOf(parts)
     // The leader may already have the report of an earlier daemon.
     if (steps.includes('installed')) return this.#saveInstalled(parts)
     if (steps.includes('installing')) {
       await this.#undo(parts)
-      throw copyFault(`meshd on ${this.#nameOf(this.#deps.self)} has restarted during the restore`)
+      throw this.#restarted()
     }
     if (steps.some((step) => step !== 'copied')) {
       if (this.#transfer.Phase !== 'copying') throw copyFault('the restored data has disappeared')
-      await this.#fill(parts)
+      await this.#fill(parts, steps)
     }
     await this.#requireInstallable(parts)
     this.#deps.report({ stage: 'copied' })
@@ -211,14 +243,50 @@ export class IncomingTransfer {
     await this.#install(parts)
   }
 
-  async #fill(parts: readonly Part[]): Promise<void> {
+  #restarted(): Error {
+    return new Interruption(`meshd on ${this.#nameOf(this.#deps.self)} has restarted`)
+  }
+
+  /** Makes what an earlier attempt has left this one's own. It first undoes an installation. */
+  async #takeOver(parts: readonly Part[]): Promise<void> {
+    const { signal, onChanged } = this.#deps
+    for (const part of parts) {
+      const { transferId, firstId, step, undo } = (await readState(part.paths)) ?? {}
+      if (firstId !== firstIdOf(this.#transfer) || transferId === this.#transfer.Id) continue
+      if (undo !== undefined) {
+        await this.#save(part, 'installing', undo)
+        if (!(await undoInstall(part.paths, undo, signal)))
+          throw copyFault(`the disk of volume ${part.volume.name} is not mounted`)
+        onChanged(part.volume.name)
+      }
+      // The tasks of a move have run since, and the undo of a fixed folder uses `incoming`.
+      const isWhole = part.source.Kind !== 'node' && step !== 'copying' && !undo?.fixed
+      await this.#save(part, isWhole ? 'copied' : 'copying')
+    }
+  }
+
+  /** Whether each `incoming` is from this transfer. Its content may still be wrong. */
+  async #hasCopies(parts: readonly Part[]): Promise<boolean> {
+    const folders = await Promise.all(parts.map(({ paths }) => isRealFolder(paths.incoming)))
+    return !folders.includes(false) && !(await this.#stepsOf(parts)).includes(null)
+  }
+
+  async #sizeOf(parts: readonly Part[]): Promise<number> {
+    let bytes = 0
+    for (const { paths } of parts) bytes += await diskUsage(paths.incoming, this.#signal)
+    return bytes
+  }
+
+  async #fill(all: readonly Part[], steps: readonly (string | null)[]): Promise<void> {
     const { report, fillFromBackup } = this.#deps
-    for (const part of parts) await this.#prepare(part, {})
+    const parts = all.filter((_, at) => steps[at] !== 'copied')
+    for (const part of parts)
+      await this.#prepare(part, {}, part.source.Kind !== 'empty' && (await this.#hasCopies([part])))
     await this.#pullImages()
     using scope = new DisposableStack()
     scope.defer(this.#watchSpace())
     report({ stage: 'copying' })
-    let doneBytes = 0
+    let doneBytes = await this.#sizeOf(all.filter((part) => !parts.includes(part)))
     for (const part of parts) {
       const { volume, source, paths } = part
       const before = doneBytes
@@ -241,9 +309,9 @@ export class IncomingTransfer {
         })
       }
       await requireRealFolder(part)
+      await this.#sync([part])
+      await this.#save(part, 'copied')
     }
-    await this.#sync(parts)
-    for (const part of parts) await this.#save(part, 'copied')
   }
 
   /** The copy stays as it is, so a restore that fails or was a mistake loses nothing. */
@@ -255,13 +323,21 @@ export class IncomingTransfer {
     const signal = this.#signal
     await requireRsync()
     const folder = source.Node === this.#deps.self ? await findSourceCopy(this.#deps, source) : null
-    const { bytes, idRange } =
+    const { bytes, idRange, canResume } =
       folder === null
         ? await this.#call(part, 'describe', descriptionSchema)
-        : { bytes: await diskUsage(`${folder}/`, signal), idRange: idRangeOf(this.#dataRoot) }
-    await this.#requireCompatible(bytes, idRange)
-    onProgress(0, bytes)
+        : {
+            bytes: await diskUsage(`${folder}/`, signal),
+            idRange: idRangeOf(this.#dataRoot),
+            canResume: true,
+          }
+    if (canResume !== true) await emptyFolder(part.paths.incoming, signal)
+    const isResumed = await hasEntries(part.paths.incoming)
+    const arrivedBytes = isResumed ? Math.min(bytes, await this.#sizeOf([part])) : 0
+    await this.#requireCompatible(bytes, idRange, arrivedBytes)
+    onProgress(arrivedBytes, bytes)
     const options = {
+      isResumed,
       isLive: false,
       onProgress: (copied: number) => onProgress(Math.min(copied, bytes), bytes),
     }
@@ -275,7 +351,7 @@ export class IncomingTransfer {
     onProgress(bytes, bytes)
   }
 
-  async #requireCompatible(bytes: number, idRange: string): Promise<void> {
+  async #requireCompatible(bytes: number, idRange: string, arrivedBytes: number): Promise<void> {
     const node = this.#nameOf(this.#deps.self)
     const { MaxBytes = Infinity } = this.#transfer
     if (bytes >= MaxBytes) {
@@ -285,14 +361,19 @@ export class IncomingTransfer {
     if (idRange !== idRangeOf(this.#dataRoot))
       throw copyFault(`the engine of ${node} maps other user ids (userns-remap) than the home's`)
     const usable = (await usableBytes(this.#volumesFolder)) - this.#deps.promisedBytes()
-    if (bytes <= usable) return
+    const missing = bytes - arrivedBytes
+    if (missing <= usable) return
     const has = `${humanBytes(Math.max(0, usable))} are free beyond its reserve`
-    const what = `${node} has too little space: ${humanBytes(bytes)} are needed, and ${has}`
+    const what = `${node} has too little space: ${humanBytes(missing)} are needed, and ${has}`
     throw copyFault(what, dataRemedies.freeSpaceOrChooseNode)
   }
 
-  /** Creates the volume with an empty `incoming`. */
-  async #prepare(part: Part, labels: Readonly<Record<string, string>>): Promise<void> {
+  /** Creates the volume with `incoming`, which is empty unless `isKept`. */
+  async #prepare(
+    part: Part,
+    labels: Readonly<Record<string, string>>,
+    isKept: boolean,
+  ): Promise<void> {
     const { engine, self } = this.#deps
     const { volume, paths } = part
     const device = await this.#deviceOf(part)
@@ -301,6 +382,7 @@ export class IncomingTransfer {
     const options = device === undefined ? {} : { type: 'none', o: 'bind', device }
     await engine.create(volume.name, { labels, options })
     await this.#save(part, 'copying')
+    if (isKept) return
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
   }
@@ -340,7 +422,10 @@ export class IncomingTransfer {
     for (const { Image: image, RegistryAuth } of this.#transfer.Images ?? []) {
       const options = { image, registryAuth: RegistryAuth ?? null }
       await this.#deps.pullImage(options, this.#signal).catch((error: unknown) => {
-        throw copyFault(`${this.#nameOf(this.#deps.self)} lacks ${image}: ${describeFault(error)}`)
+        const reason = `${this.#nameOf(this.#deps.self)} lacks ${image}: ${describeFault(error)}`
+        throw isUnreachable(error) || isRetryable(error)
+          ? new Interruption(reason)
+          : copyFault(reason)
       })
     }
   }
@@ -390,8 +475,9 @@ export class IncomingTransfer {
     return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
       const node = this.#nameOf(home)
       const reason = describeFault(error)
-      if (error instanceof StreamRefusedError) throw new SourceFault(`on ${node}, ${reason}`)
-      throw copyFault(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
+      if (error instanceof StreamRefusedError)
+        throw new (error.isTemporary ? Interruption : SourceFault)(`on ${node}, ${reason}`)
+      throw new Interruption(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })
   }
 
@@ -495,7 +581,15 @@ export class IncomingTransfer {
 
   #save({ volume, paths }: Part, step: DestinationState['step'], undo?: UndoRecord): Promise<void> {
     const ids = { transferId: this.#transfer.Id, volumeId: volume.id, node: this.#deps.self }
-    return writeState(paths, { ...ids, index: this.#index, epoch: volume.epoch + 1, step, undo })
+    const firstId = firstIdOf(this.#transfer)
+    return writeState(paths, {
+      ...ids,
+      firstId,
+      index: this.#index,
+      epoch: volume.epoch + 1,
+      step,
+      undo,
+    })
   }
 
   async #sync(parts: readonly Part[]): Promise<void> {

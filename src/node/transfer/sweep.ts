@@ -2,6 +2,7 @@
 import { readdir, rename, rm, stat } from 'node:fs/promises'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { firstIdOf } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
 import { copyAside, isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
@@ -55,7 +56,10 @@ async function endTransfer(
   signal: AbortSignal,
 ): Promise<'ended' | 'running' | 'undecided'> {
   const volume = volumeById(view().catalog, state.volumeId)
-  if (volume?.body.Transfer?.Id === state.transferId) return 'running'
+  const running = volume?.body.Transfer
+  // A later attempt takes over what an earlier one has left.
+  if (running && (running.Id === state.transferId || firstIdOf(running) === state.firstId))
+    return 'running'
   const last = volume?.body.LastTransfer
   const isEarlier = (volume?.epoch ?? Infinity) < state.epoch
   const hasFailed =

@@ -33,6 +33,8 @@ export const descriptionSchema = z.object({
   bytes: z.number(),
   idRange: z.string(),
   labels: z.record(z.string(), z.string()),
+  /** The sender's pre-copy suits a receiver that updates files in place. Absent in version 0.7. */
+  canResume: z.boolean().optional(),
 })
 
 /** The files to patch, and the passes to run. The response to `stop` comes once nothing writes to the volume. */

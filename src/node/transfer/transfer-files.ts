@@ -27,6 +27,8 @@ export type UndoRecord = z.infer<typeof undoSchema>
 
 const stateSchema = z.object({
   transferId: z.string(),
+  /** The id that all attempts share. Version 0.7 wrote none. */
+  firstId: z.string().optional(),
   volumeId: z.string(),
   /** This node. It has another id in another cluster. */
   node: z.string(),

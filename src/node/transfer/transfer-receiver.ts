@@ -23,11 +23,14 @@ export interface TransferReceiverDeps
 
 interface Job {
   readonly names: readonly string[]
+  /** The node or the backup target that it reads. */
+  readonly source: string | null
   readonly ended: AbortController
   record: TransferRecord
   publishedAtMs: number
   readonly startedAtMs: number
-  /** When its record last changed. */
+  /** What it has reported last, and when that last differed. */
+  change: Partial<TransferRecord>
   progressAtMs: number
   /** Resolves once nothing writes for this job any more. */
   done: Promise<void>
@@ -35,6 +38,8 @@ interface Job {
 
 /** Further transfers wait, while their tasks keep running. */
 const maxCopies = 2
+/** A copy without progress for this long holds up only those from the same source. */
+const maxIdleMs = 20_000
 const progressPeriodMs = 500
 const sweepPeriodMs = 10 * 60_000
 const sweepRetryMs = 5000
@@ -75,6 +80,7 @@ export class TransferReceiver implements AsyncDisposable {
     this.#scope.defer(
       deps.clock.every(sweepRetryMs, () => {
         this.#failStalled()
+        if (this.#jobs.size > 0) this.#update()
         if (deps.clock.monotonicMs() >= this.#listingDueMs) void this.#sweeps.run()
       }),
     )
@@ -106,9 +112,21 @@ export class TransferReceiver implements AsyncDisposable {
     if (this.#unswept.size > 0) void this.#sweeps.run()
     for (const { transfer, volumes } of wanted) {
       if (this.#jobs.has(transfer.Id) || volumes.some(({ name }) => this.#isBusy(name))) continue
-      const copies = [...this.#jobs.values()].filter(({ record }) => isCopying(record))
-      if (copies.length < maxCopies || transfer.Phase !== 'copying') this.#start(transfer, volumes)
+      if (this.#hasSlot(transfer, volumes)) this.#start(transfer, volumes)
     }
+  }
+
+  #hasSlot(transfer: Transfer, volumes: readonly VolumeView[]): boolean {
+    // No task starts until an interrupted installation on its home is undone.
+    const mayUndo = volumes[0]?.home === this.#deps.self && (transfer.Resumed?.Holds ?? 0) > 0
+    if (transfer.Phase !== 'copying' || mayUndo) return true
+    const nowMs = this.#deps.clock.monotonicMs()
+    const source = sourceOf(transfer, volumes)
+    const ahead = [...this.#jobs.values()].filter(
+      (job) =>
+        isCopying(job.record) && (job.source === source || nowMs - job.progressAtMs < maxIdleMs),
+    )
+    return ahead.length < maxCopies
   }
 
   /** The leader limits the phases in which tasks are stopped. It then ends the job with its transfer. */
@@ -135,6 +153,8 @@ export class TransferReceiver implements AsyncDisposable {
   #start(transfer: Transfer, volumes: readonly VolumeView[]): void {
     const job: Job = {
       names: volumes.map(({ name }) => name),
+      source: sourceOf(transfer, volumes),
+      change: {},
       ended: new AbortController(),
       record: { stage: 'preparing', copiedBytes: 0, totalBytes: 0, error: '' },
       publishedAtMs: -Infinity,
@@ -159,8 +179,11 @@ export class TransferReceiver implements AsyncDisposable {
     const { clock, publish } = this.#deps
     // The leader may have acted on a failure already.
     if (job.record.stage === 'failed') return
-    const record = { ...job.record, ...change }
-    if (!jsonEqual(record, job.record)) job.progressAtMs = clock.monotonicMs()
+    // A resumed copy counts from zero while it compares what has arrived.
+    const copiedBytes = Math.max(job.record.copiedBytes, change.copiedBytes ?? 0)
+    const record = { ...job.record, ...change, copiedBytes }
+    if (!jsonEqual(change, job.change)) job.progressAtMs = clock.monotonicMs()
+    job.change = change
     job.record = { ...record, error: truncateProblem(record.error, maxErrorLength) }
     const isProgress = change.stage === undefined && change.error === undefined
     if (isProgress && clock.monotonicMs() - job.publishedAtMs < progressPeriodMs) return
@@ -206,6 +229,11 @@ export class TransferReceiver implements AsyncDisposable {
     }
     this.#update()
   }
+}
+
+function sourceOf({ Source }: Transfer, volumes: readonly VolumeView[]): string | null {
+  if (Source.Kind === 'backup') return Source.Target
+  return Source.Kind === 'copy' ? Source.Node : (volumes[0]?.home ?? null)
 }
 
 const isCopying = ({ stage }: TransferRecord): boolean =>

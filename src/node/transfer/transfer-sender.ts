@@ -8,6 +8,7 @@ import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
+import { isUnreachable } from '../containers/engine-fault.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
 import {
@@ -19,6 +20,7 @@ import {
 import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
 import { waitForView } from '../state/wait-for-view.ts'
+import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import type { StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
@@ -31,7 +33,7 @@ import {
   type TransferContext,
 } from './transfer-context.ts'
 
-/** What the source remembers of one volume. After a restart it is gone, and the move fails. */
+/** What the source remembers of one volume. After a restart it is gone, and the attempt ends. */
 interface Session {
   readonly transferId: string
   /** Aborts when the transfer ends. */
@@ -58,13 +60,21 @@ export class TransferSender implements Disposable {
 
   constructor(context: TransferContext) {
     this.#context = context
-    this.#scope.use(context.streams.serve(transferService, (request) => this.#handle(request)))
+    this.#scope.use(
+      context.streams.serve(transferService, (request) =>
+        this.#handle(request).catch((error: unknown) => {
+          // After a reboot, the daemon may be up before the engine.
+          throw isUnreachable(error) ? new StreamInterruptedError(describeFault(error)) : error
+        }),
+      ),
+    )
     this.#scope.defer(context.watchView(() => this.#endSessions()))
   }
 
   [Symbol.dispose](): void {
     this.#scope.dispose()
-    for (const { ended } of this.#sessions.values()) ended.abort(copyFault('meshd is stopping'))
+    for (const { ended } of this.#sessions.values())
+      ended.abort(new StreamInterruptedError('meshd is stopping'))
   }
 
   async #handle(request: StreamRequest): Promise<(stream: Duplex) => void> {
@@ -79,7 +89,8 @@ export class TransferSender implements Disposable {
     if (source?.Kind === 'copy') return this.#handleRestore(request, source, session, signal)
     if (step === 'describe') return respondWith(await this.#describe(volume, session, signal))
     const { folder } = session
-    if (folder === undefined) throw copyFault('its meshd has restarted during the move')
+    if (folder === undefined)
+      throw new StreamInterruptedError('its meshd has restarted during the move')
     if (step === 'catch-up') return respondWith(await this.#catchUp(session, folder, signal))
     if (step === 'stop') return respondWith(await this.#stop(volume, session, folder, signal))
     const serve = await this.#serverOf(request.params, session, folder, signal)
@@ -100,7 +111,12 @@ export class TransferSender implements Disposable {
     if (step === 'describe') {
       await requireRsync()
       const idRange = idRangeOf(await this.#context.engine.dataRoot())
-      return respondWith({ bytes: await diskUsage(`${folder}/`, signal), idRange, labels: {} })
+      return respondWith({
+        bytes: await diskUsage(`${folder}/`, signal),
+        idRange,
+        labels: {},
+        canResume: true,
+      })
     }
     if (step !== 'pre-copy') throw copyFault('no such step')
     const args = senderArguments(step, features)
@@ -163,7 +179,7 @@ export class TransferSender implements Disposable {
     const known = waitForView(this.#context, signal, (view) => find(view) !== undefined)
     await withTimeout(this.#clock, catalogLagMs, known, () => {})
     const volume = find(this.#context.view())
-    if (volume === undefined) throw copyFault('its catalog has no such move')
+    if (volume === undefined) throw new StreamInterruptedError('its catalog has no such move')
     return volume
   }
 
@@ -187,7 +203,7 @@ export class TransferSender implements Disposable {
     const hidden = await engine.findHiddenFiles(volume.name, session.folder)
     if (hidden !== null) throw copyFault(hidden.what, hidden.hint)
     const bytes = await diskUsage(`${session.folder}/`, signal)
-    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
+    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {}, canResume: true }
   }
 
   /** A volume that was created again, or whose disk is not mounted, must not become the valid copy elsewhere. */

@@ -7,13 +7,14 @@ import { lstatSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { Duplex } from 'node:stream'
 import { test } from 'node:test'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { TransferRecord } from '#model/observed.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
-import type { Transfer } from '#model/volumes/transfer.ts'
+import { firstIdOf, type Transfer } from '#model/volumes/transfer.ts'
 import {
   findDataFault,
   updateVolume,
@@ -51,14 +52,19 @@ class Pair implements AsyncDisposable {
   readonly #network = new StreamNetwork()
   readonly #scope = new AsyncDisposableStack()
   fills = 0
+  receivedBytes = 0
+  /** All connections break when so many bytes have been received. */
+  cutAtBytes = Infinity
   /** The mount options of the volume on each engine. */
   readonly options: Record<string, Readonly<Record<string, string>>> = { a: {} }
   /** Stands in for a backup. */
-  fill = (folder: string): void => writeFileSync(join(folder, 'file'), 'restored')
+  fill = (folder: string): void | Promise<void> => writeFileSync(join(folder, 'file'), 'restored')
   /** Called with the step of each request to the home. */
   onRequest: (step: string) => void = () => {}
   /** Is added to the monotonic clock of b. */
   elapsedMs = 0
+  /** Is added to the wall clocks. */
+  aheadMs = 0
 
   static async start(rootOfB = 'b'): Promise<Pair> {
     const pair = new Pair()
@@ -107,7 +113,8 @@ class Pair implements AsyncDisposable {
         serve: (service, handler) => streams.serve(service, handler),
         open: (to, service, params, abort) => {
           this.onRequest(params['step'] ?? '')
-          return streams.open(to, service, params, abort)
+          const opening = streams.open(to, service, params, abort)
+          return opening.then((stream) => this.#count(stream))
         },
       },
       engine: {
@@ -126,9 +133,21 @@ class Pair implements AsyncDisposable {
       },
       pullImage: async () => {},
       onChanged: () => {},
-      clock: { ...systemClock, monotonicMs },
+      clock: { ...systemClock, monotonicMs, nowMs: () => Date.now() + this.aheadMs },
       log: silentLog,
     }
+  }
+
+  #count(stream: Duplex): Duplex {
+    const push = stream.push.bind(stream)
+    stream.push = (chunk: Buffer | null): boolean => {
+      this.receivedBytes += chunk?.length ?? 0
+      if (this.receivedBytes < this.cutAtBytes) return push(chunk)
+      this.cutAtBytes = Infinity
+      for (const socket of this.#network.sockets) socket.destroy()
+      return push(chunk)
+    }
+    return stream
   }
 
   async restart(node: string): Promise<void> {
@@ -143,7 +162,7 @@ class Pair implements AsyncDisposable {
         publish: (key, value) => this.#records.set(key, value as unknown as TransferRecord),
         fillFromBackup: async ({ folder }) => {
           this.fills++
-          this.fill(folder)
+          await this.fill(folder)
         },
       }),
     )
@@ -173,9 +192,24 @@ class Pair implements AsyncDisposable {
     this.write({ ...this.volume.body, Transfer: { ...this.transfer, Phase } })
   }
 
+  /** Starts the next attempt, as the leader does after an interruption. */
+  resume(): void {
+    const Id = `t${this.cluster.catalog.index}`
+    const FirstId = firstIdOf(this.transfer)
+    const Resumed = { FirstId, StartedAt: '', CopiedBytes: 0, Failures: 0, Holds: 0 }
+    this.write({
+      ...this.volume.body,
+      Transfer: { ...this.transfer, Id, Phase: 'copying', Resumed },
+    })
+  }
+
+  get record(): TransferRecord | undefined {
+    return this.#records.get(`transfer/${this.transfer.Id}`)
+  }
+
   /** Waits for a stage, and returns the error. Any other failure fails the test. */
   async reach(stage: TransferRecord['stage']): Promise<string> {
-    const record = () => this.#records.get(`transfer/${this.transfer.Id}`)
+    const record = () => this.record
     await waitFor(stage, () => [stage, 'failed'].includes(record()?.stage ?? ''))
     assert.equal(record()?.stage, stage, record()?.error ?? '')
     return record()?.error ?? ''
@@ -310,6 +344,97 @@ test('the changed blocks of a large file arrive before rsync reads it, and never
     assert.ok(readFileSync(join(outside, name)).equals(content))
 })
 
+test('an interrupted move keeps a part of a large file, and trusts nothing that a power cut may have dropped', async () => {
+  await using pair = await Pair.start()
+  const a = pair.paths('a')
+  const b = pair.paths('b')
+  writeFileSync(join(a.data, 'large'), randomBytes(32 << 20))
+  // Only the files of the last two seconds are sent again in the final copy.
+  pair.aheadMs = 60_000
+  pair.cutAtBytes = 20 << 20
+  pair.begin('b')
+  await pair.reach('failed')
+  assert.equal(pair.record?.isInterrupted, true)
+  const zero = join(b.incoming, 'file')
+  writeFileSync(zero, Buffer.alloc('first'.length))
+  execFileSync('touch', ['-r', join(a.data, 'file'), zero])
+  await pair.restart('b')
+  await pair.restart('a')
+  pair.resume()
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.deepEqual(describeTree(b.data), describeTree(a.data))
+  assert.ok(pair.receivedBytes < 36 << 20, `${pair.receivedBytes} bytes were sent`)
+})
+
+test('a later attempt undoes an installation, and sends what the task has written since', async () => {
+  await using pair = await Pair.start()
+  const a = pair.paths('a')
+  const b = pair.paths('b')
+  buildTree(a.data)
+  mkdirSync(b.data, { recursive: true })
+  writeFileSync(join(b.data, 'file'), 'foreign')
+  pair.begin('b')
+  await pair.reach('copied')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  changeTree(a.data)
+  pair.resume()
+  await pair.reach('copied')
+  assert.equal(pair.read('b', '_data'), 'foreign')
+  pair.enter('stopping')
+  await pair.reach('installed')
+  assert.deepEqual(describeTree(b.data), describeTree(a.data))
+  pair.complete()
+  await pair.expectEntries('b', ['_data', 'kept', 'meshd.json'])
+  assert.equal(pair.read('b', 'kept'), 'foreign')
+})
+
+test('a later attempt of a restore lets the task run on its former data, and fills nothing twice', async () => {
+  await using pair = await Pair.start()
+  await beginInstall(pair)
+  await pair.reach('installed')
+  pair.resume()
+  await pair.reach('copied')
+  assert.deepEqual([pair.read('a', '_data'), await pair.fault()], ['first', undefined])
+  pair.enter('installing')
+  await pair.reach('installed')
+  pair.complete()
+  await pair.expectEntries('a', ['_data', 'meshd.json', 'old'])
+  assert.deepEqual(
+    [pair.read('a', '_data'), pair.read('a', 'old'), pair.fills],
+    ['restored', 'first', 1],
+  )
+})
+
+test('copies from a stuck source hold up only those from the same source', async () => {
+  await using pair = await Pair.start()
+  const released = Promise.withResolvers<void>()
+  pair.fill = () => released.promise
+  for (const [at, Target] of ['stuck', 'stuck', 'stuck', 'other'].entries()) {
+    const Name = `data${at}`
+    mkdirSync(volumePaths(pair.roots['b'] ?? '', Name).data, { recursive: true })
+    const fields = { Cause: 'failover', Phase: 'copying', StartedAt: '' }
+    const Transfer = { Id: Name, To: idOf('b'), Source: { ...backup, Target }, ...fields }
+    const body = toJson({ Name, Home: idOf('a'), Epoch: 1, Services: [], Transfer })
+    pair.cluster.apply([
+      { kind: 'create', object: { kind: 'volume', id: `w${at}`, claims: [], body } },
+    ])
+  }
+  try {
+    pair.write(pair.volume.body)
+    await waitFor('two copies run', () => pair.fills === 2)
+    pair.elapsedMs = 60_000
+    pair.write(pair.volume.body)
+    await waitFor('a third runs', () => pair.fills === 3)
+    const hasBegun = (name: string) => existsSync(volumePaths(pair.roots['b'] ?? '', name).incoming)
+    assert.deepEqual([hasBegun('data2'), hasBegun('data3')], [false, true])
+  } finally {
+    released.resolve()
+  }
+})
+
 test('a copy that was installed for a move that failed is set aside, and foreign data is kept', async () => {
   await using pair = await Pair.start()
   mkdirSync(pair.paths('b').data, { recursive: true })
@@ -320,7 +445,7 @@ test('a copy that was installed for a move that failed is set aside, and foreign
   await pair.reach('installed')
   // The leader may still complete the move, so a restart must undo nothing.
   await pair.restart('b')
-  assert.match(await pair.reach('failed'), /restarted/)
+  await pair.reach('installed')
   assert.equal(pair.read('b', '_data'), 'first')
   pair.abort()
   await pair.expectEntries('b', ['_data', 'kept', 'old'])
@@ -561,7 +686,7 @@ test('a restore that does not fit its disk fails before the stop, or undoes itse
   pair.abort()
   const large = pair.fill
   pair.fill = small
-  await beginInstall(pair, () => large(pair.paths('a').incoming))
+  await beginInstall(pair, () => void large(pair.paths('a').incoming))
   assert.match(await pair.reach('failed'), /No space left/)
   assert.deepEqual(readdirSync(pair.paths('a').data), ['file'])
   assert.deepEqual([pair.read('a', '_data'), await pair.fault()], ['first', undefined])

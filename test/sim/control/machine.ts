@@ -30,7 +30,13 @@ import type { SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
 import { SimulatedIngress } from './simulated-ingress.ts'
 import type { TrafficChecker } from './traffic-checker.ts'
-import { receiveTransfers, type TransferDaemon } from './simulated-transfers.ts'
+import {
+  dropUnwritten,
+  receiveTransfers,
+  type IncomingCopies,
+  type TransferDaemon,
+  type TransferStep,
+} from './simulated-transfers.ts'
 
 /** The parts of the simulation that a machine is connected to. */
 interface MachineEnvironment {
@@ -50,6 +56,7 @@ interface MachineEnvironment {
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
   readonly report: ReportViolation
+  readonly onTransferStep: (step: TransferStep) => boolean
 }
 
 /** One run of the daemon: the real store, leader and agent on a simulated mesh and engine. */
@@ -73,6 +80,7 @@ export class ControlMachine {
   readonly engine: FaultyEngine
   readonly #world: MachineEnvironment
   readonly #skewMs: number
+  readonly #copies: IncomingCopies = new Map()
   isPowered = true
   #incarnation: Incarnation | null = null
   #agent: Agent | null = null
@@ -137,6 +145,7 @@ export class ControlMachine {
     this.crash()
     this.isPowered = false
     this.engine.exitAll()
+    dropUnwritten(this.#copies)
   }
 
   #startLeader(store: ClusterStore, clock: MachineClock): Disposable {
@@ -263,7 +272,12 @@ export class ControlMachine {
     receiveTransfers({
       ...daemon,
       clock,
-      random,
+      copies: this.#copies,
+      proxy: () =>
+        this.#world.machines.find(
+          (it) => it.role === 'manager' && this.#world.connectivity.isLinked(id, it.id),
+        )?.id,
+      onStep: (step) => this.#world.onTransferStep(step),
       reach: (node) => {
         const other = this.#world.machines.find((machine) => machine.id === node)
         const isLinked = other !== undefined && this.#world.connectivity.isLinked(id, node)

@@ -51,6 +51,11 @@ export class VolumeChecker {
     for (const [task, name] of this.#volumes) if (name === volume) this.#superseded.add(task)
   }
 
+  /** A restore has ended, so the next container must find `data`. */
+  onRestore(volume: string, data: string): void {
+    this.#latest.set(volume, data)
+  }
+
   onContainerStart(task: string, on: MachineWithDisk, machines: readonly MachineWithDisk[]): void {
     const name = this.#volumes.get(task)
     if (name === undefined) return

@@ -12,6 +12,7 @@ import { SimulatedRaft } from './simulated-raft.ts'
 import { addressOf, SimulatedMembership } from './simulated-membership.ts'
 import { Connectivity } from './connectivity.ts'
 import { SimulatedGossip } from './simulated-gossip.ts'
+import type { TransferStep } from './simulated-transfers.ts'
 import { TrafficChecker } from './traffic-checker.ts'
 
 /** The services of a run: those of `operator.ts`, or those with traffic control of `traffic-operator.ts`. */
@@ -43,6 +44,8 @@ export class ControlWorld {
   readonly membership: SimulatedMembership
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
+  /** Called as a destination begins a step. False fails the transfer. */
+  onTransferStep: (step: TransferStep) => boolean = () => this.random.below(30) > 0
 
   constructor(seed: number, workload: ControlWorkload = 'tasks') {
     this.workload = workload

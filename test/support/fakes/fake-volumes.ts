@@ -10,6 +10,8 @@ export interface FakeVolume {
   marker?: VolumeMarker
   /** Absent for a marker without a secret. Its signature is not valid. */
   proof?: MarkerProof
+  /** A transfer has written the marker. */
+  isUnconfirmed?: true
 }
 
 /** In-memory `LocalVolumes`. Tests read and change `volumes`. */
@@ -97,6 +99,7 @@ export class FakeVolumes implements LocalVolumes {
     const volume = this.volumes.get(name)
     if (volume === undefined) return Promise.reject(new Error(`ENOENT: ${name}`))
     volume.marker = marker
+    delete volume.isUnconfirmed
     volume.proof = { key: String(++this.#secrets).padStart(43, '0'), signature: '' }
     return Promise.resolve()
   }

@@ -31,6 +31,15 @@ class TransferProgressView {
     const lines = [...Map.groupBy(moving, ({ Transfer }) => Transfer?.ID ?? '')].map(
       ([id, group]) => ({ id, text: `${namesOf(group)}: ${group[0]?.Transfer?.Summary}` }),
     )
+    this.#printed.delete('')
+    this.#print(lines)
+  }
+
+  showUnavailable(): void {
+    this.#print([{ id: '', text: 'waiting for the cluster, which does not respond' }])
+  }
+
+  #print(lines: readonly { readonly id: string; readonly text: string }[]): void {
     if (this.#lines !== null) return this.#lines.render(lines.map(({ text }) => text))
     for (const { id, text } of lines) {
       const coarse = text.replace(/\d %/, '')
@@ -158,7 +167,10 @@ async function follow(
     })
     const isOverdue = io.nowMs() - respondedAtMs > maxWaitMs
     const listed = await (isOverdue ? listing : listing.catch(nullIfTransient))
-    if (listed === null) return false
+    if (listed === null) {
+      view.showUnavailable()
+      return false
+    }
     respondedAtMs = io.nowMs()
     volumes = listed
     view.show(listed)

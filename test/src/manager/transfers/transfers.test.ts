@@ -7,7 +7,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { project } from '#model/kinds.ts'
 import type { ClusterView, TransferRecord } from '#model/observed.ts'
 import { groupOf, startTransfer, transfersOf } from '#model/volumes/transfer-groups.ts'
-import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
+import { describeMovesFrom, reportTransfers } from '#model/volumes/transfer-report.ts'
 import type { Transfer, TransferCause } from '#model/volumes/transfer.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -113,7 +113,6 @@ describe('a move', () => {
 
   const faults: Record<string, [(cluster: MovingCluster) => void, RegExp]> = {
     'the destination fails': [(it) => it.reach('failed', { error: 'no space' }), /no space/],
-    'the destination is lost': [(it) => it.setMember('c', 'dead'), /c is down/],
     'the destination is removed': [(it) => it.remove('node', idOf('c')), /removed/],
     'the destination is drained': [(it) => it.setAvailability('c', 'drain'), /db: drained/],
     'the task gets another volume': [
@@ -147,10 +146,64 @@ describe('a move', () => {
       cluster.reach('copied')
       cluster.setMember('b', 'dead')
       if (isComplete) cluster.reach('installed')
-      cluster.converge()
+      for (const minutes of [1, 5]) cluster.wait(minutes * 60_000)
       assert.equal(cluster.transfer, undefined)
       assert.match(cluster.placeOf('db'), isComplete ? /^c$/ : /is on b, which is down/)
     }
+  })
+
+  test('waits for a destination that is down beside the running task, for five minutes', () => {
+    for (const stage of ['copying', 'copied'] as const) {
+      const cluster = new MovingCluster()
+      cluster.start('c')
+      cluster.reach(stage)
+      cluster.setMember('c', 'dead')
+      cluster.converge()
+      cluster.wait(4 * 60_000)
+      assert.deepEqual([cluster.transfer?.Phase, cluster.running.length], ['copying', 1])
+      assert.match(describeMovesFrom(cluster.view, idOf('b')) ?? '', /waiting for c, which is down/)
+      cluster.wait(61_000)
+      assert.match(cluster.error, /c is down/)
+      assert.deepEqual([cluster.placeOf('db'), cluster.running.length], ['b', 1])
+    }
+  })
+
+  test('ignores a copy that was installed before its task ran again, and keeps its id for operators', () => {
+    const cluster = new MovingCluster()
+    cluster.start('c')
+    const { Id } = cluster.transfer ?? assert.fail()
+    cluster.reach('copied')
+    cluster.setMember('c', 'dead')
+    cluster.converge()
+    const late = { stage: 'installed', copiedBytes: 0, totalBytes: 0, error: '' } as const
+    cluster.transfers.set(idOf('c'), new Map([[Id, late]]))
+    cluster.setMember('c', 'alive')
+    cluster.wait(10 * 60_000)
+    assert.deepEqual([cluster.homes, cluster.running.length], [['data@b'], 1])
+    assert.equal(reportTransfers(cluster.view, cluster.volume).Transfer?.ID, Id)
+    cluster.reach('copied')
+    cluster.reach('installed')
+    assert.equal(cluster.placeOf('db'), 'c')
+    assert.equal(reportTransfers(cluster.view, cluster.volume).LastTransfer?.ID, Id)
+  })
+
+  test('is repeated while it makes progress, and only a few times without', () => {
+    const countAttempts = (bytesOf: (attempt: number) => number, isHeld = false): number => {
+      const cluster = new MovingCluster()
+      cluster.start('c')
+      let attempts = 0
+      while (cluster.transfer !== undefined && attempts < 30) {
+        if (isHeld) cluster.reach('copied')
+        cluster.reach('failed', { isInterrupted: true, copiedBytes: bytesOf(++attempts) })
+        assert.notEqual(cluster.transfer?.Phase, 'stopping')
+        cluster.wait(30_000)
+      }
+      return attempts
+    }
+    assert.deepEqual(
+      [countAttempts(Number), countAttempts(() => 0), countAttempts(Number, true)],
+      [30, 15, 5],
+    )
   })
 
   test('does not keep the task stopped for ever', () => {
@@ -203,7 +256,7 @@ describe('a transfer from a backup', () => {
       cluster.start('b', 'restore')
       if (!error.source.includes('begun')) cluster.reach('copied')
       if (error.source.includes('down')) cluster.setMember('b', 'dead')
-      cluster.wait(3_600_000)
+      for (const minutes of [1, 54, 6]) cluster.wait(minutes * 60_000)
       assert.match(cluster.error, error)
       cluster.setMember('b', 'alive')
       cluster.converge()
@@ -256,6 +309,20 @@ describe('a drain', () => {
     assert.match(cluster.placeOf('db'), /which is drained; it was not moved: too little space/)
     cluster.wait(30_000)
     assert.notEqual(cluster.transfer, undefined)
+  })
+
+  test('turns to another node after a minute if its destination is down', () => {
+    const cluster = new MovingCluster()
+    const { running } = cluster
+    cluster.drain()
+    const first = cluster.destination
+    cluster.setMember(first, 'dead')
+    cluster.converge()
+    cluster.wait(50_000)
+    assert.equal(cluster.destination, first)
+    cluster.wait(11_000)
+    assert.deepEqual([first, cluster.destination].toSorted(), ['a', 'c'])
+    assert.deepEqual(cluster.running, running)
   })
 
   test('tries no other node for a volume that is too large, until the limit changes', () => {
