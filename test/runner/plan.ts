@@ -168,7 +168,7 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
  */
 export const slowTests: readonly string[] = Object.entries({
   fuzz: ['http2', 'storage'],
-  sim: ['control', 'hostile', 'jobs', 'membership', 'traffic/'],
+  sim: ['control', 'hostile', 'interruptions/', 'jobs', 'membership', 'traffic/'],
   'mesh/node/consensus': ['disk-quota', 'removed-check'],
   'src/api': [
     'auth/roles',

@@ -28,6 +28,8 @@ declare module '#mesh/base/mesh-error.ts' {
     readonly backup:
       | 'empty'
       | 'failed'
+      /** A connection broke, or a node was lost. It says nothing about the data. */
+      | 'interrupted'
       | 'locked'
       | 'no-repository'
       | 'program-missing'

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { shapeLinks } from '#test/support/volumes/shaped-link.ts'
 import {
   createService,
   execInTask,
@@ -49,3 +50,40 @@ export const moveScenarios: readonly Scenario[] = [
     },
   },
 ]
+
+/** It takes a machine off the network, so it runs alone. */
+export const moveOutageScenario: Scenario = {
+  name: 'a move outlasts a silence of its home, and a queue of two seconds on its uplink',
+  only: 'docker',
+  longReason: 'real-timeout',
+  async run(fixture) {
+    const [observer, home] = fixture.machines
+    const mount = ['--mount', 'source=slow,target=/data']
+    await ok(observer, 'node', 'update', '--label-add', 'slow=yes', home.name)
+    await createService(fixture, 'slow', [...mount, '--constraint', 'node.labels.slow==yes'])
+    const fill = 'head -c 15000000 /dev/urandom | tee /data/file | sha256sum'
+    const sum = await execInTask(await waitForSingleTask(fixture, 'slow'), 'sh', '-c', fill)
+    await ok(observer, 'node', 'update', '--label-add', 'slow=yes', observer.name)
+
+    using _ = shapeLinks([home], '5mbit', '2s')
+    await ok(observer, 'volume', 'move', '--detach', 'slow', observer.name)
+    const waitForState = (format: string, pattern: RegExp): Promise<void> =>
+      waitFor(
+        `the volume matches ${pattern}`,
+        async () => pattern.test(await ok(observer, 'volume', 'inspect', '-f', format, 'slow')),
+        120_000,
+      )
+    await waitForState('{{json .Transfer}}', /copying, [2-9]\d %/)
+    {
+      using _silence = fixture.unplug(home)
+      await waitForState('{{json .Transfer}}', /waiting for \S+, which is down/)
+    }
+    await waitForState('{{.State}} {{.Home}}', new RegExp(`in use ${observer.name}`))
+    const after = await waitForSingleTask(fixture, 'slow')
+    assert.equal(await execInTask(after, 'sh', '-c', 'sha256sum </data/file'), sum)
+    await removeAndWait(fixture, 'slow')
+    await ok(observer, 'volume', 'rm', 'slow')
+    for (const { name } of [observer, home])
+      await ok(observer, 'node', 'update', '--label-rm', 'slow', name)
+  },
+}

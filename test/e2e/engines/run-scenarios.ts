@@ -10,7 +10,7 @@ import { dockerCliScenarios } from './docker-cli-scenarios.ts'
 import { execScenarios } from './exec-scenarios.ts'
 import { imageScenarios } from './image-scenarios.ts'
 import { logScenarios } from './log-scenarios.ts'
-import { moveScenarios } from './move-scenarios.ts'
+import { moveOutageScenario, moveScenarios } from './move-scenarios.ts'
 import { nodeScenarios, webScenarios } from './node-scenarios.ts'
 import { placementScenarios } from './placement-scenarios.ts'
 import { createService, removeAndWait, waitForSpread, type Scenario } from './scenario-context.ts'
@@ -92,7 +92,7 @@ const engineSuite: ScenarioSuite = {
     ...moveScenarios,
     ...volumeScenarios,
   ],
-  exclusive: nodeScenarios,
+  exclusive: [moveOutageScenario, ...nodeScenarios],
 }
 
 /** Registers the scenarios for services, containers and nodes. */

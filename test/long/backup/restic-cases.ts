@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { chown, cp, mkdir, mkdtempDisposable, readdir, readFile } from 'node:fs/promises'
+import { chown, cp, mkdir, mkdtempDisposable, open, readdir, readFile } from 'node:fs/promises'
 import { stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -23,6 +23,7 @@ import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
 import { toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
+import { restoreInto } from '#node/backup/restore.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { openTargetSession } from '#node/backup/target-session.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
@@ -49,6 +50,21 @@ async function assertRoundTrip(repository: Repository): Promise<void> {
   await restic.restore(first.id, join(temp.path, 'out'))
   assert.equal(await readFile(join(temp.path, 'out/_data/file'), 'utf8'), 'content')
   assert.equal((await stat(join(temp.path, 'out/_data'))).uid, 70)
+
+  // What an interrupted restore and a power cut have left.
+  const out = join(temp.path, 'out')
+  shellIn(
+    out,
+    'cd _data; head -c 7 /dev/zero >zeros; touch -r file zeros; mv zeros file; touch more ../more',
+  )
+  const { ino } = await stat(join(out, '_data/file'))
+  await using _held = await open(join(out, '_data/file'))
+  const { signal } = new AbortController()
+  const request = { snapshot: first.id, folder: out, idRange: '', signal, onProgress: () => {} }
+  await restoreInto(restic, request)
+  assert.deepEqual(await readdir(out), ['file'])
+  assert.equal(await readFile(join(out, 'file'), 'utf8'), 'content')
+  assert.equal((await stat(join(out, 'file'))).ino === ino, await restic.canResumeRestore())
 
   const second = await restic.backupBytes('state', [Buffer.from('a'), Buffer.from('b')], ['c'])
   assert.equal(String(await restic.readFile(second.id, 'state', 2)), 'ab')

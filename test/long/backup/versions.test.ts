@@ -30,7 +30,11 @@ for (const release of [11, 12, 13] as const) {
   test(`copies and moves are exact with the rsync of Debian ${release}`, async () => {
     const rsync = await debianProgram(release, 'rsync')
     await assertPasses('local-copy', rsync, 'equals its source')
-    await assertPasses('transfer', rsync, 'copies exactly|changes are sent|changed blocks')
+    await assertPasses(
+      'transfer',
+      rsync,
+      'copies exactly|changes are sent|changed blocks|later attempt|interrupted',
+    )
   })
 }
 
@@ -55,7 +59,7 @@ for (const [from, to] of [
       `#!/bin/sh\nif [ "$1" = --server ]; then\n${scripts.join('else\n')}fi\n`,
       { mode: 0o755 },
     )
-    await assertPasses('transfer', rsync, 'copies exactly')
+    await assertPasses('transfer', rsync, 'copies exactly|interrupted')
   })
 }
 

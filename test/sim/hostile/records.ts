@@ -119,7 +119,14 @@ export class HostileRecords {
   /** The progress of another node's transfer. */
   #transfer(): Required<TransferRecord> {
     const stage = this.#pick(transferStages)
-    return { stage, copiedBytes: 1, totalBytes: 1, error: 'forged', isSourceFault: true }
+    return {
+      stage,
+      copiedBytes: 1,
+      totalBytes: 1,
+      error: 'forged',
+      isSourceFault: true,
+      isInterrupted: true,
+    }
   }
 
   /** Any result of another node's run. */
