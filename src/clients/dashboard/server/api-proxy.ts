@@ -6,6 +6,7 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -17,10 +18,28 @@ import { readFields, refusal, sendValue } from './messages.ts'
 const name = String.raw`\w[\w-]*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})$`)
 
-const documentPaths = anyOf(
-  `mesh/(?:ingress|addresses|routes|certificates|volumes|images|backups|notifications|settings|stats|stats/services/${name})`,
-  `services/${name}/(?:explanation|traffic)`,
-)
+/** The responses that are passed on as they are. */
+const documents = [
+  'GET /mesh/addresses',
+  'GET /mesh/backups',
+  'GET /mesh/backups/gaps',
+  'GET /mesh/certificates',
+  'GET /mesh/images',
+  'GET /mesh/ingress',
+  'GET /mesh/notifications',
+  'GET /mesh/routes',
+  'GET /mesh/settings',
+  'GET /mesh/stats',
+  'GET /mesh/stats/services/{}',
+  'GET /mesh/volumes',
+  'GET /services/{}/explanation',
+  'GET /services/{}/traffic',
+] as const satisfies EndpointName[]
+
+/** The endpoints whose JSON the browser can read. */
+export type ProxiedRead = (typeof documents)[number] | `GET /mesh/${'whoami' | 'edge' | 'doctor'}`
+
+const documentPaths = anyOf(...documents.map((it) => it.slice('GET /'.length).replace('{}', name)))
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
 const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 

@@ -1,8 +1,11 @@
 // Requests to the public API, through the proxy of `meshctl dashboard`.
 import { signal } from '@preact/signals'
-import type { SignInResult } from '#model/responses/extensions.ts'
+import type { ResponseOf } from '#model/responses/endpoints/endpoints.ts'
+import type { EdgeSummary, SignInResult } from '#model/responses/extensions.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
+import { formatQuery, toRequest, type CallArguments } from '../../api-client/endpoint-call.ts'
+import type { ProxiedRead } from '../server/api-proxy.ts'
 
 const sessionKey = 'meshd.session'
 const requestTimeoutMs = 20_000
@@ -52,6 +55,21 @@ export async function getText(
 ): Promise<string> {
   const bounded = AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)])
   return (await send(`/api${path}`, bounded)).text()
+}
+
+/** The proxy passes on only a part of the edge's settings. */
+export type ProxiedResponse<Name extends ProxiedRead> = Name extends 'GET /mesh/edge'
+  ? EdgeSummary
+  : ResponseOf<Name>
+
+/** Reads an endpoint that the proxy offers. The arguments after `limits` are those of `MeshClient.call`. */
+export async function call<Name extends ProxiedRead>(
+  limits: { readonly signal: AbortSignal; readonly timeoutMs?: number },
+  name: Name,
+  ...rest: CallArguments<Name>
+): Promise<ProxiedResponse<Name>> {
+  const { path, query } = toRequest(name, rest)
+  return JSON.parse(await getText(path + formatQuery(query), limits.signal, limits.timeoutMs))
 }
 
 /** Sends a change, and returns the API's warnings. */

@@ -2,7 +2,9 @@
 // for all tabs together, so a hidden tab must hold none.
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { getText, isSignedOut } from './api.ts'
+import type { CallArguments } from '../../api-client/endpoint-call.ts'
+import type { ProxiedRead } from '../server/api-proxy.ts'
+import { call, isSignedOut, type ProxiedResponse } from './api.ts'
 
 /** A request or a stream that is started again `delayMs` after it has ended or failed. */
 interface Repetition {
@@ -47,21 +49,27 @@ export interface Polled<T> {
   readonly error?: string
 }
 
-/** Polls `path` while the component is mounted. A changed `path` applies from the next request. */
-export function usePolled<T>(
-  path: string,
+/** Polls an endpoint while the component is mounted. */
+export const usePolled = <Name extends ProxiedRead>(
   delayMs: number,
-  parse: (text: string) => T = JSON.parse,
+  name: Name,
+  ...rest: CallArguments<Name>
+): Polled<ProxiedResponse<Name>> =>
+  useRepeated(delayMs, (signal) => call({ signal }, name, ...rest))
+
+/** Repeats `load` while the component is mounted. A changed `load` applies from the next request. */
+export function useRepeated<T>(
+  delayMs: number,
+  load: (signal: AbortSignal) => Promise<T>,
 ): Polled<T> {
   const [polled, setPolled] = useState<Polled<T>>({})
-  const latestPath = useRef(path)
-  latestPath.current = path
+  const latest = useRef(load)
+  latest.current = load
   useEffect(
     () =>
       repeatWhileVisible({
         delayMs,
-        run: async (signal) =>
-          setPolled({ data: parse(await getText(latestPath.current, signal)) }),
+        run: async (signal) => setPolled({ data: await latest.current(signal) }),
         onError: (error) => setPolled(({ data }) => ({ data, error })),
       }),
     [],

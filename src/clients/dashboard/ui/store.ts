@@ -2,7 +2,7 @@
 import { batch, computed, signal } from '@preact/signals'
 import type { CallerIdentity, ServiceSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
-import { getText, readStream } from './api.ts'
+import { call, readStream } from './api.ts'
 import { applyWatchEvent, emptyCluster, sortByName, WatchDecoder } from './logic/cluster-state.ts'
 import { healthOfService, type HealthLabel } from './logic/health.ts'
 import type { PageLocation } from './logic/location.ts'
@@ -65,7 +65,7 @@ export function followCluster(): () => void {
 }
 
 async function watch(signal: AbortSignal): Promise<void> {
-  caller.value = JSON.parse(await getText('/mesh/whoami', signal)) as CallerIdentity
+  caller.value = await call({ signal }, 'GET /mesh/whoami')
   const decoder = new WatchDecoder()
   const onChunk = (chunk: Uint8Array): void =>
     batch(() => {
@@ -79,7 +79,7 @@ async function watch(signal: AbortSignal): Promise<void> {
 }
 
 async function readStats(signal: AbortSignal): Promise<void> {
-  const current = JSON.parse(await getText('/mesh/stats', signal)) as ClusterStats
+  const current = await call({ signal }, 'GET /mesh/stats')
   batch(() => {
     stats.value = current
     statsError.value = null

@@ -100,7 +100,12 @@ test('passes on only the listed calls', async () => {
   await using api = await startApi()
   await api.call('POST', '/services/create', fullSpec)
   await using browser = await signedIn([api])
-  for (const path of ['services/full/explanation', 'mesh/routes', 'mesh/certificates']) {
+  for (const path of [
+    'services/full/explanation',
+    'mesh/routes',
+    'mesh/certificates',
+    'mesh/backups/gaps',
+  ]) {
     assert.equal((await browser.call(`/api/${path}`)).status, 200, path)
   }
   const edge = JSON.parse((await browser.call('/api/mesh/edge')).body) as object

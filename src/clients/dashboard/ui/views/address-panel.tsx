@@ -7,7 +7,7 @@ import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements
 
 /** Renders nothing in a cluster without a floating address. */
 export function AddressPanel(): JSX.Element | null {
-  const rows = usePolled<readonly AddressReport[]>('/mesh/addresses', 3000).data ?? []
+  const rows = usePolled(3000, 'GET /mesh/addresses').data ?? []
   if (rows.length === 0) return null
   return (
     <Panel title="Floating addresses">

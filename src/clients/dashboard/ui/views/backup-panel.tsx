@@ -19,7 +19,7 @@ import {
 
 const maxNotices = 3
 
-const useBackups = () => usePolled<readonly BackupReport[]>('/mesh/backups', 5000)
+const useBackups = () => usePolled(5000, 'GET /mesh/backups')
 const subjectOf = ({ Volume }: BackupReport): string => Volume?.Name ?? "the cluster's state"
 
 /** A notice for each backup that needs the operator. */
@@ -44,7 +44,7 @@ const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined
 
 /** The table of all repositories. Those with a problem come first. The mounts that no backup holds follow. */
 export function BackupPanel(): JSX.Element {
-  const gaps = usePolled<readonly SkippedMount[]>('/mesh/backups/gaps', 5000).data ?? []
+  const gaps = usePolled(5000, 'GET /mesh/backups/gaps').data ?? []
   return (
     <Panel title="Backups">
       <Loaded from={useBackups()} what="the backups">

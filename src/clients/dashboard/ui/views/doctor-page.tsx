@@ -4,7 +4,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { describeCleanReport } from '#model/diagnosis/report.ts'
 import type { CheckResult, DoctorReport, ReportedFinding } from '#model/diagnosis/report.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { getText } from '../api.ts'
+import { call } from '../api.ts'
 import { countOf, formatClock } from '../logic/format.ts'
 import type { HealthLabel } from '../logic/health.ts'
 import type { Polled } from '../polling.ts'
@@ -42,8 +42,8 @@ export function DoctorPage(): JSX.Element {
     const closed = new AbortController()
     const check = async (): Promise<void> => {
       try {
-        const text = await getText('/mesh/doctor', closed.signal, timeoutMs)
-        setResult({ data: JSON.parse(text) as DoctorReport, atMs: Date.now() })
+        const data = await call({ signal: closed.signal, timeoutMs }, 'GET /mesh/doctor')
+        setResult({ data, atMs: Date.now() })
       } catch (error) {
         setResult((earlier) => ({ ...earlier, error: errorMessage(error) }))
       }

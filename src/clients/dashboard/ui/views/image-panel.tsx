@@ -7,7 +7,7 @@ import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements
 
 /** Shows nothing in a cluster that uses only registries. */
 export function ImagePanel(): JSX.Element | null {
-  const images = usePolled<readonly ApiImage[]>('/mesh/images?copies=1', 15_000).data ?? []
+  const images = usePolled(15_000, 'GET /mesh/images', { query: { copies: true } }).data ?? []
   if (images.length === 0) return null
   return (
     <Panel title="Pushed images" aside={countOf(images.length, 'image')}>

@@ -25,8 +25,8 @@ import {
 import { ServiceLink, useRouting, type PolledRouting } from './service-table.tsx'
 
 export function IngressPage(): JSX.Element {
-  const ingress = usePolled<readonly ApiIngress[]>('/mesh/ingress', 3000)
-  const certificates = usePolled<readonly CertificateReport[]>('/mesh/certificates', 10_000)
+  const ingress = usePolled(3000, 'GET /mesh/ingress')
+  const certificates = usePolled(10_000, 'GET /mesh/certificates')
   const routing = useRouting()
   const reports = nodes.value.flatMap(
     ({ ID }) => ingress.data?.find(({ NodeID }) => NodeID === ID) ?? [],

@@ -6,7 +6,7 @@ import { usePolled } from '../polling.ts'
 import { Empty, Loaded, Notice, Panel, RelativeTime, Status, Table, WithCode } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
 
-const useNotifications = () => usePolled<NotifyReport>('/mesh/notifications', 5000)
+const useNotifications = () => usePolled(5000, 'GET /mesh/notifications')
 
 /** A notice for each receiver that fails, because that cannot report itself. */
 export function ReceiverNotices(): JSX.Element {

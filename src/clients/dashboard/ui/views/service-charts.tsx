@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import type { ServiceHistory, ServiceStats } from '#model/stats/stats-api.ts'
+import type { ServiceStats } from '#model/stats/stats-api.ts'
 import {
   formatClock,
   formatLatency,
@@ -58,7 +58,7 @@ export function ServiceCharts(props: ServiceChartsProps) {
 }
 
 function TrafficCharts({ id, current, marks = [] }: ServiceChartsProps) {
-  const polled = usePolled<ServiceHistory>(`/mesh/stats/services/${id}`, 5000)
+  const polled = usePolled(5000, 'GET /mesh/stats/services/{}', id)
   const now = current?.Traffic
   return (
     <Loaded from={polled} what="the traffic history">

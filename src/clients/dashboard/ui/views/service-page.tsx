@@ -1,12 +1,11 @@
 // The page of one service.
 import type { JSX } from 'preact'
-import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
-import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { parseEventEntries } from '../logic/activity.ts'
 import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
 import { hasRollout, isJobService, isOverdue, isWanted } from '../logic/health.ts'
-import { usePolled } from '../polling.ts'
+import { getText } from '../api.ts'
+import { usePolled, useRepeated } from '../polling.ts'
 import { colors, currentHealthOf, services, tasksByServiceId } from '../store.ts'
 import {
   Bar,
@@ -40,7 +39,7 @@ export function ServicePage({ name }: { name: string }): JSX.Element {
 
 function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
   const routing = useRouting()
-  const polled = usePolled<ClusterStats>(`/mesh/stats?service=${service.ID}`, 2000)
+  const polled = usePolled(2000, 'GET /mesh/stats', { query: { service: service.ID } })
   const load = polled.error === undefined ? polled.data : undefined
   const tasks = tasksByServiceId.value.get(service.ID) ?? []
   const pending = tasks.filter((task) => task.State === 'pending' && isWanted(task))
@@ -131,7 +130,7 @@ function Rollout({ service }: { service: ServiceSummary }): JSX.Element {
 
 function WhyPending(props: { service: ServiceSummary; pending: readonly TaskSummary[] }) {
   const { service, pending } = props
-  const { data } = usePolled<ApiExplanation>(`/services/${service.ID}/explanation`, 3000)
+  const { data } = usePolled(3000, 'GET /services/{}/explanation', service.ID)
   const reported = new Set(pending.flatMap(({ Err, Message }) => Err ?? Message ?? []))
   const lines = data?.Lines.length ? data.Lines : [...reported].slice(0, 5)
   return (
@@ -157,7 +156,9 @@ function Events({ service, tasks }: { service: ServiceSummary; tasks: readonly T
     until: new Date(untilMs + 1).toISOString(),
     filters: JSON.stringify({ scope: ['swarm'], service: [service.ID] }),
   })
-  const events = usePolled(`/events?${query}`, 3000, parseEventEntries)
+  const events = useRepeated(3000, (signal) =>
+    getText(`/events?${query}`, signal).then(parseEventEntries),
+  )
   return (
     <Panel title="Events">
       <Loaded from={events} what="events">

@@ -2,7 +2,6 @@
 import type { JSX } from 'preact'
 import { formatCause } from '#mesh/base/mesh-error.ts'
 import type { TaskSummary } from '#model/cluster/watch.ts'
-import type { ApiIngress } from '#model/responses/extensions.ts'
 import { readHostError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
@@ -74,7 +73,7 @@ export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | n
 
 /** The published ports that a node cannot open. */
 export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): JSX.Element | null {
-  const { data = [] } = usePolled<readonly ApiIngress[]>('/mesh/ingress', 10_000)
+  const { data = [] } = usePolled(10_000, 'GET /mesh/ingress')
   const problems = data.flatMap(({ NodeName, Ports }) =>
     Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
       port.Warnings.filter((text) => readHostError(text).hint !== '').map((text) => ({

@@ -35,8 +35,8 @@ export interface PolledRouting {
 
 /** Polls the routing of the edge. */
 export const useRouting = (): PolledRouting => ({
-  routers: usePolled<readonly ApiRouter[]>('/mesh/routes', 5000),
-  edge: usePolled<EdgeSummary>('/mesh/edge', 15_000).data,
+  routers: usePolled(5000, 'GET /mesh/routes'),
+  edge: usePolled(15_000, 'GET /mesh/edge').data,
 })
 
 /** A row for each service, with its state and its traffic. */

@@ -12,7 +12,7 @@ const maxDecisions = 5
 
 /** The charts of a service under traffic control, with a mark at each decision, and its panel. */
 export function ControlledTraffic(props: ServiceChartsProps): JSX.Element {
-  const { data } = usePolled<ApiTrafficStatus>(`/services/${props.id}/traffic`, 2000)
+  const { data } = usePolled(2000, 'GET /services/{}/traffic', props.id)
   const decisions = data?.Decisions ?? []
   const marks = decisions.map(({ At, Text }) => ({ atMs: Date.parse(At), text: Text }))
   return (

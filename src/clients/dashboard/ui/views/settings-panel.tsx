@@ -1,6 +1,6 @@
 // The rows of `meshctl cluster settings` that are not a default.
 import type { JSX } from 'preact'
-import type { ApiSetting, ApiSettings } from '#model/responses/settings.ts'
+import type { ApiSetting } from '#model/responses/settings.ts'
 import { usePolled } from '../polling.ts'
 import { Loaded, Notice, Panel, Table, type TableColumn } from './elements.tsx'
 
@@ -9,7 +9,7 @@ const pollMs = 60_000
 
 /** Needs the role `admin`. */
 export function SettingsPanel(): JSX.Element {
-  const polled = usePolled<ApiSettings>('/mesh/settings', pollMs)
+  const polled = usePolled(pollMs, 'GET /mesh/settings')
   return (
     <Panel title="Settings" aside="Defaults are not shown">
       <Loaded from={polled} what="the settings">

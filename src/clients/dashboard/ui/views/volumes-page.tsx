@@ -24,7 +24,7 @@ import { ServiceLink } from './service-table.tsx'
 const maxNotices = 10
 
 export function VolumesPage(): JSX.Element {
-  const volumes = usePolled<readonly VolumeReport[]>('/mesh/volumes', 3000)
+  const volumes = usePolled(3000, 'GET /mesh/volumes')
   return (
     <>
       <PageHeader
