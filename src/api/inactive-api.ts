@@ -25,7 +25,7 @@ import {
   parseTarget,
   queryFlag,
   sendError,
-  sendJson,
+  writeJson,
   type RequestContext,
 } from './server/request-context.ts'
 import {
@@ -145,16 +145,16 @@ async function handleRequest(
     case 'GET /_ping':
       return sendPing(res, engine, node.state())
     case 'GET /version':
-      return sendJson<ApiVersion>({ res }, 200, await mergedVersion(engine, versionOf(node)))
+      return writeJson<ApiVersion>({ res }, 200, await mergedVersion(engine, versionOf(node)))
     case 'GET /info':
-      return sendJson<ApiInfo>(
+      return writeJson<ApiInfo>(
         { res },
         200,
         await mergedInfo(engine, req.url ?? '/info', infoOf(node)),
       )
     case 'POST /swarm/init': {
       if (node.state() !== 'inactive') throw alreadyMemberError()
-      return sendJson<string>({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
+      return writeJson<string>({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
     }
     case 'POST /swarm/join':
       if (node.state() !== 'inactive') throw alreadyMemberError()

@@ -1,5 +1,5 @@
 import type { UserRole } from '#model/cluster/user.ts'
-import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import { addAddress, listAddresses, moveAddress, removeAddress } from './addresses/addresses.ts'
 import { listAudit, reportAudit } from './auth/audit.ts'
 import { enginePermission, readerOr, roleOn, type Permission } from './auth/permissions.ts'
@@ -60,7 +60,7 @@ import {
   updateData,
 } from './secrets/data-objects.ts'
 import { putData } from './secrets/rotate.ts'
-import type { ApiContext } from './server/api-context.ts'
+import type { ApiContext, ApiHandler } from './server/api-context.ts'
 import type { RequestContext } from './server/request-context.ts'
 import { runJob } from './services/jobs.ts'
 import {
@@ -94,156 +94,159 @@ import { removeOwnCopy, removeVolume } from './volumes/remove-volume.ts'
 import { inspectVolume, listVolumes } from './volumes/volumes.ts'
 import { watchCluster } from './watch/watch.ts'
 
-type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
-
-type Row = readonly [
-  method: 'GET' | 'POST' | 'DELETE',
-  /** Has at most one parameter: `{}` matches one path segment, and `{*}` one or more. */
-  path: string,
+type Row<Name extends EndpointName> = readonly [
   /** The lowest role that may send the request. It can depend on the still encoded parameter. */
   role: UserRole | ((parameter: string) => UserRole),
   /** `audit` if the request may change something, or reveals keys or the daemon's logs. */
   audit: 'audit' | 'no-audit',
-  handle: Handler,
+  handle: ApiHandler<Name>,
 ]
+
+/** `serveContainerRequest` and the node's engine serve these endpoints. */
+type EngineEndpoint = `POST /networks/{}/${'connect' | 'disconnect'}`
+
+type Serve = (context: ApiContext, request: RequestContext) => Promise<void> | void
 
 /** The name of a certificate can have a wildcard. */
 const certificateReader = readerOr('deployer', /^[\w*%.-]+$/)
 
-/** The endpoints that meshd implements, without a version prefix. `/mesh` has its extensions. */
-const table: readonly Row[] = [
-  ['GET', '/_ping', 'reader', 'no-audit', handlePing],
-  ['GET', '/version', 'reader', 'no-audit', getVersion],
-  ['GET', '/info', 'reader', 'no-audit', getInfo],
-  ['GET', '/nodes', 'reader', 'no-audit', listNodes],
-  ['GET', '/nodes/{}', readerOr('admin'), 'no-audit', inspectNode],
-  ['DELETE', '/nodes/{}', 'admin', 'audit', removeNode],
-  ['POST', '/nodes/{}/update', 'admin', 'audit', updateNode],
-  ['GET', '/services', 'reader', 'no-audit', listServices],
-  ['POST', '/services/create', 'deployer', 'audit', createService],
-  ['GET', '/services/{}', readerOr('deployer'), 'no-audit', inspectService],
-  ['DELETE', '/services/{}', 'deployer', 'audit', removeService],
-  ['POST', '/services/{}/update', 'deployer', 'audit', updateService],
-  ['POST', '/services/{}/registry-auth', 'deployer', 'audit', renewRegistryAuth],
-  ['POST', '/services/{}/run', 'deployer', 'audit', runJob],
-  ['GET', '/services/{}/explanation', readerOr('deployer'), 'no-audit', explainService],
-  ['GET', '/services/{}/traffic', readerOr('deployer'), 'no-audit', inspectTraffic],
-  ['POST', '/services/{}/promote', 'deployer', 'audit', promoteCanary],
-  ['POST', '/services/{}/preview', 'deployer', 'audit', createPreview],
-  ['POST', '/services/{}/wake', 'deployer', 'audit', wakeOnRequest],
-  ['POST', '/services/{}/rebalance', 'deployer', 'audit', rebalanceService],
-  ['GET', '/services/{}/logs', readerOr('deployer'), 'no-audit', serviceLogs],
-  ...dataKinds.flatMap(dataRoutes),
-  ['GET', '/tasks', 'reader', 'no-audit', listTasks],
-  ['GET', '/tasks/{}', readerOr('deployer'), 'no-audit', inspectTask],
-  ['GET', '/tasks/{}/logs', readerOr('deployer'), 'no-audit', taskLogs],
-  ['POST', '/mesh/services/validate', 'deployer', 'no-audit', validateService],
-  ['POST', '/mesh/networks/validate', 'deployer', 'no-audit', validateNetwork],
-  ['GET', '/mesh/running-task/{}', 'deployer', 'no-audit', findRunningTask],
-  ['GET', '/mesh/logs', 'admin', 'no-audit', nodeLogs],
-  ['POST', '/mesh/gossip-key/rotate', 'admin', 'audit', rotateGossipKey],
-  ['GET', '/mesh/edge', 'reader', 'no-audit', inspectEdge],
-  ['POST', '/mesh/edge', 'deployer', 'audit', updateEdge],
-  ['GET', '/mesh/routes', 'reader', 'no-audit', listRoutes],
-  ['GET', '/mesh/ingress', 'reader', 'no-audit', listIngress],
-  ['GET', '/mesh/ingress/self', 'admin', 'no-audit', reportIngress],
-  ['GET', '/mesh/addresses', 'reader', 'no-audit', listAddresses],
-  ['POST', '/mesh/addresses', 'admin', 'audit', addAddress],
-  ['POST', '/mesh/addresses/{}/move', 'admin', 'audit', moveAddress],
-  ['DELETE', '/mesh/addresses/{}', 'admin', 'audit', removeAddress],
-  ['GET', '/mesh/stats', 'reader', 'no-audit', getClusterStats],
-  ['GET', '/mesh/stats/self', 'admin', 'no-audit', reportStats],
-  ['GET', '/mesh/stats/self/{}', 'admin', 'no-audit', reportHistory],
-  ['GET', '/mesh/stats/services/{}', readerOr('admin'), 'no-audit', getServiceHistory],
-  ['GET', '/mesh/traffic/self', 'admin', 'no-audit', reportTraffic],
-  ['POST', '/mesh/traffic/wake/{}', 'admin', 'audit', wakeService],
-  ['GET', '/mesh/doctor', 'reader', 'no-audit', doctorHandlers.report],
-  ['GET', '/mesh/programs/self', 'admin', 'no-audit', sendProgramProblems],
-  ['GET', '/mesh/doctor/self', 'admin', 'no-audit', doctorHandlers.observation],
-  ['GET', '/mesh/debug/state', 'admin', 'audit', doctorHandlers.state],
-  ['GET', '/mesh/debug/nodes/{}', 'admin', 'audit', doctorHandlers.nodeFiles],
-  ['POST', '/mesh/prune', 'admin', 'audit', pruneNodes],
-  ['POST', '/mesh/prune/self', 'admin', 'audit', pruneOwnNode],
-  ['GET', '/mesh/settings', 'admin', 'no-audit', listSettings],
-  ['GET', '/mesh/settings/self', 'admin', 'no-audit', reportSettings],
-  ['GET', '/mesh/node-presets', 'admin', 'no-audit', listNodePresets],
-  ['POST', '/mesh/node-presets/{}', 'admin', 'audit', putNodePreset],
-  ['GET', '/mesh/watch', 'reader', 'no-audit', watchCluster],
-  ['GET', '/mesh/whoami', 'reader', 'no-audit', inspectCaller],
-  ['GET', '/mesh/users', 'admin', 'no-audit', listUsers],
-  ['POST', '/mesh/users/create', 'admin', 'audit', createUser],
-  ['DELETE', '/mesh/users/{}', 'admin', 'audit', removeUser],
-  ['GET', '/mesh/audit', 'admin', 'no-audit', listAudit],
-  ['GET', '/mesh/audit/self', 'admin', 'no-audit', reportAudit],
-  ['GET', '/mesh/certificates', 'reader', 'no-audit', listCertificates],
-  ['POST', '/mesh/certificates', 'deployer', 'audit', addCertificate],
-  ['GET', '/mesh/certificates/{}', certificateReader, 'no-audit', inspectCertificate],
-  ['DELETE', '/mesh/certificates/{}', 'deployer', 'audit', removeCertificate],
-  ['POST', '/mesh/certificates/{}/renew', 'deployer', 'audit', renewCertificate],
-  ['GET', '/mesh/volumes', 'reader', 'no-audit', listVolumes],
-  ['GET', '/mesh/volumes/{}', readerOr('deployer'), 'no-audit', inspectVolume],
-  ['DELETE', '/mesh/volumes/{}', 'deployer', 'audit', removeVolume],
-  ['DELETE', '/mesh/volumes/self/{}', 'admin', 'audit', removeOwnCopy],
-  ['POST', '/mesh/volumes/{}/adopt', 'deployer', 'audit', adoptVolume],
-  ['POST', '/mesh/volumes/{}/import', 'deployer', 'audit', importVolume],
-  ['GET', '/mesh/backup-targets', 'reader', 'no-audit', listTargets],
-  ['POST', '/mesh/backup-targets', 'admin', 'audit', addTarget],
-  ['POST', '/mesh/backup-targets/{}/update', 'admin', 'audit', updateTarget],
-  ['DELETE', '/mesh/backup-targets/{}', 'admin', 'audit', removeTarget],
-  ['GET', '/mesh/backups', 'reader', 'no-audit', listBackups],
-  ['GET', '/mesh/backups/gaps', 'reader', 'no-audit', listGaps],
-  ['POST', '/mesh/backups/restore', 'deployer', 'audit', restoreMount],
-  ['GET', '/mesh/backups/passwords', 'admin', 'audit', listPasswords],
-  ['POST', '/mesh/recovery', 'admin', 'audit', recoverCluster],
-  ['POST', '/mesh/volumes/{}/restore', 'deployer', 'audit', restoreVolume.bind(null, 'restore')],
-  ['POST', '/mesh/volumes/{}/failover', 'deployer', 'audit', restoreVolume.bind(null, 'failover')],
-  ['GET', '/mesh/volumes/{}/dump', 'deployer', 'audit', sendDump],
-  ['POST', '/mesh/backups/run', 'deployer', 'audit', requestRun.bind(null, 'backup')],
-  ['POST', '/mesh/backups/verify', 'deployer', 'audit', requestRun.bind(null, 'verify')],
-  ['POST', '/mesh/volumes/{}/move', 'deployer', 'audit', moveVolume],
-  ['GET', '/mesh/notifications', 'reader', 'no-audit', listNotifications],
-  ['POST', '/mesh/notifications/receivers', 'admin', 'audit', addReceiver],
-  ['DELETE', '/mesh/notifications/receivers/{}', 'admin', 'audit', removeReceiver],
-  ['POST', '/mesh/notifications/receivers/{}/test', 'admin', 'audit', testReceiver],
-  ['GET', '/mesh/images', 'reader', 'no-audit', listImages],
-  ['POST', '/mesh/images/validate', 'deployer', 'no-audit', validatePush],
-  ['POST', '/mesh/image-blobs/{}', 'deployer', 'audit', uploadBlob],
-  ['POST', '/mesh/images/{*}/push', 'deployer', 'audit', pushImage],
-  ['DELETE', '/mesh/images/{*}', 'deployer', 'audit', removeImage],
-  ['GET', '/metrics', 'reader', 'no-audit', getMetrics],
-  ['GET', '/mesh/snapshot', 'admin', 'audit', saveSnapshot],
-  ['POST', '/mesh/snapshot', 'admin', 'audit', restoreSnapshot],
-  ['GET', '/mesh/snapshots', 'admin', 'no-audit', listKeptSnapshots],
-  ['GET', '/mesh/snapshots/{}', 'admin', 'audit', readKeptSnapshot],
-  ['GET', '/swarm', 'admin', 'audit', inspectSwarm],
-  ['POST', '/swarm/update', 'admin', 'audit', updateSwarm],
-  ['POST', '/swarm/init', 'admin', 'audit', reinitSwarm],
-  ['POST', '/swarm/join', 'admin', 'audit', rejectJoin],
-  ['POST', '/swarm/leave', 'admin', 'audit', leaveSwarm],
-  ['GET', '/swarm/unlockkey', 'admin', 'audit', getUnlockKey],
-  ['POST', '/swarm/unlock', 'admin', 'audit', rejectUnlock],
-  ['GET', '/events', 'reader', 'no-audit', streamEvents],
-  ['GET', '/distribution/{*}/json', 'deployer', 'no-audit', inspectDistribution],
-  ['GET', '/networks', 'reader', 'no-audit', listNetworks],
-  ['POST', '/networks/create', 'deployer', 'audit', createNetwork],
-  ['POST', '/networks/prune', 'deployer', 'audit', pruneNetworks],
-  ['GET', '/networks/{}', readerOr('deployer'), 'no-audit', inspectNetwork],
-  ['DELETE', '/networks/{}', 'deployer', 'audit', removeNetwork],
-]
-
-function dataRoutes(kind: DataKind): Row[] {
-  return [
-    ['GET', `/${kind}s`, 'reader', 'no-audit', listData.bind(null, kind)],
-    ['POST', `/${kind}s/create`, 'deployer', 'audit', createData.bind(null, kind)],
-    ['GET', `/${kind}s/{}`, readerOr('deployer'), 'no-audit', inspectData.bind(null, kind)],
-    ['DELETE', `/${kind}s/{}`, 'deployer', 'audit', removeData.bind(null, kind)],
-    ['POST', `/${kind}s/{}/update`, 'deployer', 'audit', updateData.bind(null, kind)],
-    ['POST', `/mesh/${kind}s/put`, 'deployer', 'audit', putData.bind(null, kind)],
-  ]
+/** The role, the audit rule and the handler of each of the `Endpoints`. */
+const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Name> } = {
+  'GET /_ping': ['reader', 'no-audit', handlePing],
+  'GET /version': ['reader', 'no-audit', getVersion],
+  'GET /info': ['reader', 'no-audit', getInfo],
+  'GET /nodes': ['reader', 'no-audit', listNodes],
+  'GET /nodes/{}': [readerOr('admin'), 'no-audit', inspectNode],
+  'DELETE /nodes/{}': ['admin', 'audit', removeNode],
+  'POST /nodes/{}/update': ['admin', 'audit', updateNode],
+  'GET /services': ['reader', 'no-audit', listServices],
+  'POST /services/create': ['deployer', 'audit', createService],
+  'GET /services/{}': [readerOr('deployer'), 'no-audit', inspectService],
+  'DELETE /services/{}': ['deployer', 'audit', removeService],
+  'POST /services/{}/update': ['deployer', 'audit', updateService],
+  'POST /services/{}/registry-auth': ['deployer', 'audit', renewRegistryAuth],
+  'POST /services/{}/run': ['deployer', 'audit', runJob],
+  'GET /services/{}/explanation': [readerOr('deployer'), 'no-audit', explainService],
+  'GET /services/{}/traffic': [readerOr('deployer'), 'no-audit', inspectTraffic],
+  'POST /services/{}/promote': ['deployer', 'audit', promoteCanary],
+  'POST /services/{}/preview': ['deployer', 'audit', createPreview],
+  'POST /services/{}/wake': ['deployer', 'audit', wakeOnRequest],
+  'POST /services/{}/rebalance': ['deployer', 'audit', rebalanceService],
+  'GET /services/{}/logs': [readerOr('deployer'), 'no-audit', serviceLogs],
+  'GET /secrets': ['reader', 'no-audit', listData.bind(null, 'secret')],
+  'POST /secrets/create': ['deployer', 'audit', createData.bind(null, 'secret')],
+  'GET /secrets/{}': [readerOr('deployer'), 'no-audit', inspectData.bind(null, 'secret')],
+  'DELETE /secrets/{}': ['deployer', 'audit', removeData.bind(null, 'secret')],
+  'POST /secrets/{}/update': ['deployer', 'audit', updateData.bind(null, 'secret')],
+  'POST /mesh/secrets/put': ['deployer', 'audit', putData.bind(null, 'secret')],
+  'GET /configs': ['reader', 'no-audit', listData.bind(null, 'config')],
+  'POST /configs/create': ['deployer', 'audit', createData.bind(null, 'config')],
+  'GET /configs/{}': [readerOr('deployer'), 'no-audit', inspectData.bind(null, 'config')],
+  'DELETE /configs/{}': ['deployer', 'audit', removeData.bind(null, 'config')],
+  'POST /configs/{}/update': ['deployer', 'audit', updateData.bind(null, 'config')],
+  'POST /mesh/configs/put': ['deployer', 'audit', putData.bind(null, 'config')],
+  'GET /tasks': ['reader', 'no-audit', listTasks],
+  'GET /tasks/{}': [readerOr('deployer'), 'no-audit', inspectTask],
+  'GET /tasks/{}/logs': [readerOr('deployer'), 'no-audit', taskLogs],
+  'POST /mesh/services/validate': ['deployer', 'no-audit', validateService],
+  'POST /mesh/networks/validate': ['deployer', 'no-audit', validateNetwork],
+  'GET /mesh/running-task/{}': ['deployer', 'no-audit', findRunningTask],
+  'GET /mesh/logs': ['admin', 'no-audit', nodeLogs],
+  'POST /mesh/gossip-key/rotate': ['admin', 'audit', rotateGossipKey],
+  'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],
+  'POST /mesh/edge': ['deployer', 'audit', updateEdge],
+  'GET /mesh/routes': ['reader', 'no-audit', listRoutes],
+  'GET /mesh/ingress': ['reader', 'no-audit', listIngress],
+  'GET /mesh/ingress/self': ['admin', 'no-audit', reportIngress],
+  'GET /mesh/addresses': ['reader', 'no-audit', listAddresses],
+  'POST /mesh/addresses': ['admin', 'audit', addAddress],
+  'POST /mesh/addresses/{}/move': ['admin', 'audit', moveAddress],
+  'DELETE /mesh/addresses/{}': ['admin', 'audit', removeAddress],
+  'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
+  'GET /mesh/stats/self': ['admin', 'no-audit', reportStats],
+  'GET /mesh/stats/self/{}': ['admin', 'no-audit', reportHistory],
+  'GET /mesh/stats/services/{}': [readerOr('admin'), 'no-audit', getServiceHistory],
+  'GET /mesh/traffic/self': ['admin', 'no-audit', reportTraffic],
+  'POST /mesh/traffic/wake/{}': ['admin', 'audit', wakeService],
+  'GET /mesh/doctor': ['reader', 'no-audit', doctorHandlers.report],
+  'GET /mesh/programs/self': ['admin', 'no-audit', sendProgramProblems],
+  'GET /mesh/doctor/self': ['admin', 'no-audit', doctorHandlers.observation],
+  'GET /mesh/debug/state': ['admin', 'audit', doctorHandlers.state],
+  'GET /mesh/debug/nodes/{}': ['admin', 'audit', doctorHandlers.nodeFiles],
+  'POST /mesh/prune': ['admin', 'audit', pruneNodes],
+  'POST /mesh/prune/self': ['admin', 'audit', pruneOwnNode],
+  'GET /mesh/settings': ['admin', 'no-audit', listSettings],
+  'GET /mesh/settings/self': ['admin', 'no-audit', reportSettings],
+  'GET /mesh/node-presets': ['admin', 'no-audit', listNodePresets],
+  'POST /mesh/node-presets/{}': ['admin', 'audit', putNodePreset],
+  'GET /mesh/watch': ['reader', 'no-audit', watchCluster],
+  'GET /mesh/whoami': ['reader', 'no-audit', inspectCaller],
+  'GET /mesh/users': ['admin', 'no-audit', listUsers],
+  'POST /mesh/users/create': ['admin', 'audit', createUser],
+  'DELETE /mesh/users/{}': ['admin', 'audit', removeUser],
+  'GET /mesh/audit': ['admin', 'no-audit', listAudit],
+  'GET /mesh/audit/self': ['admin', 'no-audit', reportAudit],
+  'GET /mesh/certificates': ['reader', 'no-audit', listCertificates],
+  'POST /mesh/certificates': ['deployer', 'audit', addCertificate],
+  'GET /mesh/certificates/{}': [certificateReader, 'no-audit', inspectCertificate],
+  'DELETE /mesh/certificates/{}': ['deployer', 'audit', removeCertificate],
+  'POST /mesh/certificates/{}/renew': ['deployer', 'audit', renewCertificate],
+  'GET /mesh/volumes': ['reader', 'no-audit', listVolumes],
+  'GET /mesh/volumes/{}': [readerOr('deployer'), 'no-audit', inspectVolume],
+  'DELETE /mesh/volumes/{}': ['deployer', 'audit', removeVolume],
+  'DELETE /mesh/volumes/self/{}': ['admin', 'audit', removeOwnCopy],
+  'POST /mesh/volumes/{}/adopt': ['deployer', 'audit', adoptVolume],
+  'POST /mesh/volumes/{}/import': ['deployer', 'audit', importVolume],
+  'GET /mesh/backup-targets': ['reader', 'no-audit', listTargets],
+  'POST /mesh/backup-targets': ['admin', 'audit', addTarget],
+  'POST /mesh/backup-targets/{}/update': ['admin', 'audit', updateTarget],
+  'DELETE /mesh/backup-targets/{}': ['admin', 'audit', removeTarget],
+  'GET /mesh/backups': ['reader', 'no-audit', listBackups],
+  'GET /mesh/backups/gaps': ['reader', 'no-audit', listGaps],
+  'POST /mesh/backups/restore': ['deployer', 'audit', restoreMount],
+  'GET /mesh/backups/passwords': ['admin', 'audit', listPasswords],
+  'POST /mesh/recovery': ['admin', 'audit', recoverCluster],
+  'POST /mesh/volumes/{}/restore': ['deployer', 'audit', restoreVolume.bind(null, 'restore')],
+  'POST /mesh/volumes/{}/failover': ['deployer', 'audit', restoreVolume.bind(null, 'failover')],
+  'GET /mesh/volumes/{}/dump': ['deployer', 'audit', sendDump],
+  'POST /mesh/backups/run': ['deployer', 'audit', requestRun.bind(null, 'backup')],
+  'POST /mesh/backups/verify': ['deployer', 'audit', requestRun.bind(null, 'verify')],
+  'POST /mesh/volumes/{}/move': ['deployer', 'audit', moveVolume],
+  'GET /mesh/notifications': ['reader', 'no-audit', listNotifications],
+  'POST /mesh/notifications/receivers': ['admin', 'audit', addReceiver],
+  'DELETE /mesh/notifications/receivers/{}': ['admin', 'audit', removeReceiver],
+  'POST /mesh/notifications/receivers/{}/test': ['admin', 'audit', testReceiver],
+  'GET /mesh/images': ['reader', 'no-audit', listImages],
+  'POST /mesh/images/validate': ['deployer', 'no-audit', validatePush],
+  'POST /mesh/image-blobs/{}': ['deployer', 'audit', uploadBlob],
+  'POST /mesh/images/{*}/push': ['deployer', 'audit', pushImage],
+  'DELETE /mesh/images/{*}': ['deployer', 'audit', removeImage],
+  'GET /metrics': ['reader', 'no-audit', getMetrics],
+  'GET /mesh/snapshot': ['admin', 'audit', saveSnapshot],
+  'POST /mesh/snapshot': ['admin', 'audit', restoreSnapshot],
+  'GET /mesh/snapshots': ['admin', 'no-audit', listKeptSnapshots],
+  'GET /mesh/snapshots/{}': ['admin', 'audit', readKeptSnapshot],
+  'GET /swarm': ['admin', 'audit', inspectSwarm],
+  'POST /swarm/update': ['admin', 'audit', updateSwarm],
+  'POST /swarm/init': ['admin', 'audit', reinitSwarm],
+  'POST /swarm/join': ['admin', 'audit', rejectJoin],
+  'POST /swarm/leave': ['admin', 'audit', leaveSwarm],
+  'GET /swarm/unlockkey': ['admin', 'audit', getUnlockKey],
+  'POST /swarm/unlock': ['admin', 'audit', rejectUnlock],
+  'GET /events': ['reader', 'no-audit', streamEvents],
+  'GET /distribution/{*}/json': ['deployer', 'no-audit', inspectDistribution],
+  'GET /networks': ['reader', 'no-audit', listNetworks],
+  'POST /networks/create': ['deployer', 'audit', createNetwork],
+  'POST /networks/prune': ['deployer', 'audit', pruneNetworks],
+  'GET /networks/{}': [readerOr('deployer'), 'no-audit', inspectNetwork],
+  'DELETE /networks/{}': ['deployer', 'audit', removeNetwork],
 }
 
 /** The rows of the routing table, each with the pattern of its path. */
-export const routes = table.map(([method, path, role, audit, handle]) => {
+export const routes = Object.entries(table).map(([endpoint, [role, audit, handler]]) => {
+  const [method, path] = endpoint.split(' ') as ['GET' | 'POST' | 'DELETE', string]
+  // The type of `table` has matched each handler with its endpoint.
+  const handle = handler as Serve
   const pattern = new RegExp(`^${path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`)
   return { method, path, pattern, role, isAudited: audit === 'audit', handle }
 })
@@ -251,7 +254,7 @@ export const routes = table.map(([method, path, role, audit, handle]) => {
 /** The permission that a request needs, and what the routing table has for it. */
 export type RouteMatch = Permission &
   (
-    | { readonly kind: 'found'; readonly handle: Handler; readonly reference: string }
+    | { readonly kind: 'found'; readonly handle: Serve; readonly reference: string }
     | { readonly kind: 'wrong-method'; readonly allowed: readonly string[] }
     | { readonly kind: 'not-found' }
   )

@@ -7,7 +7,7 @@ import { isWildcard } from '#mesh/transport/local-address.ts'
 import { activeHolders, elect, servesMore, type Election } from '#model/addresses/election.ts'
 import { moveTimeoutMs } from '#model/addresses/history.ts'
 import { explainExclusion, reportAddress, reportAddresses } from '#model/addresses/report.ts'
-import type { AddressReport, AddressResult } from '#model/addresses/report.ts'
+import type { AddressReport } from '#model/addresses/report.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isLeftOutOfEdge, isSelfReported } from '#model/cluster/edge-nodes.ts'
@@ -16,12 +16,11 @@ import type { FloatingAddress } from '#model/cluster/floating-address.ts'
 import { listOf, namesOf } from '#model/diagnosis/report.ts'
 import { nodesOf } from '#model/node.ts'
 import { findNode } from '../cluster/nodes.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound, unavailable } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { decodeBody } from '../server/decode.ts'
 import { asStored, type Stored } from '../server/lookup.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { checkFloatingAddress } from '../server/version-guards.ts'
 
 const maxAddresses = 16
@@ -35,10 +34,9 @@ const additionSchema = z.strictObject({
 })
 const moveSchema = z.strictObject({ Node: z.string().max(256) })
 
-/** `GET /mesh/addresses`. */
-export function listAddresses(context: ApiContext, request: RequestContext): void {
+export const listAddresses: ApiHandler<'GET /mesh/addresses'> = (context, request) => {
   const reports = reportAddresses(context.localView(), context.deps.clock.nowMs())
-  sendJson<readonly AddressReport[]>(request, 200, reports)
+  sendJson(request, 200, reports)
 }
 
 /**
@@ -46,9 +44,9 @@ export function listAddresses(context: ApiContext, request: RequestContext): voi
  *
  * @throws ApiError 409 if it belongs to a machine, or is in no node's subnet.
  */
-export async function addAddress(context: ApiContext, request: RequestContext): Promise<void> {
+export const addAddress: ApiHandler<'POST /mesh/addresses'> = async (context, request) => {
   context.requireManager()
-  const wanted = decode(additionSchema, await readJson(request.req), 'floating address')
+  const wanted = await decodeBody(request, additionSchema, 'floating address')
   const address = { ...wanted, Address: parseAddress(wanted.Address) }
   checkNew((await context.linearizableView()).catalog, address)
   await context.write([{ kind: 'create', object: addressObject(address) }])
@@ -63,7 +61,7 @@ export async function addAddress(context: ApiContext, request: RequestContext): 
     )
   }
   const Warnings = warningsOf(context.localView().catalog, address, report)
-  sendJson<AddressResult>(request, 201, { ...report, Warnings })
+  sendJson(request, 201, { ...report, Warnings })
 }
 
 function parseAddress(text: string): string {
@@ -165,10 +163,10 @@ function findAddress(catalog: CatalogReader, reference: string): Stored<Floating
  *
  * @throws ApiError 409 if the node is no candidate or another serves more, or 503 if it has not taken the address in time.
  */
-export async function moveAddress(context: ApiContext, request: RequestContext): Promise<void> {
+export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (context, request) => {
   context.requireManager()
   const { node, clock } = context.deps
-  const { Node } = decode(moveSchema, await readJson(request.req), 'move')
+  const { Node } = await decodeBody(request, moveSchema, 'move')
   const { address, target } = await retryOnContention(context, async (view) => {
     const { body, version } = findAddress(view.catalog, request.reference)
     const { id } = findNode(view, Node, node.self)
@@ -199,11 +197,11 @@ export async function moveAddress(context: ApiContext, request: RequestContext):
   const view = context.localView()
   const current = getBody(view.catalog, addressKind, address.Address) ?? address
   const report = reportAddress(view, current, clock.nowMs())
-  sendJson<AddressResult>(request, 200, { ...report, Warnings: report.Impairments })
+  sendJson(request, 200, { ...report, Warnings: report.Impairments })
 }
 
 /** `DELETE /mesh/addresses/{address}`. Its holder removes it at once, which ends its connections. */
-export async function removeAddress(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeAddress: ApiHandler<'DELETE /mesh/addresses/{}'> = async (context, request) => {
   const { id } = findAddress((await context.linearizableView()).catalog, request.reference)
   await deleteAddress(context, id)
   request.res.writeHead(204).end()

@@ -1,9 +1,7 @@
 // Handlers for `/mesh/audit`, the data behind `meshctl audit`. Both take `since` in milliseconds
 // since the epoch, and `tail`, the number of entries of each node.
 import * as z from 'zod'
-import type { AuditReport } from '#model/responses/extensions.ts'
-import type { AuditEntry } from '#model/cluster/user.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
@@ -18,13 +16,13 @@ const parseQuery = ({ query }: RequestContext) =>
   decode(querySchema, Object.fromEntries(query), 'audit query')
 
 /** `GET /mesh/audit/self`: the entries of this node. Managers call it on every node. */
-export async function reportAudit({ deps }: ApiContext, request: RequestContext): Promise<void> {
+export const reportAudit: ApiHandler<'GET /mesh/audit/self'> = async ({ deps }, request) => {
   const { since, tail } = parseQuery(request)
-  sendJson<readonly AuditEntry[]>(request, 200, await deps.audit.read(since, tail))
+  sendJson(request, 200, await deps.audit.read(since, tail))
 }
 
 /** `GET /mesh/audit`: the entries of all nodes. An unreachable one has an `Error`. */
-export async function listAudit(context: ApiContext, request: RequestContext): Promise<void> {
+export const listAudit: ApiHandler<'GET /mesh/audit'> = async (context, request) => {
   context.requireManager()
   const { since, tail } = parseQuery(request)
   const outcomes = await context.fanOut.queryAll({
@@ -37,5 +35,5 @@ export async function listAudit(context: ApiContext, request: RequestContext): P
     NodeName: name,
     ...('value' in outcome ? { Entries: outcome.value } : { Error: outcome.error, Entries: [] }),
   }))
-  sendJson<AuditReport[]>(request, 200, reports)
+  sendJson(request, 200, reports)
 }

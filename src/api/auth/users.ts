@@ -20,16 +20,15 @@ import {
   type UserRole,
 } from '#model/cluster/user.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
-import type { ApiUser, CreatedUser } from '#model/responses/extensions.ts'
+import type { ApiUser } from '#model/responses/extensions.ts'
 import { managersOf } from '#model/node.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
-import { decode } from '../server/decode.ts'
+import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { checkUserRenewal } from '../server/version-guards.ts'
 import { isDnsName } from './user-listener.ts'
 
@@ -58,21 +57,20 @@ const requestSchema = z.object({
     .default([]),
 })
 
-/** `GET /mesh/users`. */
-export async function listUsers(context: ApiContext, request: RequestContext): Promise<void> {
+export const listUsers: ApiHandler<'GET /mesh/users'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
-  sendJson<ApiUser[]>(request, 200, usersOf(catalog))
+  sendJson(request, 200, usersOf(catalog))
 }
 
 /**
  * `POST /mesh/users/create`: adds a user, or a further certificate of an existing one, and responds with
  * the certificate. Earlier ones stay valid, so that a client can change over without a gap.
  */
-export async function createUser(context: ApiContext, request: RequestContext): Promise<void> {
+export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context, request) => {
   context.requireManager()
   const { node, clock, random } = context.deps
   const { clusterId } = node
-  const wanted = decode(requestSchema, await readJson(request.req), 'user')
+  const wanted = await decodeBody(request, requestSchema, 'user')
   const { Role } = wanted
   const publicKey = parsePublicKey(wanted.PublicKeyPem)
   const result = await retryOnContention(context, async ({ catalog }) => {
@@ -108,7 +106,7 @@ export async function createUser(context: ApiContext, request: RequestContext): 
     const pems = { CertificatePem, CaCertificatePem: ca.CertificatePem }
     return { ID: object.id, ...user, ...pems, Managers, Earlier }
   })
-  sendJson<CreatedUser>(request, 201, result)
+  sendJson(request, 201, result)
 }
 
 /** @throws ApiError 409 if the user exists and cannot get a further certificate. */
@@ -126,7 +124,7 @@ function checkRenewal(catalog: CatalogReader, [user]: readonly ApiUser[], role: 
  * `DELETE /mesh/users/{name or id}`: a name revokes all certificates of a user, and an id only one. Every
  * manager then closes their connections.
  */
-export async function removeUser(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeUser: ApiHandler<'DELETE /mesh/users/{}'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
   const byId = usersOf(catalog).filter(({ ID }) => ID === request.reference)
   const users = byId.length > 0 ? byId : findUsers(catalog, request.reference)
@@ -175,9 +173,9 @@ function withHosts(ca: UserCa, added: readonly string[]): UserCa {
  *
  * @throws ApiError 503 on a worker.
  */
-export function inspectCaller(context: ApiContext, request: RequestContext): void {
+export const inspectCaller: ApiHandler<'GET /mesh/whoami'> = (context, request) => {
   context.requireManager()
-  sendJson<CallerIdentity>(request, 200, identityOf(request.caller, context.localView().catalog))
+  sendJson(request, 200, identityOf(request.caller, context.localView().catalog))
 }
 
 function identityOf(caller: Caller, catalog: CatalogReader): CallerIdentity {

@@ -13,23 +13,23 @@ import { stateRepositoryName, type BackupAction } from '#model/backup/repository
 import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
-import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
+import type { BackupReport } from '#model/responses/backups.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson, type EndpointRequest } from '../server/request-context.ts'
 
 /** `GET /mesh/backups?name=…&target=…`: all repositories, or those of a service or volume. */
-export async function listBackups(context: ApiContext, request: RequestContext): Promise<void> {
+export const listBackups: ApiHandler<'GET /mesh/backups'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
-  sendJson<BackupReport[]>(request, 200, selectReports(reports, request.query, catalog))
+  sendJson(request, 200, selectReports(reports, request.query, catalog))
 }
 
 /** `GET /mesh/backups/gaps`: the writable mounts that no backup holds. */
-export async function listGaps(context: ApiContext, request: RequestContext): Promise<void> {
+export const listGaps: ApiHandler<'GET /mesh/backups/gaps'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
-  sendJson<SkippedMount[]>(request, 200, skippedMountsOf(catalog))
+  sendJson(request, 200, skippedMountsOf(catalog))
 }
 
 /**
@@ -68,7 +68,7 @@ export function selectReports(
 export async function requestRun(
   action: BackupAction,
   context: ApiContext,
-  request: RequestContext,
+  request: EndpointRequest<'POST /mesh/backups/run' | 'POST /mesh/backups/verify'>,
 ): Promise<void> {
   const { query } = request
   const acceptsSize = action === 'verify' && queryFlag(query, 'accept-size')
@@ -109,7 +109,7 @@ export async function requestRun(
     if (changes.length > 0) await context.write(changes)
     return affected.map(({ report }) => report)
   })
-  sendJson<BackupReport[]>(request, 202, reports)
+  sendJson(request, 202, reports)
 }
 
 function choose(

@@ -8,9 +8,9 @@ import type { BackupTarget } from '#model/backup/target.ts'
 import { managersOf, nodeById } from '#model/node.ts'
 import { readDataError } from '#model/node-errors.ts'
 import { probePrograms } from '#node/copy/versions.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 
 const problem = z.string().max(1024).optional()
 
@@ -22,9 +22,8 @@ export const programProblemsSchema = z.object({
   'rclone-sftp': problem,
 })
 
-/** `GET /mesh/programs/self`. */
-export async function sendProgramProblems(_: ApiContext, request: RequestContext): Promise<void> {
-  sendJson<ProgramProblems>(request, 200, await probePrograms())
+export const sendProgramProblems: ApiHandler<'GET /mesh/programs/self'> = async (_, request) => {
+  sendJson(request, 200, await probePrograms())
 }
 
 /**

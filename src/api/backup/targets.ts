@@ -19,15 +19,14 @@ import { targetNamePattern } from '#model/labels/backup-labels.ts'
 import { explainMalformed, type ValueParser } from '#model/labels/label-row.ts'
 import { cronPattern, timeZoneName } from '#model/labels/schedule-labels.ts'
 import { nodesOf } from '#model/node.ts'
-import type { AddedBackupTarget, ApiBackupTarget } from '#model/responses/backups.ts'
+import type { AddedBackupTarget } from '#model/responses/backups.ts'
 import { dataByName, touchName } from '#model/secrets/data-object.ts'
 import { newTargetPassword, repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
 import { deadline, DeadlineError } from '#platform/runtime/deadline.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { checkSchedules } from '../server/version-guards.ts'
 import { checkPrograms } from './programs.ts'
 
@@ -65,13 +64,12 @@ const updateSchema = z.strictObject({
   TimeZone: orDefault(requestSchema.shape.TimeZone),
 })
 
-/** `GET /mesh/backup-targets`. */
-export async function listTargets(context: ApiContext, request: RequestContext): Promise<void> {
+export const listTargets: ApiHandler<'GET /mesh/backup-targets'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const targets = backupTargetsOf(catalog).map(
     ({ Password: _a, HostKeys: _b, SharedSecretID: _c, StoreRemovedAtMs: _d, ...rest }) => rest,
   )
-  sendJson<ApiBackupTarget[]>(request, 200, targets)
+  sendJson(request, 200, targets)
 }
 
 /** The APIs that are checking a target. */
@@ -86,12 +84,12 @@ async function alone<T>(context: ApiContext, check: () => Promise<T>): Promise<T
 }
 
 /** `POST /mesh/backup-targets`: checks a target, stores it, and responds with a new password. */
-export async function addTarget(context: ApiContext, request: RequestContext): Promise<void> {
+export const addTarget: ApiHandler<'POST /mesh/backup-targets'> = async (context, request) => {
   context.requireManager()
   if (context.forwardToLeader(request)) return
-  const wanted = decode(requestSchema, await readJson(request.req), 'backup target')
+  const wanted = await decodeBody(request, requestSchema, 'backup target')
   const added = await alone(context, () => checkAndStore(context, wanted))
-  sendJson<AddedBackupTarget>(request, 201, added)
+  sendJson(request, 201, added)
 }
 
 async function checkAndStore(
@@ -133,12 +131,15 @@ async function checkAndStore(
 }
 
 /** `POST /mesh/backup-targets/{name}/update`. A new address or secret is checked first. The password stays. */
-export async function updateTarget(context: ApiContext, request: RequestContext): Promise<void> {
+export const updateTarget: ApiHandler<'POST /mesh/backup-targets/{}/update'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   if (context.forwardToLeader(request)) return
-  const wanted = decode(updateSchema, await readJson(request.req), 'backup target')
+  const wanted = await decodeBody(request, updateSchema, 'backup target')
   const Warnings = await alone(context, () => checkAndUpdate(context, request.reference, wanted))
-  sendJson<{ Warnings: string[] }>(request, 200, { Warnings })
+  sendJson(request, 200, { Warnings })
 }
 
 /** @returns The warnings. */
@@ -285,7 +286,10 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
 }
 
 /** `DELETE /mesh/backup-targets/{name}`. The backups stay on the target. */
-export async function removeTarget(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeTarget: ApiHandler<'DELETE /mesh/backup-targets/{}'> = async (
+  context,
+  request,
+) => {
   const { catalog } = await context.linearizableView()
   const id = request.reference
   if (backupTargetByName(catalog, id) === undefined) throw notFound('backup target', id)

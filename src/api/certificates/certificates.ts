@@ -17,12 +17,10 @@ import {
 } from '#model/certificates/certificate.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
-import type { AddedCertificate, RenewalResult } from '#model/responses/extensions.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 
 const maxCertificates = 10_000
 const maxPemLength = 64 * 1024
@@ -37,16 +35,8 @@ const newCertificate = z.strictObject({
 const report = (context: ApiContext, catalog: CatalogReader): CertificateReport[] =>
   reportCertificates(catalog, demandOf(catalog), context.deps.clock.nowMs())
 
-/** `GET /mesh/certificates`. */
-export async function listCertificates(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
-  sendJson<CertificateReport[]>(
-    request,
-    200,
-    report(context, (await context.requestedView(request)).catalog),
-  )
+export const listCertificates: ApiHandler<'GET /mesh/certificates'> = async (context, request) => {
+  sendJson(request, 200, report(context, (await context.requestedView(request)).catalog))
 }
 
 /**
@@ -70,22 +60,21 @@ function findReport(reports: readonly CertificateReport[], reference: string): C
   throw badRequest(`certificate ${reference} is ambiguous`, why, 'use the ID')
 }
 
-/** `GET /mesh/certificates/{id or name}`. */
-export async function inspectCertificate(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const inspectCertificate: ApiHandler<'GET /mesh/certificates/{}'> = async (
+  context,
+  request,
+) => {
   const { catalog } = await context.linearizableView()
   const found = findReport(report(context, catalog), request.reference)
   const ChainPem = certificatesOf(catalog).find(({ id }) => id === found.ID)?.body.ChainPem
-  sendJson<CertificateReport>(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
+  sendJson(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
 }
 
 /** `POST /mesh/certificates`. It replaces a certificate with the same source and names. */
-export async function addCertificate(context: ApiContext, request: RequestContext): Promise<void> {
+export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (context, request) => {
   context.requireManager()
   const { clock, random } = context.deps
-  const input = decode(newCertificate, await readJson(request.req), 'certificate')
+  const input = await decodeBody(request, newCertificate, 'certificate')
   const { Source, IsDefault } = input
   const pair = readKeyPair(input.ChainPem, input.KeyPem)
   const what = 'the certificate cannot be used'
@@ -105,14 +94,14 @@ export async function addCertificate(context: ApiContext, request: RequestContex
     await context.write([change])
     return id
   })
-  sendJson<AddedCertificate>(request, 201, { ID, Names: pair.Names })
+  sendJson(request, 201, { ID, Names: pair.Names })
 }
 
 /** `DELETE /mesh/certificates/{id or name}`. A name that a route requests is ordered again. */
-export async function removeCertificate(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const removeCertificate: ApiHandler<'DELETE /mesh/certificates/{}'> = async (
+  context,
+  request,
+) => {
   const { reference } = request
   await retryOnContention(context, async ({ catalog }) => {
     const { ID, Names } = findReport(report(context, catalog), reference)
@@ -125,10 +114,10 @@ export async function removeCertificate(
 }
 
 /** `POST /mesh/certificates/{id or name}/renew`: starts orders, and responds with their names. */
-export async function renewCertificate(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const renewCertificate: ApiHandler<'POST /mesh/certificates/{}/renew'> = async (
+  context,
+  request,
+) => {
   const { reference } = request
   const result = await retryOnContention(context, async ({ catalog }) => {
     const { Source, OrderedNames, LastError } = findReport(report(context, catalog), reference)
@@ -155,5 +144,5 @@ export async function renewCertificate(
     if (changes.length > 0) await context.write(changes)
     return { Names: OrderedNames, Warnings }
   })
-  sendJson<RenewalResult>(request, 202, result)
+  sendJson(request, 202, result)
 }

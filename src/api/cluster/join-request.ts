@@ -9,11 +9,11 @@ import { caConfigOf } from '#model/cluster/ca-rotation.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { defaultClusterSpec, type NewCluster } from '#model/cluster/mesh-policy.ts'
 import type { Cluster } from '#model/docker.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, unavailable, type ApiError } from '../server/api-error.ts'
 import { anyCase, decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { engineError } from '../server/swarm-errors.ts'
 import { initialCa } from './ca.ts'
 import { requireLocalCaller } from './leave.ts'
@@ -150,12 +150,12 @@ export function rejectJoin(): never {
  *
  * @throws ApiError 503 without `ForceNewCluster` or on a worker, or 403 for a remote caller.
  */
-export async function reinitSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+export const reinitSwarm: ApiHandler<'POST /swarm/init'> = async (context, request) => {
   const init = parseInitRequest(await readJson(request.req))
   if (init.ForceNewCluster !== true) throw alreadyMemberError()
   requireLocalCaller(request, 'recover the cluster')
   context.requireManager()
-  sendJson<string>(request, 200, await context.deps.membership.recover(init))
+  sendJson(request, 200, await context.deps.membership.recover(init))
 }
 
 /**

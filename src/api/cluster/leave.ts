@@ -1,6 +1,6 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { ApiError, hasStatus } from '../server/api-error.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
 import {
@@ -20,7 +20,7 @@ const pollIntervalMs = 100
  *
  * @throws ApiError 403 for a remote caller, or 503 on a manager without `force`.
  */
-export async function leaveSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+export const leaveSwarm: ApiHandler<'POST /swarm/leave'> = async (context, request) => {
   requireLocalCaller(request, 'leave')
   if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'))
   await context.deps.membership.leave()

@@ -1,13 +1,10 @@
 // Handlers for `/mesh/node-presets`: the labels that a node gets when it joins.
 import * as z from 'zod'
 import { nodePresetKind, presetLabelsOf } from '#model/cluster/node-preset.ts'
-import type { NodePresets } from '#model/responses/extensions.ts'
-import type { EmptyResult } from '#model/responses/objects.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decode, decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 
 const maxPresets = 5000
 
@@ -18,19 +15,19 @@ const presetSchema = z.strictObject({
 })
 
 /** `GET /mesh/node-presets`: the labels by host name. */
-export async function listNodePresets(context: ApiContext, request: RequestContext): Promise<void> {
+export const listNodePresets: ApiHandler<'GET /mesh/node-presets'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
   const entries = catalog
     .list(nodePresetKind)
     .map(({ id }) => [id, presetLabelsOf(catalog, id) ?? {}] as const)
-  sendJson<NodePresets>(request, 200, Object.fromEntries(entries))
+  sendJson(request, 200, Object.fromEntries(entries))
 }
 
 /** `POST /mesh/node-presets/{hostname}`: replaces the labels. It does not affect a current member. */
-export async function putNodePreset(context: ApiContext, request: RequestContext): Promise<void> {
+export const putNodePreset: ApiHandler<'POST /mesh/node-presets/{}'> = async (context, request) => {
   context.requireManager()
   const id = decode(z.string().max(200), request.reference, 'host name').toLowerCase()
-  const body = decode(presetSchema, await readJson(request.req), 'node preset')
+  const body = await decodeBody(request, presetSchema, 'node preset')
   const { catalog } = await context.linearizableView()
   const object = { kind: nodePresetKind, id, claims: [], body }
   const isNew = catalog.get(nodePresetKind, id) === undefined
@@ -40,5 +37,5 @@ export async function putNodePreset(context: ApiContext, request: RequestContext
   await context.write([
     isNew ? { kind: 'create', object } : { kind: 'update', object, ifVersion: null },
   ])
-  sendJson<EmptyResult>(request, 200, {})
+  sendJson(request, 200, {})
 }

@@ -14,7 +14,7 @@ import type { ApiNode } from '#model/responses/objects.ts'
 import { adviseRestore, fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
-import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { retryOnConflict, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { anyCase, decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -26,7 +26,7 @@ import {
   requiredVersion,
   sendJson,
   sendUpdated,
-  type RequestContext,
+  writeJson,
 } from '../server/request-context.ts'
 import { failedPrecondition } from '../server/swarm-errors.ts'
 import { nodeNameOf, rejectManagerRemoval, updateNodeSpec } from './node-role.ts'
@@ -42,8 +42,7 @@ const nodeSpecSchema: z.ZodType<NodeSpec> = z.strictObject({
   Availability: anyCase(z.enum(['active', 'pause', 'drain'])),
 })
 
-/** `GET /nodes`. */
-export async function listNodes(context: ApiContext, request: RequestContext): Promise<void> {
+export const listNodes: ApiHandler<'GET /nodes'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const { leader } = context.deps.node.leader()
@@ -51,7 +50,9 @@ export async function listNodes(context: ApiContext, request: RequestContext): P
     .filter((node) => matchesFilters(node, filters))
     .map((node) => renderNode(node, view, leader))
   const isDockerCli = request.req.headers['user-agent']?.startsWith('Docker-Client/') === true
-  sendJson<object[]>(request, 200, isDockerCli ? nodes.map((it) => withDiskState(it, view)) : nodes)
+  if (!isDockerCli) return sendJson(request, 200, nodes)
+  const labelled = nodes.map((node) => withDiskState(node, view))
+  writeJson<object[]>(request, 200, labelled)
 }
 
 /**
@@ -87,15 +88,14 @@ export function findNode(view: ClusterView, reference: string, self: string): St
   return findObject(view.catalog, 'node', resolved, nodeNameOf)
 }
 
-/** `GET /nodes/{id}`. */
-export async function inspectNode(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectNode: ApiHandler<'GET /nodes/{}'> = async (context, request) => {
   const view = await context.linearizableView()
   const node = findNode(view, request.reference, context.deps.node.self)
-  sendJson<ApiNode>(request, 200, renderNode(node, view, context.deps.node.leader().leader))
+  sendJson(request, 200, renderNode(node, view, context.deps.node.leader().leader))
 }
 
 /** `POST /nodes/{id}/update`: changes the role, availability, name or labels. */
-export async function updateNode(context: ApiContext, request: RequestContext): Promise<void> {
+export const updateNode: ApiHandler<'POST /nodes/{}/update'> = async (context, request) => {
   context.requireManager()
   const version = requiredVersion(request.query)
   const body = await readJson(request.req)
@@ -133,7 +133,7 @@ function rejectTakenName(id: string, name: string, { catalog }: ClusterView): vo
 }
 
 /** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */
-export async function removeNode(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, request) => {
   const isForced = queryFlag(request.query, 'force')
   let Warnings: string[] = []
   await retryOnConflict(async () => {
@@ -156,8 +156,7 @@ export async function removeNode(context: ApiContext, request: RequestContext): 
       context.deps.log.warn({ reason }, 'removed a node that holds backups')
     Warnings.push(...vacancies)
   })
-  if (Warnings.length > 0) return sendJson<{ Warnings: string[] }>(request, 200, { Warnings })
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  sendUpdated(request, Warnings)
 }
 
 function rejectRunningNode(node: Stored<Node>): never {

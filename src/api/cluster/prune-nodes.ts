@@ -1,13 +1,8 @@
 // Handlers for `meshctl node prune`.
 import * as z from 'zod'
-import type { NodeCleanup, NodePruneReport } from '#model/responses/extensions.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import {
-  queryFlag,
-  sendJson,
-  sendSlowJson,
-  type RequestContext,
-} from '../server/request-context.ts'
+import type { NodeCleanup } from '#model/responses/extensions.ts'
+import type { ApiHandler } from '../server/api-context.ts'
+import { queryFlag, sendJson, sendSlowJson } from '../server/request-context.ts'
 
 const timeoutMs = 10 * 60_000
 const text = z.string().max(4096)
@@ -20,7 +15,7 @@ const cleanupSchema: z.ZodType<NodeCleanup> = z.object({
 })
 
 /** `POST /mesh/prune?dry-run=1`. It needs no quorum, which full disks may have cost. */
-export async function pruneNodes(context: ApiContext, request: RequestContext): Promise<void> {
+export const pruneNodes: ApiHandler<'POST /mesh/prune'> = async (context, request) => {
   context.requireManager()
   const isDryRun = queryFlag(request.query, 'dry-run')
   const outcomes = await context.fanOut.queryAll({
@@ -37,10 +32,9 @@ export async function pruneNodes(context: ApiContext, request: RequestContext): 
       ? outcome.value
       : { Images: [], Containers: [], ReclaimedBytes: 0, Error: `it ${outcome.error}` }),
   }))
-  sendJson<NodePruneReport[]>(request, 200, reports)
+  sendJson(request, 200, reports)
 }
 
-/** `POST /mesh/prune/self?dry-run=1`. */
-export function pruneOwnNode(context: ApiContext, request: RequestContext): Promise<void> {
+export const pruneOwnNode: ApiHandler<'POST /mesh/prune/self'> = (context, request) => {
   return sendSlowJson(request, context.deps.cleanup.prune(queryFlag(request.query, 'dry-run')))
 }

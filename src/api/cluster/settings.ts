@@ -19,11 +19,11 @@ import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { formatDuration } from '#model/formats/units.ts'
 import { limitRows } from '#model/labels/ingress-options.ts'
 import { nodesOf } from '#model/node.ts'
-import type { ApiSetting, ApiSettings, GivenSetting } from '#model/responses/settings.ts'
+import type { ApiSetting, GivenSetting } from '#model/responses/settings.ts'
 import { namespaceLabel, servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { sectionOf } from './swarm-spec.ts'
 
 const givenSchema = z
@@ -41,12 +41,11 @@ const ownSettingsOf = ({ deps }: ApiContext): readonly GivenSetting[] =>
   deps.diagnostics.settings.given ?? []
 
 /** `GET /mesh/settings/self`. Managers call it on every node. */
-export function reportSettings(context: ApiContext, request: RequestContext): void {
-  sendJson<readonly GivenSetting[]>(request, 200, ownSettingsOf(context))
+export const reportSettings: ApiHandler<'GET /mesh/settings/self'> = (context, request) => {
+  sendJson(request, 200, ownSettingsOf(context))
 }
 
-/** `GET /mesh/settings`. */
-export async function listSettings(context: ApiContext, request: RequestContext): Promise<void> {
+export const listSettings: ApiHandler<'GET /mesh/settings'> = async (context, request) => {
   context.requireManager()
   const { catalog } = await context.requestedView(request)
   const { reports, missing } = await context.fanOut.collect<readonly GivenSetting[]>({
@@ -65,7 +64,7 @@ export async function listSettings(context: ApiContext, request: RequestContext)
     ...byName(servicesOf(catalog)).flatMap(serviceRows),
   ]
   const Missing = missing.map((node) => withReason(catalog, node))
-  sendJson<ApiSettings>(request, 200, { Settings, Missing })
+  sendJson(request, 200, { Settings, Missing })
 }
 
 const byName = <Item extends { readonly name: string }>(items: readonly Item[]): Item[] =>

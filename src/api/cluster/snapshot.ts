@@ -2,9 +2,8 @@ import { errorMessage, isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import type { KeptSnapshots, RestoreResult } from '#model/responses/extensions.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
@@ -13,7 +12,7 @@ import { planRestore, restoredKinds, splitIntoBatches, type RestorePlan } from '
 import { decodeSnapshot, encodeSnapshot, maxSnapshotBytes, takeSnapshot } from './snapshot-file.ts'
 
 /** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
-export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
+export const saveSnapshot: ApiHandler<'GET /mesh/snapshot'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
   const { node, clock, log, version } = context.deps
   const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
@@ -23,10 +22,7 @@ export async function saveSnapshot(context: ApiContext, request: RequestContext)
 }
 
 /** `GET /mesh/snapshots`: the snapshots that this manager keeps. It needs no quorum. */
-export async function listKeptSnapshots(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const listKeptSnapshots: ApiHandler<'GET /mesh/snapshots'> = async (context, request) => {
   context.requireManager()
   const { snapshots } = context.deps
   await snapshots.capture()
@@ -38,14 +34,11 @@ export async function listKeptSnapshots(
       Services: services,
     }
   })
-  sendJson<KeptSnapshots>(request, 200, { Snapshots, Error: snapshots.error })
+  sendJson(request, 200, { Snapshots, Error: snapshots.error })
 }
 
 /** `GET /mesh/snapshots/{id}`: one of them, as a file that `POST /mesh/snapshot` takes. */
-export async function readKeptSnapshot(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const readKeptSnapshot: ApiHandler<'GET /mesh/snapshots/{}'> = async (context, request) => {
   context.requireManager()
   const file = await context.deps.snapshots.read(request.reference)
   if (file === null) throw notFound('snapshot', request.reference)
@@ -69,7 +62,7 @@ async function sendSnapshot(request: RequestContext, chunks: readonly Uint8Array
  * @throws ApiError 409 for another cluster's snapshot, unless this one is empty and `force` is
  *   set.
  */
-export async function restoreSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
+export const restoreSnapshot: ApiHandler<'POST /mesh/snapshot'> = async (context, request) => {
   context.requireManager()
   const file = await readBody(request.req, maxSnapshotBytes)
   // The restore itself may be the mistake.
@@ -90,7 +83,7 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   const { batches, created, updated, removed, missingNodes } = plan
   const fields = { created, updated, removed, takenFromIndex: snapshot.index }
   log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
-  sendJson<RestoreResult>(request, 200, {
+  sendJson(request, 200, {
     Created: created,
     Updated: updated,
     Removed: removed,

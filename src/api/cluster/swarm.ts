@@ -12,21 +12,15 @@ import { beginKeyChange } from '#model/cluster/keyring.ts'
 import { withNewSpec } from '#model/cluster/spec-version.ts'
 import type { Cluster, TlsInfo } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ApiCluster, ApiSwarm, ApiUnlockKey } from '#model/responses/objects.ts'
-import { updateFromVersion, type ApiContext } from '../server/api-context.ts'
+import type { ApiCluster } from '#model/responses/objects.ts'
+import { updateFromVersion, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import {
-  queryFlag,
-  requiredVersion,
-  sendJson,
-  sendUpdated,
-  type RequestContext,
-} from '../server/request-context.ts'
+import { queryFlag, requiredVersion, sendJson, sendUpdated } from '../server/request-context.ts'
 import { updateCa } from './ca.ts'
 import {
   mergeSwarmSpec,
@@ -69,11 +63,11 @@ function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Clus
 }
 
 /** `GET /swarm`: the cluster object with its join tokens. */
-export async function inspectSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectSwarm: ApiHandler<'GET /swarm'> = async (context, request) => {
   const cluster = requireCluster(await context.linearizableView())
   const { CaCertificatePem: pem, Secrets } = cluster.body
   const joinToken = (secret: string): string => formatJoinToken({ caDigest: caDigest(pem), secret })
-  sendJson<ApiSwarm>(request, 200, {
+  sendJson(request, 200, {
     ...renderCluster(cluster, context.deps),
     JoinTokens: {
       Worker: joinToken(Secrets.JoinSecrets.Worker),
@@ -87,7 +81,7 @@ export async function inspectSwarm(context: ApiContext, request: RequestContext)
  * The response has a body only if there are `Warnings`. Docker's CLI does not read it, so they are
  * logged too.
  */
-export async function updateSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+export const updateSwarm: ApiHandler<'POST /swarm/update'> = async (context, request) => {
   context.requireManager()
   const { query } = request
   const version = requiredVersion(query)
@@ -141,9 +135,9 @@ export async function changeSwarm(
 }
 
 /** `GET /swarm/unlockkey`. As in Docker, the key is empty while autolock is off. */
-export async function getUnlockKey(context: ApiContext, request: RequestContext): Promise<void> {
+export const getUnlockKey: ApiHandler<'GET /swarm/unlockkey'> = async (context, request) => {
   const cluster = requireCluster(await context.linearizableView())
-  sendJson<ApiUnlockKey>(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
+  sendJson(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
 }
 
 /** Returns the changes that start a rotation of the gossip key. The leader completes it. */
@@ -156,8 +150,10 @@ export function gossipKeyRotationChanges(
   return beginKeyChange(catalog, key, deps.clock.nowMs(), isUrgent)
 }
 
-/** `POST /mesh/gossip-key/rotate`. */
-export async function rotateGossipKey(context: ApiContext, request: RequestContext): Promise<void> {
+export const rotateGossipKey: ApiHandler<'POST /mesh/gossip-key/rotate'> = async (
+  context,
+  request,
+) => {
   await context.write(gossipKeyRotationChanges(await context.linearizableView(), context, false))
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }

@@ -8,7 +8,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
 import { matchesPruneLabels, parseFilters, type Filters } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { writeJson, type RequestContext } from '../server/request-context.ts'
 import { removalTimeoutMs } from '../volumes/engine-volumes.ts'
 
 const containersSchema = z.array(
@@ -59,7 +59,7 @@ export async function pruneContainers(
     ContainersDeleted.push(Id)
     SpaceReclaimed += Math.max(0, SizeRw ?? 0)
   }
-  sendJson<PrunedContainers>(request, 200, { ContainersDeleted, SpaceReclaimed })
+  writeJson<PrunedContainers>(request, 200, { ContainersDeleted, SpaceReclaimed })
 }
 
 /** Reads the filter `until`: a duration before now, Unix seconds, or a date that is local without a zone. */

@@ -6,9 +6,9 @@ import { collectNodeFiles } from '#node/doctor/node-files.ts'
 import { nodeById } from '#model/node.ts'
 import type { NodeFiles } from '#model/responses/extensions.ts'
 import { formatNodeMetrics } from '../metrics/metrics.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
-import { sendJson, sendSlowJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
@@ -17,19 +17,14 @@ const bundledKinds = kindsWhere(({ debug }) => debug === 'bundled')
 /** File names become paths in an archive, so those of another node are checked. */
 const filesSchema = z.object({ Files: z.record(z.string().regex(/^\w[\w.-]{0,63}$/), z.string()) })
 
-/** `GET /mesh/debug/state`. */
-export function sendState(context: ApiContext, request: RequestContext): Promise<void> {
+export const sendState: ApiHandler<'GET /mesh/debug/state'> = (context, request) => {
   const { catalog } = context.localView()
   const objects = bundledKinds.flatMap((kind) => catalog.list(kind))
   return sendList(request, objects, redactObject)
 }
 
-/**
- * `GET /mesh/debug/nodes/{id}`.
- *
- * @throws ApiError 404 for an unknown node.
- */
-export async function sendNodeFiles(context: ApiContext, request: RequestContext): Promise<void> {
+/** @throws ApiError 404 for an unknown node. */
+export const sendNodeFiles: ApiHandler<'GET /mesh/debug/nodes/{}'> = async (context, request) => {
   const node = nodeById(context.localView().catalog, request.reference)
   if (node === undefined) throw notFound('node', request.reference)
   if (node.id === context.deps.node.self) {
@@ -45,5 +40,5 @@ export async function sendNodeFiles(context: ApiContext, request: RequestContext
     schema: filesSchema,
   }
   const result = await context.fanOut.queryRemote(node.id, query)
-  sendJson<NodeFiles>(request, 200, 'value' in result ? result.value : { Error: result.error })
+  sendJson(request, 200, 'value' in result ? result.value : { Error: result.error })
 }

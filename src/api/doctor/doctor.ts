@@ -18,7 +18,6 @@ import {
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
-import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { transitionOf } from '#model/diagnosis/transition.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
 import { describeImages } from '#model/images/report.ts'
@@ -34,9 +33,9 @@ import { failingControllers } from '#platform/runtime/controller.ts'
 import { figureSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
 import { programProblemsSchema } from '../backup/programs.ts'
 import { examineRoutes } from '../edge/route-list.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { QueryOutcome } from '../server/fan-out.ts'
-import { sendJson, sendSlowJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
@@ -213,13 +212,12 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
 
 const report = shared(async (context) => diagnose(doctorChecks, await examine(context)))
 
-/** `GET /mesh/doctor`. */
-export async function sendReport(context: ApiContext, request: RequestContext): Promise<void> {
-  sendJson<DoctorReport>(request, 200, await report(context))
+export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, request) => {
+  sendJson(request, 200, await report(context))
 }
 
 /** `GET /mesh/doctor/self?index=N`. A manager first tries to reach the Raft index N. */
-export function sendObservation(context: ApiContext, request: RequestContext): Promise<void> {
+export const sendObservation: ApiHandler<'GET /mesh/doctor/self'> = (context, request) => {
   return sendSlowJson(request, observe(context, Number(request.query.get('index')) || 0))
 }
 

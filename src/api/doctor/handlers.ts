@@ -1,10 +1,8 @@
-import type { ApiContext } from '../server/api-context.ts'
-import type { RequestContext } from '../server/request-context.ts'
-
-type Handler = (context: ApiContext, request: RequestContext) => Promise<void>
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 
 const lazily =
-  (load: () => Promise<Handler>): Handler =>
+  <Name extends EndpointName>(load: () => Promise<ApiHandler<Name>>): ApiHandler<Name> =>
   async (context, request) =>
     (await load())(context, request)
 

@@ -21,14 +21,13 @@ import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
-import type { EdgeResult } from '#model/responses/extensions.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson } from '../server/request-context.ts'
 import { checkClientAuth, checkDays, checkSpellings } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
@@ -81,14 +80,14 @@ type SettingsChange = z.infer<typeof changeSchema>
  * `GET /mesh/edge`. The dynamic file holds hashes and tokens, so a response with it is audited. A
  * reader does not get it, and `brief` leaves it out for clients that poll.
  */
-export async function inspectEdge(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
   const { Dynamic = {}, ...withoutFile } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer'))
-    return sendJson<EdgeSettings>(request, 200, withoutFile)
-  const send = async (): Promise<void> => sendJson<EdgeSettings>(request, 200, settings)
+    return sendJson(request, 200, withoutFile)
+  const send = async (): Promise<void> => sendJson(request, 200, settings)
   await (Object.keys(Dynamic).length > 0
     ? context.deps.audit.record(actor, request, res, send)
     : send())
@@ -99,7 +98,7 @@ export async function inspectEdge(context: ApiContext, request: RequestContext):
  *
  * @throws ApiError 409 if a service publishes the port of an entry point.
  */
-export async function updateEdge(context: ApiContext, request: RequestContext): Promise<void> {
+export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request) => {
   context.requireManager()
   const change = decode(changeSchema, await readJson(request.req), 'edge settings')
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
@@ -133,7 +132,7 @@ export async function updateEdge(context: ApiContext, request: RequestContext): 
     ...routeWarnings,
     ...trustWarningsOf(context, change.Trust),
   ]
-  sendJson<EdgeResult>(request, 200, { Settings, Nodes, Warnings })
+  sendJson(request, 200, { Settings, Nodes, Warnings })
 }
 
 function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {

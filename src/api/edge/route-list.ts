@@ -39,8 +39,7 @@ import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
 import { routeKey } from '#wire/ingress-series.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import type { RequestContext } from '../server/request-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
 
 /** A label can be long, and a service can have thousands of routers. */
@@ -51,7 +50,7 @@ const maxWarnings = 20
  * `GET /mesh/routes`: one entry for each router, and one without a name for each service that has
  * other problems. The list is empty while the edge is disabled.
  */
-export async function listRoutes(context: ApiContext, request: RequestContext): Promise<void> {
+export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, request) => {
   const entries = routeEntries(await context.requestedView(request), context.deps.failingServers())
   await sendList(request, entries, (render) => render())
 }

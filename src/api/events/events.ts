@@ -2,10 +2,9 @@ import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import { eventKinds } from '#model/kinds.ts'
 import { hasRole } from '../auth/authorize.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest, forbidden } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { EventLog } from '../recorders/event-log.ts'
@@ -19,7 +18,7 @@ const filterKeys = ['type', 'event', 'scope', 'label', ...eventKinds, ...engineK
  * `GET /events`: streams one JSON object per line, from this node's engine and, on a manager, from
  * the cluster. With `since` or `until`, past events come first, ordered by time.
  */
-export async function streamEvents(context: ApiContext, request: RequestContext): Promise<void> {
+export const streamEvents: ApiHandler<'GET /events'> = async (context, request) => {
   const { req, res, query } = request
   const filters = parseFilters(query, filterKeys)
   const engine = canMatchEngine(filters) ? context.engine : null

@@ -8,13 +8,13 @@ import type { ImageRemoval } from '#model/responses/images.ts'
 import { servicesOf } from '#model/service.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import { splitIntoBatches } from '../cluster/restore-plan.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { ambiguous, conflict, notFound } from '../server/api-error.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 
 /** `GET /mesh/images`. With `copies`, it also queries the other managers. */
-export async function listImages(context: ApiContext, request: RequestContext): Promise<void> {
+export const listImages: ApiHandler<'GET /mesh/images'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const hasCopies = queryFlag(request.query, 'copies') && catalog.list('image').length > 0
   const managers = hasCopies ? await context.deps.blobs.inventories() : undefined
@@ -25,7 +25,7 @@ export async function listImages(context: ApiContext, request: RequestContext): 
  * `DELETE /mesh/images/{reference}`. A name removes the tag and the earlier pushes under it; a digest,
  * or its first 12 digits, removes one image with its tags. An image that a service pins stays.
  */
-export async function removeImage(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeImage: ApiHandler<'DELETE /mesh/images/{*}'> = async (context, request) => {
   const removal = await retryOnContention(context, async ({ catalog }): Promise<ImageRemoval> => {
     const { tags, images } = select(catalog, request.reference)
     const users = imageUsersOf(catalog)
@@ -44,7 +44,7 @@ export async function removeImage(context: ApiContext, request: RequestContext):
     const Warnings = warningsOf(catalog, tags, services)
     return { Untagged: tags.map(({ id }) => id), Deleted: unused.map(({ id }) => id), Warnings }
   })
-  sendJson<ImageRemoval>(request, 200, removal)
+  sendJson(request, 200, removal)
 }
 
 /** A spec without a digest finds a pushed image only through its tag. */

@@ -19,21 +19,14 @@ import {
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isWhoami } from '#model/process-runtime.ts'
-import type {
-  ImageOffer,
-  ImagePushResult,
-  MissingBlobs,
-  ImagePlatform,
-} from '#model/responses/images.ts'
-import type { EmptyResult } from '#model/responses/objects.ts'
+import type { ImageOffer, ImagePlatform } from '#model/responses/images.ts'
 import { failOnStall } from '#node/images/blob-codec.ts'
 import type { LocatedBlob } from '#node/images/cluster-blobs.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, badRequest, conflict, unavailable } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decode, decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
 
 /** The longest id of an object in a snapshot. */
@@ -61,18 +54,18 @@ const configSchema = z.object({
 })
 
 /** `POST /mesh/images/validate`: the checks of a push that need no blob. */
-export async function validatePush(context: ApiContext, request: RequestContext): Promise<void> {
+export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (context, request) => {
   context.requireManager()
-  const { Name, Platform, Blobs } = decode(offerSchema, await readJson(request.req), 'image')
+  const { Name, Platform, Blobs } = await decodeBody(request, offerSchema, 'image')
   const { catalog } = await context.linearizableView()
   checkPlatform(catalog, checkedName(Name), Platform)
   const located = await context.deps.blobs.locate(Blobs)
   const Missing = [...new Set(Blobs)].filter((blob) => !located.has(blob))
-  sendJson<MissingBlobs>(request, 200, { Missing })
+  sendJson(request, 200, { Missing })
 }
 
 /** `POST /mesh/image-blobs/{digest}`. The body is the blob, compressed with Zstandard. */
-export async function uploadBlob(context: ApiContext, request: RequestContext): Promise<void> {
+export const uploadBlob: ApiHandler<'POST /mesh/image-blobs/{}'> = async (context, request) => {
   context.requireManager()
   const { blobs, clock } = context.deps
   const { req, res } = request
@@ -85,17 +78,17 @@ export async function uploadBlob(context: ApiContext, request: RequestContext): 
     res.once('finish', () => req.resume())
     throw toApiError(context, error)
   })
-  sendJson<EmptyResult>(request, 201, {})
+  sendJson(request, 201, {})
 }
 
 /**
  * `POST /mesh/images/{name}/push`: gives the name to the image with this config. Nothing is visible
  * until a majority of the managers has all its blobs.
  */
-export async function pushImage(context: ApiContext, request: RequestContext): Promise<void> {
+export const pushImage: ApiHandler<'POST /mesh/images/{*}/push'> = async (context, request) => {
   context.requireManager()
   const Name = checkedName(request.reference)
-  const { Config } = decode(pushSchema, await readJson(request.req), 'image')
+  const { Config } = await decodeBody(request, pushSchema, 'image')
   const signal = closingSignal(request.req, request.res)
   const { catalog } = await context.linearizableView()
   try {
@@ -106,7 +99,7 @@ export async function pushImage(context: ApiContext, request: RequestContext): P
     const PushedAt = formatRfc3339(context.deps.clock.nowMs())
     const image = { Name, Digest, ...content, PushedAt }
     const IsChanged = await retryOnContention(context, (view) => writeImage(context, view, image))
-    sendJson<ImagePushResult>(request, 200, { Digest, IsChanged, Warnings })
+    sendJson(request, 200, { Digest, IsChanged, Warnings })
   } catch (error) {
     throw toApiError(context, error)
   }

@@ -6,7 +6,7 @@ import type { TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { compareTaskStates, taskById, tasksOfService, type TaskView } from '#model/task.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
@@ -27,7 +27,7 @@ const reorderWindowMs = 250
 const batchDelayMs = 50
 
 /** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
-export async function serviceLogs(context: ApiContext, request: RequestContext): Promise<void> {
+export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
   const { id, body } = findService(await context.requestedView(request), request.reference)
   await streamLogs(context, request, {
@@ -38,8 +38,7 @@ export async function serviceLogs(context: ApiContext, request: RequestContext):
   })
 }
 
-/** `GET /tasks/{id}/logs`. */
-export async function taskLogs(context: ApiContext, request: RequestContext): Promise<void> {
+export const taskLogs: ApiHandler<'GET /tasks/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
   const { id, body } = findTask(await context.requestedView(request), request.reference)
   await streamLogs(context, request, {

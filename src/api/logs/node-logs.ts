@@ -6,9 +6,8 @@ import { pipeline, type Readable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
 import { isId } from '#mesh/base/ids.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
-import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import type { TaskLine, TaskLog } from './log-source.ts'
 import { LocalLog } from './local-log.ts'
@@ -27,10 +26,7 @@ const heartbeatMs = 5_000
  *
  * @throws ApiError 400 if the request names too many tasks.
  */
-export async function nodeLogs(
-  context: ApiContext,
-  { req, res, query }: RequestContext,
-): Promise<void> {
+export const nodeLogs: ApiHandler<'GET /mesh/logs'> = async (context, { req, res, query }) => {
   const logQuery = parseLogQuery(query)
   const tasks = query.getAll('task').map(parseTaskLog)
   if (tasks.length > maxTasksPerRequest)

@@ -1,17 +1,16 @@
 // Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls`.
-import type { ApiIngress, IngressReport } from '#model/responses/extensions.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { ingressReportSchema, toIngressReport } from './ingress-report.ts'
 import { closingSignal } from '../server/streaming.ts'
 
 /** `GET /mesh/ingress/self`: the published ports of this node. Managers call it on every node. */
-export function reportIngress({ deps }: ApiContext, request: RequestContext): void {
-  sendJson<IngressReport>(request, 200, toIngressReport(deps.ingressPorts(), deps.routeCounts()))
+export const reportIngress: ApiHandler<'GET /mesh/ingress/self'> = ({ deps }, request) => {
+  sendJson(request, 200, toIngressReport(deps.ingressPorts(), deps.routeCounts()))
 }
 
 /** `GET /mesh/ingress`: the published ports of all nodes. An unreachable one has an `Error`. */
-export async function listIngress(context: ApiContext, request: RequestContext): Promise<void> {
+export const listIngress: ApiHandler<'GET /mesh/ingress'> = async (context, request) => {
   context.requireManager()
   const outcomes = await context.fanOut.queryAll({
     path: '/mesh/ingress/self',
@@ -24,5 +23,5 @@ export async function listIngress(context: ApiContext, request: RequestContext):
     NodeName: name,
     ...('value' in outcome ? outcome.value : { Error: outcome.error, Ports: [] }),
   }))
-  sendJson<ApiIngress[]>(request, 200, reports)
+  sendJson(request, 200, reports)
 }

@@ -4,8 +4,7 @@ import { countUsedAddresses } from '#manager/allocator/usage.ts'
 import { networksOf } from '#model/network.ts'
 import { backupMetrics } from '../backup/backup-metrics.ts'
 import { certificateMetrics } from '../certificates/certificate-metrics.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import type { RequestContext } from '../server/request-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { decisionMetrics, versionMetrics } from '../traffic/traffic-metrics.ts'
 import { volumeMetrics } from '../volumes/volume-status.ts'
 import { clusterMetrics } from './cluster-metrics.ts'
@@ -19,7 +18,7 @@ import {
 } from '../server/exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
-export function getMetrics(context: ApiContext, { res }: RequestContext): void {
+export const getMetrics: ApiHandler<'GET /metrics'> = (context, { res }) => {
   const text = formatNodeMetrics(context)
   res.writeHead(200, {
     'content-type': expositionContentType,

@@ -5,11 +5,10 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
 import type { NetworkSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { CreatedNetwork, EmptyResult } from '#model/responses/objects.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notImplemented, type ApiError } from '../server/api-error.ts'
 import { parseJsonBody, readBody } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { rpcError } from '../server/swarm-errors.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
 import { clusterNetworksOf, findNetwork, listEngineNetworks } from './lookup.ts'
@@ -17,7 +16,7 @@ import { draftNetwork, parseNetworkRequest } from './network-draft.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
 /** Creates an overlay network in the catalog. A network of another driver goes to the engine. */
-export async function createNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+export const createNetwork: ApiHandler<'POST /networks/create'> = async (context, request) => {
   const body = await readBody(request.req)
   if (!isClusterNetwork(body)) {
     const name = String(fieldReader(body)('name'))
@@ -39,17 +38,20 @@ export async function createNetwork(context: ApiContext, request: RequestContext
     const object = { kind: 'network', id, claims, body: toJson(draftNetwork(spec, view)) }
     await context.write([fenceSubnets(view.catalog), { kind: 'create', object }])
   })
-  sendJson<CreatedNetwork>(request, 201, { Id: id, Warning: warnings.join('; ') })
+  sendJson(request, 201, { Id: id, Warning: warnings.join('; ') })
 }
 
 /** `POST /mesh/networks/validate`: checks the request for an overlay network, and stores nothing. */
-export async function validateNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+export const validateNetwork: ApiHandler<'POST /mesh/networks/validate'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   const { spec } = parseNetworkRequest(parseJsonBody(await readBody(request.req)))
   const view = await context.linearizableView()
   checkUnique(spec, view)
   draftNetwork(spec, view)
-  sendJson<EmptyResult>(request, 200, {})
+  sendJson(request, 200, {})
 }
 
 /** Whether the body of a create request describes a network of the cluster, not of the engine. */

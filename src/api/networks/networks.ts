@@ -5,7 +5,7 @@ import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
 import {
   formatFilters,
@@ -16,7 +16,7 @@ import {
 } from '../server/filters.ts'
 import type { Stored } from '../server/lookup.ts'
 import type { JsonFields } from '../server/local-engine.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, writeJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import {
   clusterNetworksOf,
@@ -34,7 +34,7 @@ const filterKeys = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'
  * `GET /networks`. A worker lists only the overlay networks that it can use. A manager whose engine
  * does not respond still lists those of the cluster.
  */
-export async function listNetworks(context: ApiContext, request: RequestContext): Promise<void> {
+export const listNetworks: ApiHandler<'GET /networks'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   checkFilters(filters)
   const canMatchEngine =
@@ -52,7 +52,7 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
     .filter(({ body }) => body.Spec.Ingress !== true || !isTraefik(request))
   // An instance that was created with `--config-from` has no label that would hide it.
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
-  await sendList<ApiNetwork>(request, [...cluster.map(renderNetwork), ...own], (one) => one)
+  await sendList(request, [...cluster.map(renderNetwork), ...own], (one) => one)
 }
 
 /**
@@ -151,11 +151,11 @@ export async function resolveNetwork(
  * the returned id into the spec. A network of the engine has another id on every node, so its name
  * serves as that id.
  */
-export async function inspectNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, request) => {
   const { req, res, query, reference } = request
   const scope = query.get('scope') ?? ''
   const sendNodeLocal = (Name: string, Driver: string): void =>
-    sendJson<Partial<ApiNetwork>>(request, 200, {
+    writeJson<Partial<ApiNetwork>>(request, 200, {
       Name,
       Id: Name,
       Scope: 'swarm',
@@ -178,7 +178,7 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
     return sendNodeLocal(found.network.Name, found.network.Driver)
   }
   const { network, view } = found
-  sendJson<ApiNetwork & JsonFields>(request, 200, {
+  writeJson<ApiNetwork & JsonFields>(request, 200, {
     ...renderNetwork(network),
     ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),
     Containers: nullIfEmpty(await localContainers(context, network)),

@@ -7,13 +7,12 @@ import type { Network } from '#model/docker.ts'
 import { overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
-import type { PrunedNetworks } from '#model/responses/objects.ts'
 import type { JsonFields } from '../server/local-engine.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
 import { formatFilters, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { ingressTombstone } from './ingress-network.ts'
 import { findNetwork } from './lookup.ts'
 import { containersOn, inUseError, isAttached } from './network-users.ts'
@@ -25,7 +24,7 @@ const stoppingTasksTimeoutMs = 15_000
 const containerRecordTimeoutMs = 3_000
 
 /** Removes a network of the cluster, or passes the request to the engine. */
-export async function removeNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeNetwork: ApiHandler<'DELETE /networks/{}'> = async (context, request) => {
   const found = await resolveNetwork(context, request.reference)
   if (found.kind === 'engine') return context.engine?.forward(request.req, request.res)
   context.requireManager()
@@ -82,7 +81,7 @@ async function deleteUnused(context: ApiContext, found: Stored<Network>): Promis
 }
 
 /** Removes the engine's unused networks and, on a manager, those of the cluster. */
-export async function pruneNetworks(context: ApiContext, request: RequestContext): Promise<void> {
+export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context, request) => {
   const filters = parseFilters(request.query, ['label', 'label!', 'until'])
   const untilMs = untilOf(filters, context.deps.clock.nowMs())
   const view = context.isManager ? await context.linearizableView() : null
@@ -99,7 +98,7 @@ export async function pruneNetworks(context: ApiContext, request: RequestContext
       if (!hasStatus(error, 400) && !hasStatus(error, 404)) throw error
     }
   }
-  sendJson<PrunedNetworks>(request, 200, { NetworksDeleted: deleted })
+  sendJson(request, 200, { NetworksDeleted: deleted })
 }
 
 /**

@@ -13,12 +13,10 @@ import { messageFormats, receiverKind, receiverNamePattern } from '#model/notify
 import { receiverByName, receiversOf } from '#model/notify/receiver.ts'
 import type { NotifyReceiver } from '#model/notify/receiver.ts'
 import { reportAlerts, reportReceivers } from '#model/notify/report.ts'
-import type { AddedReceiver, NotifyReport } from '#model/notify/report.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { checkReceiverType } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
@@ -39,13 +37,12 @@ const requestSchema = z.strictObject({
   CaPem: z.string().max(65_536).refine(isCertificate, 'must be a PEM certificate').optional(),
 })
 
-/** `GET /mesh/notifications`. */
-export async function listNotifications(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const listNotifications: ApiHandler<'GET /mesh/notifications'> = async (
+  context,
+  request,
+) => {
   const { catalog } = await context.requestedView(request)
-  sendJson<NotifyReport>(request, 200, {
+  sendJson(request, 200, {
     Receivers: reportReceivers(catalog, context.deps.node.clusterId),
     Alerts: reportAlerts(catalog),
   })
@@ -55,9 +52,12 @@ export async function listNotifications(
  * `POST /mesh/notifications/receivers`. It sends nothing, so the receiver need not run yet. With the URL of
  * an existing receiver and another CA, it changes only that receiver's CA.
  */
-export async function addReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
-  const wanted = decode(requestSchema, await readJson(request.req), 'receiver')
+  const wanted = await decodeBody(request, requestSchema, 'receiver')
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
   const Format = formatOf(url, wanted.Format)
@@ -67,7 +67,7 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
     const ifVersion = catalog.get(receiverKind, id)?.version ?? null
     await context.write([{ kind: 'update', object: objectOf(renewed), ifVersion }])
     const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
-    return sendJson<AddedReceiver>(request, 200, { ...result, HasExisted: true })
+    return sendJson(request, 200, { ...result, HasExisted: true })
   }
   checkReceiverType(catalog, Format)
   const { Name = freeName(catalog, Format), CaPem } = wanted
@@ -85,7 +85,7 @@ export async function addReceiver(context: ApiContext, request: RequestContext):
   const { Address, SigningKey } = receiver
   await context.write([{ kind: 'create', object: objectOf(receiver) }])
   const Warnings = warningsOf(url, CaPem !== undefined)
-  sendJson<AddedReceiver>(request, 201, { Name, Format, Address, SigningKey, Warnings })
+  sendJson(request, 201, { Name, Format, Address, SigningKey, Warnings })
 }
 
 const objectOf = (receiver: NotifyReceiver) => ({
@@ -135,8 +135,10 @@ function findReceiver(catalog: CatalogReader, name: string): NotifyReceiver {
   return receiver
 }
 
-/** `DELETE /mesh/notifications/receivers/{name}`. */
-export async function removeReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeReceiver: ApiHandler<'DELETE /mesh/notifications/receivers/{}'> = async (
+  context,
+  request,
+) => {
   const { ID: id } = findReceiver((await context.linearizableView()).catalog, request.reference)
   await context.write([{ kind: 'delete', ref: { kind: receiverKind, id }, ifVersion: null }])
   request.res.writeHead(204).end()
@@ -148,7 +150,10 @@ export async function removeReceiver(context: ApiContext, request: RequestContex
  *
  * @throws ApiError 502 if the receiver does not accept it.
  */
-export async function testReceiver(context: ApiContext, request: RequestContext): Promise<void> {
+export const testReceiver: ApiHandler<'POST /mesh/notifications/receivers/{}/test'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   if (context.forwardToLeader(request)) return
   const { node, clock, random } = context.deps

@@ -7,10 +7,9 @@ import type { ClusterView } from '#model/observed.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { dumpOriginHeader, type DumpOrigin } from '#model/responses/recovery.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
-import type { RequestContext } from '../server/request-context.ts'
 import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { chooseBackup, timeOrId, type BackupOwner } from './choose-backup.ts'
 
@@ -28,7 +27,7 @@ function ownerOf(view: ClusterView, name: string): BackupOwner {
 }
 
 /** Streams the newest matching dump. A failure in the middle resets the connection. */
-export async function sendDump(context: ApiContext, request: RequestContext): Promise<void> {
+export const sendDump: ApiHandler<'GET /mesh/volumes/{}/dump'> = async (context, request) => {
   const { res, reference } = request
   const { at: At, target: Target } = decode(querySchema, Object.fromEntries(request.query), 'query')
   const view = await context.linearizableView()

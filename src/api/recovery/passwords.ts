@@ -3,14 +3,13 @@ import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import { parseTargetAddress, repositoryUrl } from '#model/backup/address.ts'
 import { foldersOf } from '#model/backup/repository.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
-import type { RepositoryPassword } from '#model/responses/recovery.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import { selectReports } from '../backup/backups.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
+import { sendJson } from '../server/request-context.ts'
 
 /** Lists the folders that have backups, the newest first. It takes the parameters of `GET /mesh/backups`, and needs no quorum. */
-export function listPasswords(context: ApiContext, request: RequestContext): void {
+export const listPasswords: ApiHandler<'GET /mesh/backups/passwords'> = (context, request) => {
   context.requireManager()
   const { catalog } = context.localView()
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
@@ -28,5 +27,5 @@ export function listPasswords(context: ApiContext, request: RequestContext): voi
     })
   })
   request.res.setHeader('cache-control', 'no-store')
-  sendJson<RepositoryPassword[]>(request, 200, entries)
+  sendJson(request, 200, entries)
 }

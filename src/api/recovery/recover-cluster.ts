@@ -7,7 +7,7 @@ import { stateRepositoryName } from '#model/backup/repository.ts'
 import { unlistedBackups } from '#model/backup/retention.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
+import type { RecoveryRequest } from '#model/responses/recovery.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
@@ -15,11 +15,10 @@ import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
 import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
 import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
 import {
   formerNodesOf,
@@ -48,9 +47,9 @@ const readTimeoutMs = 600_000
  * Restores the state. The volumes keep their former homes, so their tasks wait until the client has
  * failed each over. A repeated request does only what is missing.
  */
-export async function recoverCluster(context: ApiContext, request: RequestContext): Promise<void> {
+export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context, request) => {
   context.requireManager()
-  const wanted = decode(requestSchema, await readJson(request.req), 'request')
+  const wanted = await decodeBody(request, requestSchema, 'request')
   const { reached, backup, file, Warnings } = await readState(
     context,
     await context.linearizableView(),
@@ -86,7 +85,7 @@ export async function recoverCluster(context: ApiContext, request: RequestContex
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
   }
   const count = (kind: string): number => snapshot.objects.filter((it) => it.kind === kind).length
-  sendJson<RecoveryPlan>(request, 200, {
+  sendJson(request, 200, {
     Snapshot: backup.ID,
     TakenAt: formatRfc3339(snapshot.takenAtMs),
     Now: formatRfc3339(clock.nowMs()),

@@ -14,11 +14,10 @@ import { tasksOfNode } from '#model/task.ts'
 import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { findNode } from '../cluster/nodes.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { chooseBackup, timeOrId } from './choose-backup.ts'
 
 const text = z.string().min(1).max(300)
@@ -39,9 +38,9 @@ const requestSchema = z.strictObject({
 type MountRequest = z.infer<typeof requestSchema>
 
 /** Responds with the plan, and starts it if the request confirms it. */
-export async function restoreMount(context: ApiContext, request: RequestContext): Promise<void> {
+export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (context, request) => {
   context.requireManager()
-  const wanted = decode(requestSchema, await readJson(request.req), 'request')
+  const wanted = await decodeBody(request, requestSchema, 'request')
   const { clock, random } = context.deps
   const plan = await retryOnContention(context, async (view): Promise<MountRestorePlan> => {
     const named = repositoriesOf(view.catalog).filter(
@@ -95,7 +94,7 @@ export async function restoreMount(context: ApiContext, request: RequestContext)
     await context.write([updateRepository(view.catalog, { ...repository, Restore })])
     return planned
   })
-  sendJson<MountRestorePlan>(request, 200, plan)
+  sendJson(request, 200, plan)
 }
 
 function destinationOf(context: ApiContext, view: ClusterView, reference: string): NodeView {

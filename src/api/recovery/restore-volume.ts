@@ -25,9 +25,8 @@ import {
 } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson, type EndpointRequest } from '../server/request-context.ts'
 import { nameOfNode } from '../volumes/lookup.ts'
 import { snapshotId, timeOrId } from './choose-backup.ts'
 import {
@@ -86,10 +85,10 @@ const maxEpochGap = 1000
 export async function restoreVolume(
   route: 'restore' | 'failover',
   context: ApiContext,
-  request: RequestContext,
+  request: EndpointRequest<'POST /mesh/volumes/{}/restore' | 'POST /mesh/volumes/{}/failover'>,
 ): Promise<void> {
   context.requireManager()
-  const wanted = decode(requestSchema, await readJson(request.req), 'request')
+  const wanted = await decodeBody(request, requestSchema, 'request')
   const { clock, random } = context.deps
   const plan = await retryOnContention(context, async (view): Promise<VolumeRestorePlan> => {
     const scope = scopeOf(context, view, request.reference, wanted)
@@ -143,7 +142,7 @@ export async function restoreVolume(
     )
     return { ...planned, ...(IsCopied && { TransferID: Id }) }
   })
-  sendJson<VolumeRestorePlan>(request, 200, plan)
+  sendJson(request, 200, plan)
 }
 
 function rejectFailover(view: ClusterView, { owners: [{ name, home }] }: RestoreScope): never {

@@ -11,7 +11,8 @@ import {
   type DataKind,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import type { ApiData, CreateResult, WriteResult } from '#model/responses/objects.ts'
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
+import type { ApiData } from '#model/responses/objects.ts'
 import { explainRollbackUse } from '#model/traffic/stable-version.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
@@ -22,7 +23,7 @@ import {
   requiredVersion,
   sendJson,
   sendUpdated,
-  type RequestContext,
+  type EndpointRequest,
 } from '../server/request-context.ts'
 import { rpcError } from '../server/swarm-errors.ts'
 import { sendList } from '../server/streaming.ts'
@@ -30,14 +31,14 @@ import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import { servicesRollingBackTo, servicesUsing } from '../services/references.ts'
 
 /** A handler that serves both `/secrets` and `/configs`. */
-export type DataHandler = (
+export type DataHandler<Name extends EndpointName> = (
   kind: DataKind,
   context: ApiContext,
-  request: RequestContext,
+  request: EndpointRequest<Name>,
 ) => Promise<void>
 
 /** `GET /secrets`: the current version of each name. */
-export const listData: DataHandler = async (kind, context, request) => {
+export const listData: DataHandler<`GET /${DataKind}s`> = async (kind, context, request) => {
   const filters = parseFilters(request.query, ['id', 'name', 'names', 'label'])
   const { catalog } = await context.linearizableView()
   const found = currentData(catalog, kind).filter((version) => matchesFilters(version, filters))
@@ -75,13 +76,17 @@ function findData(catalog: CatalogReader, kind: DataKind, reference: string): Da
 }
 
 /** `GET /secrets/{id}`. */
-export const inspectData: DataHandler = async (kind, context, request) => {
+export const inspectData: DataHandler<`GET /${DataKind}s/{}`> = async (kind, context, request) => {
   const { catalog } = await context.linearizableView()
-  sendJson<ApiData>(request, 200, renderData(findData(catalog, kind, request.reference)))
+  sendJson(request, 200, renderData(findData(catalog, kind, request.reference)))
 }
 
 /** `POST /secrets/create`. */
-export const createData: DataHandler = async (kind, context, request) => {
+export const createData: DataHandler<`POST /${DataKind}s/create`> = async (
+  kind,
+  context,
+  request,
+) => {
   context.requireManager()
   const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
   const { catalog } = await context.linearizableView()
@@ -93,7 +98,7 @@ export const createData: DataHandler = async (kind, context, request) => {
   }
   await context.write(changes)
   const result = { ID: id, ...(warnings.length > 0 && { Warnings: warnings }) }
-  sendJson<CreateResult & Partial<WriteResult>>(request, 201, result)
+  sendJson(request, 201, result)
 }
 
 /**
@@ -101,7 +106,11 @@ export const createData: DataHandler = async (kind, context, request) => {
  * file, which must be that of the current version, or of the one that the services rolled back to.
  * The latter becomes the next version, so that the deploy does not start the failed one again.
  */
-export const updateData: DataHandler = async (kind, context, request) => {
+export const updateData: DataHandler<`POST /${DataKind}s/{}/update`> = async (
+  kind,
+  context,
+  request,
+) => {
   context.requireManager()
   const ifVersion = requiredVersion(request.query, kind)
   const { value: spec, warnings } = decodeDataSpec(kind, await readJson(request.req))
@@ -134,7 +143,11 @@ function isRolledBackTo(catalog: CatalogReader, current: DataView, data: string)
  * `DELETE /secrets/{id}`: removes a name with all its versions. As in Swarm, a service's previous
  * spec does not prevent that. A rollback to it is then refused.
  */
-export const removeData: DataHandler = async (kind, context, request) => {
+export const removeData: DataHandler<`DELETE /${DataKind}s/{}`> = async (
+  kind,
+  context,
+  request,
+) => {
   await retryOnConflict(async () => {
     const { catalog } = await context.linearizableView()
     await context.write(planRemoval(catalog, findData(catalog, kind, request.reference)))

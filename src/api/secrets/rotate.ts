@@ -17,9 +17,8 @@ import { withDataVersion } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
 import { servingOf, type ServiceView } from '#model/service.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
-import { decode } from '../server/decode.ts'
+import { decodeBody } from '../server/decode.ts'
 import { asStored } from '../server/lookup.ts'
-import { readJson } from '../server/request-body.ts'
 import { sendJson } from '../server/request-context.ts'
 import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
@@ -47,9 +46,13 @@ interface PutPlan extends DataDraft {
  * services that use another version. Each service is a transaction of its own, so repeating an
  * interrupted request updates the rest.
  */
-export const putData: DataHandler = async (kind, context, request) => {
+export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
+  kind,
+  context,
+  request,
+) => {
   context.requireManager()
-  const body = decode(putSchema, await readJson(request.req), 'request')
+  const body = await decodeBody(request, putSchema, 'request')
   const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
   const spec = decodeDataSpec(kind, body.Spec).value
   const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
@@ -72,7 +75,7 @@ export const putData: DataHandler = async (kind, context, request) => {
     .filter((service) => !skipped.includes(service.name))
     .map((service) => keptDataWarning(service, { kind, name }))
   const result = { ...version, Outcome: outcome, Services, Errors }
-  sendJson<PutDataResult>(request, 200, { ...result, ...(Warnings.length > 0 && { Warnings }) })
+  sendJson(request, 200, { ...result, ...(Warnings.length > 0 && { Warnings }) })
 }
 
 /**

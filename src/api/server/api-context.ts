@@ -1,3 +1,4 @@
+import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import { backoffMs, jitterMs, retryWhile } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
@@ -19,7 +20,7 @@ import type { FanOut } from './fan-out.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import type { Stored } from './lookup.ts'
 import { apiAddress } from './render.ts'
-import { queryFlag, type RequestContext } from './request-context.ts'
+import { queryFlag, type EndpointRequest, type RequestContext } from './request-context.ts'
 import { StreamLimiter } from './streaming.ts'
 import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-errors.ts'
 
@@ -281,3 +282,9 @@ export function updateFromVersion<Body extends SpecVersioned, T>(
 
 const isVersionConflict = (error: unknown): boolean =>
   error instanceof ApiError && error.body.code === 'api/out-of-sequence'
+
+/** Serves an endpoint, with the types that `Endpoints` declares for it. */
+export type ApiHandler<Name extends EndpointName> = (
+  context: ApiContext,
+  request: EndpointRequest<Name>,
+) => Promise<void> | void

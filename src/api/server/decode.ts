@@ -1,6 +1,9 @@
 import * as z from 'zod'
+import type { BodyOf, EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 import { isZeroValue, readAsGo } from './go-input.ts'
+import { readJson } from './request-body.ts'
+import type { EndpointRequest } from './request-context.ts'
 import { fieldError, type SwarmError } from './swarm-errors.ts'
 
 /**
@@ -12,6 +15,22 @@ import { fieldError, type SwarmError } from './swarm-errors.ts'
  */
 export const decode = <T>(schema: z.ZodType<T>, input: unknown, subject: string): T =>
   validate(schema, readAsGo(schema, input, null), subject, () => null)
+
+/** What a client may pass for `T`: read-only, and with undefined for an optional field. */
+type Sendable<T> = T extends object
+  ? {
+      readonly [Key in keyof T]:
+        | Sendable<T[Key]>
+        | (object extends Pick<T, Key> ? undefined : never)
+    }
+  : T
+
+/** Reads and decodes a body. It compiles only if `schema` takes the body that `Endpoints` declares. */
+export const decodeBody = async <Name extends EndpointName, Output, Input>(
+  { req }: EndpointRequest<Name>,
+  schema: z.ZodType<Output, Input> & ([BodyOf<Name>] extends [Sendable<Input>] ? unknown : never),
+  subject: string,
+): Promise<Output> => decode(schema, await readJson(req), subject)
 
 /** A valid request, and what it contains that has no effect. */
 export interface Accepted<T> {

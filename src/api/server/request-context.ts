@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { EndpointName, QueryOf, ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import type { AuditActor } from '../recorders/audit-log.ts'
@@ -19,6 +20,21 @@ export interface RequestContext {
   readonly query: URLSearchParams
   /** The route's decoded path parameter, usually a name or an id. Empty if the route has none. */
   readonly reference: string
+}
+
+/** A query of which only the parameters `Key` can be read. */
+interface Query<Key extends string> extends URLSearchParams {
+  get(name: Key): string | null
+  has(name: Key): boolean
+}
+
+type KeyOf<Row> = Row extends object ? keyof Row & string : never
+
+/** A request whose query, body and response have the types of a row of `Endpoints`. */
+export interface EndpointRequest<Name extends EndpointName> extends RequestContext {
+  /** Never set. It carries `Name` for the compiler. */
+  readonly endpoint?: Name
+  readonly query: Query<KeyOf<QueryOf<Name>>>
 }
 
 /** The minor number of the newest Docker API version that meshd implements. */
@@ -69,8 +85,15 @@ export function checkVersion(url: string): void {
   }
 }
 
-/** Sends a complete JSON response. The caller must name its type, as in `sendJson<ApiNode>`. */
-export function sendJson<Body = never>(
+/** Sends the JSON response of an endpoint. */
+export const sendJson = <Name extends EndpointName = never>(
+  request: EndpointRequest<Name>,
+  status: number,
+  value: NoInfer<ResponseOf<Name>>,
+): void => writeJson<unknown>(request, status, value)
+
+/** Sends JSON that `Endpoints` does not describe. The caller must name its type. */
+export function writeJson<Body = never>(
   { res }: { res: ServerResponse },
   status: number,
   value: NoInfer<Body>,
@@ -82,17 +105,17 @@ export function sendJson<Body = never>(
 
 /** Answers an update for which Docker's response has no body. It gets one if there are warnings. */
 export function sendUpdated(request: RequestContext, Warnings: readonly string[]): void {
-  if (Warnings.length > 0) return sendJson<WriteResult>(request, 200, { Warnings })
+  if (Warnings.length > 0) return writeJson<WriteResult>(request, 200, { Warnings })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
 /** Sends a complete error response. */
 export function sendError(request: Pick<RequestContext, 'res'>, error: ErrorBody): void {
-  sendJson<ErrorResponse>(request, error.status, renderError(error))
+  writeJson<ErrorResponse>(request, error.status, renderError(error))
 }
 
 /** Reads a boolean query parameter as Docker does: all but a few values mean true. */
-export function queryFlag(query: URLSearchParams, name: string): boolean {
+export function queryFlag<Key extends string>(query: Query<Key>, name: NoInfer<Key>): boolean {
   const value = (query.get(name) ?? '').trim().toLowerCase()
   return !['', '0', 'no', 'false', 'none'].includes(value)
 }
@@ -114,7 +137,10 @@ export function requiredVersion(query: URLSearchParams, kind?: 'secret' | 'confi
 }
 
 /** Sends the headers at once, which shows the calling node that this one runs, and then the body. */
-export async function sendSlowJson({ res }: RequestContext, body: Promise<unknown>): Promise<void> {
+export async function sendSlowJson<Name extends EndpointName = never>(
+  { res }: EndpointRequest<Name>,
+  body: Promise<NoInfer<ResponseOf<Name>>>,
+): Promise<void> {
   res.writeHead(200, { 'content-type': 'application/json' }).flushHeaders()
   res.end(`${JSON.stringify(await body)}\n`)
 }

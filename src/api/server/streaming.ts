@@ -1,8 +1,9 @@
 // Helpers for responses that are written incrementally: logs, events and long lists.
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { setImmediate } from 'node:timers/promises'
+import type { EndpointName, ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import { unavailable } from './api-error.ts'
-import { sendJson, type RequestContext } from './request-context.ts'
+import { writeJson } from './request-context.ts'
 
 /** Limits the number of concurrent streaming responses. */
 export class StreamLimiter {
@@ -55,6 +56,8 @@ export async function writeChunk(res: ServerResponse, data: string | Uint8Array)
   return !res.destroyed
 }
 
+type ItemOf<List> = List extends readonly (infer Item)[] ? Item : never
+
 const maxUnchunkedItems = 100
 const chunkLength = 256 * 1024
 
@@ -62,14 +65,14 @@ const chunkLength = 256 * 1024
  * Sends a JSON array. A long one is rendered in chunks, yielding to the event loop after each, so
  * that Raft heartbeats are not delayed.
  */
-export async function sendList<T>(
-  request: Pick<RequestContext, 'res'>,
+export async function sendList<T, Name extends EndpointName = never>(
+  request: { readonly res: ServerResponse; readonly endpoint?: Name },
   items: readonly T[],
-  render: (item: T) => object,
+  render: (item: T) => NoInfer<ItemOf<ResponseOf<Name>>>,
   { hasLargeItems = false } = {},
 ): Promise<void> {
   const isShort = items.length <= maxUnchunkedItems && !hasLargeItems
-  if (isShort) return sendJson<object[]>(request, 200, items.map(render))
+  if (isShort) return writeJson<unknown[]>(request, 200, items.map(render))
   const { res } = request
   res.writeHead(200, { 'content-type': 'application/json' })
   let chunk = '['

@@ -1,17 +1,16 @@
 import { toJson } from '#model/catalog-object.ts'
-import type { JobRun } from '#model/docker.ts'
 import { isRunning, mayOverlapRuns, runsOf, startRun } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 
 /**
  * `POST /services/{id}/run`, an extension: starts a run of a job. Unlike an update, it leaves the
  * spec and the rollback target as they are.
  */
-export async function runJob(context: ApiContext, request: RequestContext): Promise<void> {
+export const runJob: ApiHandler<'POST /services/{}/run'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
   const service = findObject(catalog, 'service', request.reference, (one) => one.body.Spec.Name)
   const { Spec, JobStatus: status } = service.body
@@ -28,5 +27,5 @@ export async function runJob(context: ApiContext, request: RequestContext): Prom
   const { id, claims, version } = service
   const object = { kind: 'service', id, claims, body: toJson({ ...service.body, JobStatus }) }
   await context.write([{ kind: 'update', object, ifVersion: version }])
-  sendJson<Pick<JobRun, 'JobIteration'>>(request, 200, { JobIteration: JobStatus.JobIteration })
+  sendJson(request, 200, { JobIteration: JobStatus.JobIteration })
 }

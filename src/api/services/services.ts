@@ -8,27 +8,25 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById, serviceByName } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
-import type { ApiService, CreateResult, WriteResult } from '#model/responses/objects.ts'
-import type { ApiExplanation } from '#model/responses/extensions.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
-import { retryOnContention, updateFromVersion, type ApiContext } from '../server/api-context.ts'
+import {
+  retryOnContention,
+  updateFromVersion,
+  type ApiContext,
+  type ApiHandler,
+} from '../server/api-context.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import {
-  queryFlag,
-  requiredVersion,
-  sendJson,
-  type RequestContext,
-} from '../server/request-context.ts'
+import { queryFlag, requiredVersion, sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { withStoredCount } from '../traffic/replicas.ts'
 import { renderService } from './render-service.ts'
@@ -49,7 +47,7 @@ import { stableVersionWarnings } from '../traffic/canary-changes.ts'
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
 /** `GET /services`. With `status`, each service includes its task counts. */
-export async function listServices(context: ApiContext, request: RequestContext): Promise<void> {
+export const listServices: ApiHandler<'GET /services'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const hasCounts = queryFlag(request.query, 'status')
@@ -89,15 +87,14 @@ export function findService(view: ClusterView, reference: string): Stored<Servic
   )
 }
 
-/** `GET /services/{id}`. */
-export async function inspectService(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectService: ApiHandler<'GET /services/{}'> = async (context, request) => {
   const view = await context.linearizableView()
   const service = findService(view, request.reference)
   const spec = queryFlag(request.query, 'insertDefaults')
     ? withDefaults(service.body.Spec)
     : service.body.Spec
   const withSpec = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson<ApiService>(
+  sendJson(
     request,
     200,
     renderService(withSpec, countServiceTasks(service, view), view, context.deps.clock.nowMs()),
@@ -105,7 +102,7 @@ export async function inspectService(context: ApiContext, request: RequestContex
 }
 
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */
-export async function createService(context: ApiContext, request: RequestContext): Promise<void> {
+export const createService: ApiHandler<'POST /services/create'> = async (context, request) => {
   context.requireManager()
   const body = await readJson(request.req)
   const { value: submitted, warnings: ignored } = decodeLeniently(
@@ -124,7 +121,7 @@ export async function createService(context: ApiContext, request: RequestContext
     return writeService(context, view, { id, draft, ifVersion: null, warnings, isImported })
   }
   const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
-  sendJson<CreateResult & WriteResult>(request, 201, { ID: id, Warnings })
+  sendJson(request, 201, { ID: id, Warnings })
 }
 
 interface ServiceWrite {
@@ -191,7 +188,7 @@ function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Pro
 /**
  * `POST /services/{id}/update`: stores a new spec, or the previous one with `rollback=previous`.
  */
-export async function updateService(context: ApiContext, request: RequestContext): Promise<void> {
+export const updateService: ApiHandler<'POST /services/{}/update'> = async (context, request) => {
   context.requireManager()
   const version = requiredVersion(request.query)
   const isRollback = isRollbackRequest(request.query)
@@ -222,17 +219,17 @@ export async function updateService(context: ApiContext, request: RequestContext
     })
   }
   const Warnings = await updateFromVersion(context, { version, find }, update)
-  sendJson<WriteResult>(request, 200, { Warnings })
+  sendJson(request, 200, { Warnings })
 }
 
 /**
  * `POST /services/{id}/registry-auth`, an extension: replaces the registry credentials with those of
  * the request. It is no update, so the rollback target stays and a job does not run again.
  */
-export async function renewRegistryAuth(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   const auth = registryAuthOf(request.req)
   const { id, claims, version, body } = findService(
@@ -248,7 +245,7 @@ export async function renewRegistryAuth(
   }
   const isCleared = auth === null && !jsonEqual(renewed, body)
   const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
-  sendJson<WriteResult>(request, 200, { Warnings: isCleared ? [warning] : null })
+  sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
 }
 
 /** The body of a rollback request is ignored, since clients send the current spec in it. */
@@ -259,7 +256,7 @@ function isRollbackRequest(query: URLSearchParams): boolean {
 }
 
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
-export async function removeService(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeService: ApiHandler<'DELETE /services/{}'> = async (context, request) => {
   const { id } = findService(await context.linearizableView(), request.reference)
   await context.write([{ kind: 'delete', ref: { kind: 'service', id }, ifVersion: null }])
   request.res.writeHead(200, { 'content-length': 0 }).end()
@@ -269,13 +266,16 @@ export async function removeService(context: ApiContext, request: RequestContext
  * `GET /services/{id}/explanation`, an extension: why tasks are pending, one line per scheduling
  * filter. It is forwarded to the leader, whose view decides placement, if there is one.
  */
-export async function explainService(context: ApiContext, request: RequestContext): Promise<void> {
+export const explainService: ApiHandler<'GET /services/{}/explanation'> = async (
+  context,
+  request,
+) => {
   const view = await context.linearizableView()
   const { id } = findService(view, request.reference)
   if (context.forwardToLeader(request)) return
   const service = serviceById(view.catalog, id)
   const explanation = service === undefined ? null : explainPending(view, service)
-  sendJson<ApiExplanation>(request, 200, {
+  sendJson(request, 200, {
     Lines: explanation?.lines.map((line) => line.text) ?? [],
     Hint: explanation?.hint ?? '',
   })

@@ -9,14 +9,13 @@ import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { taskById, tasksByNode, tasksByService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
-import type { ApiTask } from '#model/responses/objects.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
 import { findService } from './services.ts'
@@ -32,8 +31,7 @@ const filterKeys = [
   'runtime',
 ]
 
-/** `GET /tasks`. */
-export async function listTasks(context: ApiContext, request: RequestContext): Promise<void> {
+export const listTasks: ApiHandler<'GET /tasks'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const resolved = resolveNames(filters, view, context.deps.node.self)
@@ -55,10 +53,9 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
   return listObjects(catalog, 'task')
 }
 
-/** `GET /tasks/{id}`. */
-export async function inspectTask(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request) => {
   const view = await context.linearizableView()
-  sendJson<ApiTask>(request, 200, renderTask(findTask(view, request.reference), view))
+  sendJson(request, 200, renderTask(findTask(view, request.reference), view))
 }
 
 /**

@@ -4,15 +4,13 @@ import { generateId } from '#mesh/base/ids.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { portClaim, serviceById, type ServiceView } from '#model/service.ts'
-import type { EmptyResult } from '#model/responses/objects.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkTargets } from './references.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { decode, decodeBody } from '../server/decode.ts'
 import { listObjects } from '../server/lookup.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { draftService, draftUpdate, viewOfDraft } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
 
@@ -30,9 +28,12 @@ const requestSchema = z.strictObject({
  *
  * @throws ApiError as the create or update would.
  */
-export async function validateService(context: ApiContext, request: RequestContext): Promise<void> {
+export const validateService: ApiHandler<'POST /mesh/services/validate'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
-  const body = decode(requestSchema, await readJson(request.req), 'request')
+  const body = await decodeBody(request, requestSchema, 'request')
   const submitted = decode(serviceSpecSchema, body.Spec, 'service spec')
   const named = { ...submitted, Name: submitted.Name ?? '' }
   const view = await context.linearizableView()
@@ -50,7 +51,7 @@ export async function validateService(context: ApiContext, request: RequestConte
   attachService(service, view)
   checkTargets(spec.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)
-  sendJson<EmptyResult>(request, 200, {})
+  sendJson(request, 200, {})
 }
 
 /** For a write, the catalog makes this check. */

@@ -1,9 +1,7 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
-import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
-import type { Load } from '#model/stats/load.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { findObject } from '../server/lookup.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson } from '../server/request-context.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
 import {
   historyReportSchema,
@@ -14,7 +12,7 @@ import {
 import { historySteps } from '#node/usage/traffic-recorder.ts'
 
 /** `GET /mesh/stats`: the current figures. `tasks` adds all tasks; `service` selects a service. */
-export async function getClusterStats(context: ApiContext, request: RequestContext): Promise<void> {
+export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
   const serviceId = reference === null ? null : findServiceId(context, reference)
@@ -25,7 +23,7 @@ export async function getClusterStats(context: ApiContext, request: RequestConte
   )
   const isSelected = ({ ServiceID }: { readonly ServiceID: string }): boolean =>
     serviceId === null || ServiceID === serviceId
-  sendJson<ClusterStats>(request, 200, {
+  sendJson(request, 200, {
     ...stats,
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
@@ -33,10 +31,10 @@ export async function getClusterStats(context: ApiContext, request: RequestConte
 }
 
 /** `GET /mesh/stats/services/{id}`: the traffic of one service in the last 15 minutes. */
-export async function getServiceHistory(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const getServiceHistory: ApiHandler<'GET /mesh/stats/services/{}'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   const id = findServiceId(context, request.reference)
   const { traffic, routeTable } = context.deps
@@ -45,17 +43,17 @@ export async function getServiceHistory(
     { path: `/mesh/stats/self/${id}`, schema: historyReportSchema, local },
     (reports) => mergeHistory(reports, id, context.localView(), routeTable()),
   )
-  sendJson<ServiceHistory>(request, 200, history)
+  sendJson(request, 200, history)
 }
 
 /** `GET /mesh/stats/self`: this node's part of the current figures. Managers call it. */
-export async function reportStats(context: ApiContext, request: RequestContext): Promise<void> {
-  sendJson<StatsReport>(request, 200, await localReport(context))
+export const reportStats: ApiHandler<'GET /mesh/stats/self'> = async (context, request) => {
+  sendJson(request, 200, await localReport(context))
 }
 
 /** `GET /mesh/stats/self/{service id}`: this node's part of a service's history. */
-export function reportHistory({ deps }: ApiContext, request: RequestContext): void {
-  sendJson<Load[]>(request, 200, deps.traffic.history(request.reference, historySteps))
+export const reportHistory: ApiHandler<'GET /mesh/stats/self/{}'> = ({ deps }, request) => {
+  sendJson(request, 200, deps.traffic.history(request.reference, historySteps))
 }
 
 const localReport = async ({ deps }: ApiContext): Promise<StatsReport> =>

@@ -5,31 +5,25 @@ import type { NodeDescription } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
-import type { ApiInfo, ApiVersion, ImageDistribution, MeshInfo } from '#model/responses/system.ts'
+import type { ApiInfo, MeshInfo } from '#model/responses/system.ts'
 import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './system-info.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { ApiError } from '../server/api-error.ts'
 import { asStored, listObjects } from '../server/lookup.ts'
 import { apiAddress, isTaskRunning } from '../server/render.ts'
-import {
-  apiVersion,
-  minApiVersion,
-  sendJson,
-  type RequestContext,
-} from '../server/request-context.ts'
+import { apiVersion, minApiVersion, sendJson } from '../server/request-context.ts'
 
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
-/** `GET /_ping`. */
-export function handlePing(context: ApiContext, { res }: RequestContext): Promise<void> {
+export const handlePing: ApiHandler<'GET /_ping'> = (context, { res }) => {
   return sendPing(res, context.engine, context.isManager ? 'active/manager' : 'active/worker')
 }
 
 /** `GET /version`: meshd's version, merged with the engine's. */
-export async function getVersion(context: ApiContext, request: RequestContext): Promise<void> {
+export const getVersion: ApiHandler<'GET /version'> = async (context, request) => {
   const { deps } = context
   const { Platform } = descriptionOf(context, context.localView())
   const arch = architectures[Platform.Architecture] ?? Platform.Architecture
@@ -49,11 +43,11 @@ export async function getVersion(context: ApiContext, request: RequestContext): 
     KernelVersion: '',
     BuildTime: '',
   }
-  sendJson<ApiVersion>(request, 200, await mergedVersion(context.engine, meshdFields))
+  sendJson(request, 200, await mergedVersion(context.engine, meshdFields))
 }
 
 /** `GET /info`, from this node's local view. `Mesh.Stale` marks it as possibly out of date. */
-export async function getInfo(context: ApiContext, request: RequestContext): Promise<void> {
+export const getInfo: ApiHandler<'GET /info'> = async (context, request) => {
   const { deps } = context
   const view = context.localView()
   const description = descriptionOf(context, view)
@@ -93,11 +87,7 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
     } satisfies MeshInfo,
     Warnings: clusterWarnings(view, context.deps.node.self),
   }
-  sendJson<ApiInfo>(
-    request,
-    200,
-    await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields),
-  )
+  sendJson(request, 200, await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields))
 }
 
 /** Warnings about settings, blocked UDP and clock skew. Null if there are none, as in Docker. */
@@ -198,10 +188,11 @@ const builtInImagePattern = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
  * @throws ApiError 404 without an engine, and for the built-in image, which is in no registry.
  *   Docker's CLI then prints a warning and uses the image by name.
  */
-export async function inspectDistribution(
-  context: ApiContext,
-  { req, res, reference }: RequestContext,
-): Promise<void> {
+export const inspectDistribution: ApiHandler<'GET /distribution/{*}/json'> = async (
+  context,
+  request,
+) => {
+  const { req, res, reference } = request
   const { engine, deps } = context
   // The push may have gone to another manager. Without a quorum, the local catalog must do.
   if (deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
@@ -209,7 +200,7 @@ export async function inspectDistribution(
   if (pushed !== undefined) {
     const size = manifestOf(pushed).length
     const Descriptor = { mediaType: manifestMediaType, digest: pushed.Digest, size }
-    return sendJson<ImageDistribution>({ res }, 200, { Descriptor, Platforms: [pushed.Platform] })
+    return sendJson(request, 200, { Descriptor, Platforms: [pushed.Platform] })
   }
   const isBuiltIn = builtInImagePattern.test(reference)
   if (!isBuiltIn && engine !== null) return engine.forward(req, res)

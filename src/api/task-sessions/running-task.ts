@@ -2,13 +2,12 @@ import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
-import type { RunningTaskName } from '#model/responses/extensions.ts'
 import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
 import { findNode } from '../cluster/nodes.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { findService } from '../services/services.ts'
 import { findTask } from '../services/tasks.ts'
 
@@ -19,7 +18,10 @@ import { findTask } from '../services/tasks.ts'
  *
  * @throws ApiError 404 if nothing has this name, or 409 if none of its tasks runs.
  */
-export async function findRunningTask(context: ApiContext, request: RequestContext): Promise<void> {
+export const findRunningTask: ApiHandler<'GET /mesh/running-task/{}'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
   if (context.deps.node.leader().leader !== null) await context.linearizableView().catch(() => {})
   const view = context.localView()
@@ -33,7 +35,7 @@ export async function findRunningTask(context: ApiContext, request: RequestConte
     )
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
   if (task === undefined) throw notRunning(`${reference} has no running task`)
-  sendJson<RunningTaskName>(request, 200, {
+  sendJson(request, 200, {
     Name: containerName(task),
     NodeName: nodeNameOf(view, task),
   })

@@ -4,8 +4,6 @@ import { assert } from '#mesh/base/assert.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { movableTasksOf } from '#manager/traffic/rebalancer.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { EmptyResult, WriteResult } from '#model/responses/objects.ts'
-import type { ApiPreview, ApiTrafficStatus } from '#model/responses/traffic.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import {
   canaryOnTrial,
@@ -21,7 +19,7 @@ import type { TrafficReport } from '#model/traffic/figures.ts'
 import { trafficReportSchema } from '#node/usage/traffic-reporter.ts'
 import { previewName } from '#wire/tables/route-table.ts'
 import { planWake } from '#model/traffic/sleep.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { findObject } from '../server/lookup.ts'
@@ -41,9 +39,9 @@ function findServiceView({ catalog }: ClusterView, reference: string): ServiceVi
 }
 
 /** `GET /mesh/traffic/self`: this node's figures. The leader calls it. */
-export async function reportTraffic(context: ApiContext, request: RequestContext): Promise<void> {
+export const reportTraffic: ApiHandler<'GET /mesh/traffic/self'> = async (context, request) => {
   const isFresh = queryFlag(request.query, 'fresh')
-  sendJson<TrafficReport>(request, 200, await context.deps.reporter.report(isFresh))
+  sendJson(request, 200, await context.deps.reporter.report(isFresh))
 }
 
 /** Collects `GET /mesh/traffic/self` of all nodes that respond. */
@@ -62,7 +60,7 @@ export async function collectTraffic(
 }
 
 /** `POST /mesh/traffic/wake/{service id}`. It is the only request that a worker may send. */
-export async function wakeService(context: ApiContext, request: RequestContext): Promise<void> {
+export const wakeService: ApiHandler<'POST /mesh/traffic/wake/{}'> = async (context, request) => {
   context.requireManager()
   const { caller, reference } = request
   await storeWake(
@@ -71,7 +69,7 @@ export async function wakeService(context: ApiContext, request: RequestContext):
     caller.kind === 'peer' ? caller.node : context.deps.node.self,
     request.query.get('cause') === 'container-lost' ? 'container-lost' : 'client',
   )
-  sendJson<EmptyResult>(request, 200, {})
+  sendJson(request, 200, {})
 }
 
 /**
@@ -79,7 +77,7 @@ export async function wakeService(context: ApiContext, request: RequestContext):
  *
  * @throws ApiError 409 if the service is stopped.
  */
-export async function wakeOnRequest(context: ApiContext, request: RequestContext): Promise<void> {
+export const wakeOnRequest: ApiHandler<'POST /services/{}/wake'> = async (context, request) => {
   await retryOnContention(context, async (view) => {
     const service = findServiceView(view, request.reference)
     const { name, mode, mesh } = service
@@ -91,14 +89,14 @@ export async function wakeOnRequest(context: ApiContext, request: RequestContext
     const changes = planWake(view.catalog, service, 'for an operator', context.deps.clock.nowMs())
     if (changes.length > 0) await context.write(changes)
   })
-  sendJson<WriteResult>(request, 200, { Warnings: null })
+  sendJson(request, 200, { Warnings: null })
 }
 
 /** `POST /services/{id}/rebalance`: the leader then moves tasks until they are spread evenly. */
-export async function rebalanceService(
-  context: ApiContext,
-  request: RequestContext,
-): Promise<void> {
+export const rebalanceService: ApiHandler<'POST /services/{}/rebalance'> = async (
+  context,
+  request,
+) => {
   await retryOnContention(context, (view) => {
     const service = findServiceView(view, request.reference)
     const what = `service ${service.name} cannot be rebalanced`
@@ -116,16 +114,16 @@ export async function rebalanceService(
     const Rebalance = { ...(Move && { Move }), IsRequested: true } as const
     return context.write([storeTrafficState(view.catalog, service.id, { ...state, Rebalance })])
   })
-  sendJson<WriteResult>(request, 200, { Warnings: null })
+  sendJson(request, 200, { Warnings: null })
 }
 
 /** `GET /services/{id}/traffic`. It is forwarded to the leader, which has the figures. */
-export function inspectTraffic(context: ApiContext, request: RequestContext): void {
+export const inspectTraffic: ApiHandler<'GET /services/{}/traffic'> = (context, request) => {
   context.requireManager()
   if (context.forwardToLeader(request)) return
   const view = context.localView()
   const service = findServiceView(view, request.reference)
-  sendJson<ApiTrafficStatus>(request, 200, {
+  sendJson(request, 200, {
     Decisions: [],
     Missing: [],
     ...renderTraffic(view.catalog, service),
@@ -135,7 +133,7 @@ export function inspectTraffic(context: ApiContext, request: RequestContext): vo
 }
 
 /** `POST /services/{id}/promote`: ends the step of a canary, or with `full` all of its steps. */
-export async function promoteCanary(context: ApiContext, request: RequestContext): Promise<void> {
+export const promoteCanary: ApiHandler<'POST /services/{}/promote'> = async (context, request) => {
   const isFull = queryFlag(request.query, 'full')
   await changeCanary(context, request, (state, canary, service) => {
     if (canary.StartedAt === undefined && !isFull) {
@@ -152,17 +150,17 @@ export async function promoteCanary(context: ApiContext, request: RequestContext
     }
     return endStep(state, canary, service, advance)
   })
-  sendJson<WriteResult>(request, 200, { Warnings: null })
+  sendJson(request, 200, { Warnings: null })
 }
 
 /** `POST /services/{id}/preview`: creates a token that selects the new version of a canary. */
-export async function createPreview(context: ApiContext, request: RequestContext): Promise<void> {
+export const createPreview: ApiHandler<'POST /services/{}/preview'> = async (context, request) => {
   const Token = generateId(context.deps.random)
   await changeCanary(context, request, (state, canary) => {
     const Previews = [...(canary.Previews ?? []), hash('sha256', Token)].slice(-maxPreviews)
     return { ...state, Canary: { ...canary, Previews } }
   })
-  sendJson<ApiPreview>(request, 200, { Name: previewName, Token })
+  sendJson(request, 200, { Name: previewName, Token })
 }
 
 /** @throws ApiError 409 if the service has no canary on trial. */

@@ -4,7 +4,6 @@ import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
-import type { WriteResult } from '#model/responses/objects.ts'
 import { dataFolder } from '#model/volumes/folders.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { usesByName } from '#model/volumes/users.ts'
@@ -15,11 +14,10 @@ import {
   volumesNamed,
   type VolumeView,
 } from '#model/volumes/volume.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
 
 const requestSchema = z
@@ -27,10 +25,10 @@ const requestSchema = z
   .refine(({ Node, Empty }) => Node !== undefined || Empty, 'needs Node or Empty')
 
 /** Makes the copy of `Node` the valid one, or with `Empty` none. No data is removed. */
-export async function adoptVolume(context: ApiContext, request: RequestContext): Promise<void> {
+export const adoptVolume: ApiHandler<'POST /mesh/volumes/{}/adopt'> = async (context, request) => {
   context.requireManager()
   const { node: mesh, random, clock } = context.deps
-  const { Node, Empty } = decode(requestSchema, await readJson(request.req), 'request')
+  const { Node, Empty } = await decodeBody(request, requestSchema, 'request')
   const Warnings = await retryOnContention(context, async (view) => {
     const selection = selectVolumes(view, request.reference)
     const { name } = selection
@@ -65,7 +63,7 @@ export async function adoptVolume(context: ApiContext, request: RequestContext):
       `the data on ${nameOfNode(view, former)} is no longer used, and was not copied`
     return Empty ? [] : [age, left].flatMap((warning) => warning || [])
   })
-  sendJson<WriteResult>(request, 200, { Warnings })
+  sendJson(request, 200, { Warnings })
 }
 
 interface Adoption {

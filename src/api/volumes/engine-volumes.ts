@@ -17,7 +17,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict, unavailable } from '../server/api-error.ts'
 import { formatFilters, matchesPruneLabels, parseFilters } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { writeJson, type RequestContext } from '../server/request-context.ts'
 
 /** The engine responds only when it has deleted every file. */
 export const removalTimeoutMs = 600_000
@@ -199,7 +199,7 @@ export async function pruneVolumes(
     if (status === 204) VolumesDeleted.push(Name)
   }
   const SpaceReclaimed = VolumesDeleted.reduce((sum, name) => sum + (sizes?.get(name) ?? 0), 0)
-  sendJson<PrunedVolumes>(request, 200, { VolumesDeleted, SpaceReclaimed })
+  writeJson<PrunedVolumes>(request, 200, { VolumesDeleted, SpaceReclaimed })
 }
 
 const usageSchema = z.object({

@@ -3,13 +3,11 @@ import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { nodeById } from '#model/node.ts'
-import type { EmptyResult } from '#model/responses/objects.ts'
 import { createVolume, updateVolume, type VolumeView } from '#model/volumes/volume.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { decodeBody } from '../server/decode.ts'
+import { sendJson } from '../server/request-context.ts'
 import { selectVolumes } from './lookup.ts'
 
 const text = z.string().min(1).max(256)
@@ -20,9 +18,12 @@ const requestSchema = z.strictObject({ Hostname: text, Service: text })
  *
  * @throws ApiError 409 if an earlier import recorded another machine, which is the home by now.
  */
-export async function importVolume(context: ApiContext, request: RequestContext): Promise<void> {
+export const importVolume: ApiHandler<'POST /mesh/volumes/{}/import'> = async (
+  context,
+  request,
+) => {
   context.requireManager()
-  const { Hostname, Service } = decode(requestSchema, await readJson(request.req), 'request')
+  const { Hostname, Service } = await decodeBody(request, requestSchema, 'request')
   const FormerHost = Hostname.toLowerCase()
   await retryOnContention(context, async (view) => {
     const { name, homes } = selectVolumes(view, request.reference)
@@ -55,5 +56,5 @@ export async function importVolume(context: ApiContext, request: RequestContext)
     )
     await context.write(changes)
   })
-  sendJson<EmptyResult>(request, 200, {})
+  sendJson(request, 200, {})
 }

@@ -17,12 +17,11 @@ import {
 import { firstIdOf } from '#model/volumes/transfer.ts'
 import { updateVolume, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { findNode } from '../cluster/nodes.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { decode } from '../server/decode.ts'
+import { decodeBody } from '../server/decode.ts'
 import { nodeState } from '../server/render.ts'
-import { readJson } from '../server/request-body.ts'
-import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendJson } from '../server/request-context.ts'
 import { findPlace, findVolume, nameOfNode } from './lookup.ts'
 
 const requestSchema = z.strictObject({ Node: z.string().min(1) })
@@ -31,9 +30,9 @@ const requestSchema = z.strictObject({ Node: z.string().min(1) })
  * `POST /mesh/volumes/{reference}/move`. It returns once the move is in the catalog. A move to the
  * volume's own home cancels a move or a restore that is in progress.
  */
-export async function moveVolume(context: ApiContext, request: RequestContext): Promise<void> {
+export const moveVolume: ApiHandler<'POST /mesh/volumes/{}/move'> = async (context, request) => {
   context.requireManager()
-  const { Node } = decode(requestSchema, await readJson(request.req), 'request')
+  const { Node } = await decodeBody(request, requestSchema, 'request')
   const { clock, random, node: mesh } = context.deps
   const started = await retryOnContention(context, async (view): Promise<MoveStarted> => {
     const volume = findVolume(view, request.reference)
@@ -57,7 +56,7 @@ export async function moveVolume(context: ApiContext, request: RequestContext): 
     await context.write(bodies.map(([member, body]) => updateVolume(member, body)))
     return { ID, Volumes }
   })
-  sendJson<MoveStarted>(request, 200, started)
+  sendJson(request, 200, started)
 }
 
 const cancelChanges = ({ catalog }: ClusterView, id: string, now: string): Change[] =>

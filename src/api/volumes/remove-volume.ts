@@ -4,7 +4,6 @@ import type { Change } from '#mesh/catalog/types.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '#model/observed.ts'
-import type { WriteResult } from '#model/responses/objects.ts'
 import { listCopies, type VolumeCopy } from '#model/volumes/copies.ts'
 import { setAsideAtMs } from '#model/volumes/folders.ts'
 import { copiesThatStay, findRemovalRisk } from '#model/volumes/removal.ts'
@@ -25,7 +24,7 @@ import { volumesOfSleepers } from '#model/traffic/sleep.ts'
 import { servicesOf } from '#model/service.ts'
 import { neededRollbackSpecOf, explainRollbackUse } from '#model/traffic/stable-version.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
-import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
@@ -36,7 +35,7 @@ import { nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
  * `DELETE /mesh/volumes/{reference}`: a volume, the copies of one node, or with `NAME@NODE/FOLDER` one that
  * was set aside. With `force`, the home may be down, and the newest copy may go.
  */
-export async function removeVolume(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (context, request) => {
   const view = await context.linearizableView()
   const [reference, folder] = splitFolder(request.reference)
   const selection = selectVolumes(view, reference)
@@ -78,11 +77,14 @@ export async function removeVolume(context: ApiContext, request: RequestContext)
     const nodes = copies.map((copy) => copy.node.id)
     await removeCopies(context, view, name, nodes)
   }
-  sendJson<WriteResult>(request, 200, { Warnings })
+  sendJson(request, 200, { Warnings })
 }
 
 /** `DELETE /mesh/volumes/self/{name}`: a manager removes this node's copies, or with `NAME/FOLDER` one. */
-export async function removeOwnCopy(context: ApiContext, request: RequestContext): Promise<void> {
+export const removeOwnCopy: ApiHandler<'DELETE /mesh/volumes/self/{}'> = async (
+  context,
+  request,
+) => {
   const [reference, folder] = splitFolder(request.reference)
   const { name } = selectVolumes(context.localView(), reference)
   await removeCopy(context, name, context.deps.node.self, folder)

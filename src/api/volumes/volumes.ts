@@ -1,6 +1,6 @@
 // Handlers that read `/mesh/volumes`, and the choice between meshd and the engine for `/volumes`.
 import { reportWithoutHome, type VolumeReport } from '#model/volumes/report.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { matchesFilter, parseFilters } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -10,8 +10,7 @@ import { selectVolumes } from './lookup.ts'
 import { removeDockerVolume } from './remove-volume.ts'
 import { describeVolumes } from './volume-status.ts'
 
-/** `GET /mesh/volumes`. */
-export async function listVolumes(context: ApiContext, request: RequestContext): Promise<void> {
+export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, request) => {
   const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
   const volumes = describeVolumes(await context.requestedView(request)).filter(
     ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
@@ -23,7 +22,7 @@ export async function listVolumes(context: ApiContext, request: RequestContext):
       matchesFilter(filters, 'transfer', (id) => id === Transfer?.ID || id === LastTransfer?.ID) &&
       matchesFilter(filters, 'kind', (kind) => kind === Kind),
   )
-  sendJson<VolumeReport[]>(request, 200, volumes.map(withNewestBackup))
+  sendJson(request, 200, volumes.map(withNewestBackup))
 }
 
 /** A volume can have a thousand backups on each target, and the dashboard polls the listing. */
@@ -33,7 +32,7 @@ function withNewestBackup(volume: VolumeReport): VolumeReport {
 }
 
 /** `GET /mesh/volumes/{reference}`: a list, because one name can have several homes. */
-export async function inspectVolume(context: ApiContext, request: RequestContext): Promise<void> {
+export const inspectVolume: ApiHandler<'GET /mesh/volumes/{}'> = async (context, request) => {
   const view = await context.requestedView(request)
   const { name, node, homes } = selectVolumes(view, request.reference)
   const volumes = describeVolumes(view).filter(({ ID, Name, Copies }) =>
@@ -46,7 +45,7 @@ export async function inspectVolume(context: ApiContext, request: RequestContext
     if (node !== null || removed.Copies.length === 0) throw notFound('volume', request.reference)
     volumes.push(removed)
   }
-  sendJson<VolumeReport[]>(request, 200, volumes)
+  sendJson(request, 200, volumes)
 }
 
 /**

@@ -3,8 +3,7 @@ import type { ServerResponse } from 'node:http'
 import { setImmediate } from 'node:timers/promises'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { WatchEvent } from '#model/cluster/watch.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import type { RequestContext } from '../server/request-context.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { WatchCursor, type PendingEvent, type WatchInput } from './watch-cursor.ts'
 
@@ -19,7 +18,7 @@ const maxRenderMs = 10
  *
  * @throws ApiError 503 on a worker, or if the node has too many open streams.
  */
-export async function watchCluster(context: ApiContext, request: RequestContext): Promise<void> {
+export const watchCluster: ApiHandler<'GET /mesh/watch'> = async (context, request) => {
   const { req, res } = request
   const { clock } = context.deps
   context.requireManager()

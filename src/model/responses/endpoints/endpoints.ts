@@ -176,7 +176,10 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /mesh/volumes/{}': { query: { force?: Flag }; response: WriteResult }
   'POST /mesh/volumes/{}/adopt': { body: requests.VolumeAdoption; response: WriteResult }
   /** Records the machine on which a Swarm's service had a volume. */
-  'POST /mesh/volumes/{}/import': { body: { Hostname: string; Service: string }; response: null }
+  'POST /mesh/volumes/{}/import': {
+    body: { Hostname: string; Service: string }
+    response: EmptyResult
+  }
   /** Starts a move, or cancels a move if `Node` is the home. */
   'POST /mesh/volumes/{}/move': { body: { Node: string }; response: MoveStarted }
   'POST /mesh/volumes/{}/restore': VolumeRestore
@@ -211,7 +214,10 @@ export interface Endpoints extends DataEndpoints {
 
   // Nodes call these endpoints on each other, and check each response with a schema.
   'GET /mesh/audit/self': { query: requests.AuditQuery; response: readonly AuditEntry[] }
-  'GET /mesh/doctor/self': { query: { index?: number }; response: NodeObservation }
+  'GET /mesh/doctor/self': {
+    query: { index?: number }
+    response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
+  }
   'GET /mesh/ingress/self': { response: extensions.IngressReport }
   'GET /mesh/logs': object
   'GET /mesh/programs/self': { response: ProgramProblems }

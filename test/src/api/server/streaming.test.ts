@@ -13,7 +13,7 @@ async function fetchList(
   let iterations = 0
   const timer = setInterval(() => iterations++, 0)
   const server = createServer((_, res) => {
-    void sendList({ res }, items, (number) => ({ number, filler: 'x'.repeat(10_000) }))
+    void sendList({ res }, items, (number) => ({ number, filler: 'x'.repeat(10_000) }) as never)
   }).listen(0, '127.0.0.1')
   try {
     await once(server, 'listening')
