@@ -1,12 +1,10 @@
 // A manager's proxy between a worker's restic and a target. The worker has no credentials, and gets
 // only the requests through that `classifyRequest` and `allowedUse` permit.
 
-import { performServerHandshake } from 'node:http2'
-import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
-import { Writable, type Duplex } from 'node:stream'
+import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
+import type { Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { accessTo, allowedUse, type FolderUse } from '#model/backup/planning/grants.ts'
@@ -14,16 +12,11 @@ import { addLimits, classifyRequest } from '#model/backup/proxy-rules.ts'
 import type { AddedFileType, ProxyRequest } from '#model/backup/proxy-rules.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
+import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
 import { proxyService, proxyTimeoutMs, repairTimeoutMs, repositoryPassword } from './repository.ts'
 import { toRepository } from './repository.ts'
 import { Restic } from './restic.ts'
-import {
-  checkTarget,
-  openTargetSession,
-  responseOf,
-  sessionOptions,
-  widenWindow,
-} from './target-session.ts'
+import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
 
 /** What the proxy needs of the daemon. */
@@ -40,7 +33,6 @@ const maxLeaderlessChecks = 30
 const admitTimeoutMs = proxyTimeoutMs - 10_000
 const unlockTimeoutMs = 10_000
 const listTimeoutMs = 600_000
-const batchBytes = 512 * 1024
 
 /** Serves a worker the folders of its current runs and restores. */
 export function serveBackupProxy(deps: BackupProxyDeps): Disposable {
@@ -122,8 +114,7 @@ async function admit(
     { isAllowed, mayAdd: run ? mayAdd : () => false },
     deps,
   )
-  // HTTP/2 takes over the socket, which must have no write pending. It has just been given the 101 response.
-  return (stream) => void stream.write('', () => setImmediate(() => session.serve(stream)))
+  return (stream) => session.serve(stream)
 }
 
 /** The decisions that depend on the catalog. */
@@ -160,27 +151,21 @@ class ProxySession {
   serve(stream: Duplex): void {
     if (stream.destroyed || stream.readableEnded) return void [stream.destroy(), this.#close()]
     const { node, clock } = this.#deps
-    const session = performServerHandshake(stream, sessionOptions).on('error', () => {})
     const end = (): void => void stream.destroy()
     let leaderlessChecks = 0
     const stopChecks = clock.every(checkIntervalMs, () => {
       leaderlessChecks = node.leader().leader === null ? leaderlessChecks + 1 : 0
       if (leaderlessChecks > maxLeaderlessChecks || !this.#permit.isAllowed()) end()
     })
-    // A stream between nodes stays half open after its end, and HTTP/2 does not notice.
-    stream.once('end', end).once('close', () => {
+    stream.once('close', () => {
       stopChecks()
-      session.destroy()
       void this.#close()
     })
-    widenWindow(session.once('close', end))
-    session.on('stream', (request, head) => {
-      request.on('error', () => {})
-      this.#handle(request, head).catch((error: unknown) => {
-        this.#deps.log.warn({ reason: describeFault(error) }, 'cannot pass a request to a target')
-        refuse(request, 502)
-      })
-    })
+    serveRequests(
+      stream,
+      (request, head) => this.#handle(request, head),
+      (reason) => this.#deps.log.warn({ reason }, 'cannot pass a request to a target'),
+    )
     this.#upstream.onClose(end)
   }
 
@@ -188,27 +173,13 @@ class ProxySession {
     const { ':method': method = '', ':path': path = '' } = head
     const wanted = classifyRequest(method, path, head['content-length'])
     // restic first asks for a file that does not exist.
-    if (wanted === null) return refuse(request, method === 'GET' ? 404 : 403)
-    if (!(await this.#permits(wanted)) || !this.#permit.isAllowed()) return refuse(request, 403)
+    if (wanted === null) return respondEmpty(request, method === 'GET' ? 404 : 403)
+    if (!(await this.#permits(wanted)) || !this.#permit.isAllowed())
+      return respondEmpty(request, 403)
     if (request.destroyed) return
     if (wanted.kind === 'add' && wanted.type === 'locks') this.#locks.add(wanted.name)
-    const fields = pick(head, wanted.kind === 'add' ? ['content-length'] : ['range'])
-    const upstream = this.#upstream.request(method, path, fields)
-    // A request that is cut must not end like a complete one.
-    request.once('close', () => upstream.destroy(new Error('the request was cancelled')))
-    if (wanted.kind === 'add') upload(request, upstream)
-    else request.resume()
-    upstream.once('close', () => upstream.readableEnded || refuse(request, 502))
-    const response = await responseOf(upstream)
-    const status = Number(response[':status'])
-    // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
-    if (!status || (wanted.kind === 'list' && status !== 200)) return refuse(request, 502)
+    const status = await relayRequest(request, head, this.#upstream)
     if (wanted.kind === 'unlock' && status === 200) this.#locks.delete(wanted.name)
-    if (request.destroyed || request.closed) return
-    const passed = pick(response, ['content-length', 'content-range', 'content-type'])
-    request.respond({ ':status': status, ...passed })
-    if (method === 'HEAD') upstream.resume()
-    else upstream.pipe(request)
   }
 
   /** A worker deletes only its own locks, and adds only files that a complete listing does not have. */
@@ -237,31 +208,4 @@ class ProxySession {
     }).catch(() => {})
     await this.#upstream[Symbol.asyncDispose]()
   }
-}
-
-/**
- * Passes a body on in large batches, because each costs several system calls. It reuses one buffer: the
- * garbage collector frees buffers only in its slowest cycle.
- */
-function upload(request: ServerHttp2Stream, upstream: ClientHttp2Stream): void {
-  const batch = Buffer.allocUnsafeSlow(batchBytes)
-  let bytes = 0
-  const write = (chunk: Buffer, _: unknown, done: (error?: Error | null) => void): void => {
-    const copied = chunk.copy(batch, bytes)
-    if ((bytes += copied) < batchBytes) return done()
-    bytes = 0
-    upstream.write(batch, (error) => (error ? done(error) : write(chunk.subarray(copied), _, done)))
-  }
-  const final = (): void => void (request.closed || upstream.end(batch.subarray(0, bytes)))
-  request.pipe(new Writable({ write, final }).on('error', () => {}))
-}
-
-const pick = (head: IncomingHttpHeaders, names: readonly string[]): IncomingHttpHeaders =>
-  Object.fromEntries(Object.entries(head).filter(([name]) => names.includes(name)))
-
-/** Responds with `status`, or resets the stream if its response has begun. */
-function refuse(request: ServerHttp2Stream, status: number): void {
-  if (request.destroyed || request.closed) return
-  if (request.headersSent) return void request.destroy(new Error('the response was cut'))
-  request.unpipe().resume().respond({ ':status': status }, { endStream: true })
 }

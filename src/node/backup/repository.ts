@@ -3,7 +3,7 @@
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
-import type { Duplex } from 'node:stream'
+import { duplexPair, type Duplex } from 'node:stream'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -26,7 +26,7 @@ import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts
 import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
 import { requireOpenSsh } from './program.ts'
-import { storeService } from './store.ts'
+import { SftpFolder } from './sftp-folder.ts'
 
 /** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
 export type RepositoryUse = 'read' | 'add' | 'repair'
@@ -54,6 +54,9 @@ export interface Repository {
 
 /** The name of the stream service of `proxy.ts`. Its parameters are `target`, `folder` and `use`. */
 export const proxyService = 'backup-proxy'
+
+/** That of `store.ts`. Its parameters are `repository`, and `adds` for a backup, which can delete nothing. */
+export const storeService = 'backup-store'
 
 const storeTimeoutMs = 20_000
 /** A manager first checks the target, and may create the repository. */
@@ -168,12 +171,14 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
 /**
  * Prepares one run of restic. Only `env` and files in memory hold passwords and keys.
  *
+ * @param isWriting - What the run writes to an SFTP server is flushed.
  * @throws MeshError `backup/failed` for an unusable address or secret, or `backup/program-missing`.
  */
 export async function prepareRestic(
   repository: Repository,
   use: RepositoryUse,
   signal?: AbortSignal,
+  isWriting = false,
 ): Promise<ResticSettings> {
   const { name, secret } = repository
   const address = directAddressOf(repository)
@@ -190,6 +195,12 @@ export async function prepareRestic(
     const read = await caFilesOf(secret, files)
     args.push(...read.flatMap((path) => ['--cacert', path]))
     job = { ...job, read }
+  } else if (address?.kind === 'sftp' && isWriting) {
+    sshLog = await memoryFile('', files)
+    const server = await connectSftp(address, repository, files, sshLog)
+    const pipe = files.use(await openPipe(async () => new SftpFolder(server).attach()))
+    args.push(...commandOption('sftp.command', pipe.command))
+    job = pipe.job
   } else if (address?.kind === 'sftp') {
     sshLog = await memoryFile('', files)
     const keys = await sshFilesOf(repository, 'target', files)
@@ -287,6 +298,49 @@ const commandOption = (option: string, command: string): string[] => [
   '-o',
   `"${option}=${command.replaceAll('"', '""')}"`,
 ]
+
+/** Connects to the folder of a repository on an SFTP server, for as long as `scope` lasts. */
+export const openSftpFolder = async (
+  address: SftpAddress,
+  repository: Repository,
+  scope: AsyncDisposableStack,
+): Promise<SftpFolder> =>
+  new SftpFolder(
+    await connectSftp(address, repository, scope),
+    `${address.path}/${repository.name}`,
+  )
+
+/**
+ * Starts ssh, and returns the stream to the SFTP server, which lasts as long as `scope`.
+ *
+ * @param log - The file for the errors of ssh.
+ */
+async function connectSftp(
+  address: SftpAddress,
+  repository: Repository,
+  scope: AsyncDisposableStack,
+  log = '/dev/null',
+): Promise<Duplex> {
+  const keys = await sshFilesOf(repository, 'target', scope)
+  const words = await sshCommand(address, keys, log)
+  const [ours, theirs] = duplexPair()
+  for (const end of [ours, theirs]) end.on('error', () => {})
+  const { signal } = scope.adopt(new AbortController(), (it) => it.abort())
+  const files = {
+    read: Object.values(keys),
+    write: log === '/dev/null' ? [] : [log],
+    execute: words.slice(0, 1),
+  }
+  const job = { access: 'none', hasNetwork: true, ...files } as const
+  // ssh closes the descriptors that it inherits, so a shell holds the files in memory open.
+  const args = ['-c', '"$@"; exit', 'sh', ...words]
+  void runProgram('sh', args, { job, input: theirs, output: theirs, signal })
+    .catch(() => {})
+    .then(() => theirs.end())
+  // ssh ends with its input, and the shell passes on no signal.
+  scope.defer(() => void ours.end())
+  return ours
+}
 
 async function sshCommand(
   { user, host, port }: SftpAddress,

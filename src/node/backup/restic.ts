@@ -9,8 +9,12 @@ import * as z from 'zod'
 import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
+import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
+import { commitFile } from './durable-folder.ts'
 import { requireProgram } from './program.ts'
+import { directAddressOf, openSftpFolder } from './repository.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
 import {
   cannotOpen,
@@ -93,6 +97,7 @@ interface ResticCall {
 }
 
 const dataTimeoutMs = 24 * 3600_000
+const flushTimeoutMs = 120_000
 const defaultOutputBytes = 8 << 20
 const maxWatchedLength = 8192
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
@@ -150,7 +155,7 @@ export class Restic {
 
   /** Creates the repository if it is missing. Two nodes that do so at once break it. */
   async ensure(): Promise<void> {
-    if (!(await this.exists())) await this.#run(['init'])
+    if (!(await this.exists())) await this.#init()
   }
 
   /**
@@ -161,7 +166,7 @@ export class Restic {
     if (this.#repository.address === null) return this.#requestFromManager('add')
     await this.#run(['unlock']).catch((error: unknown) => {
       if (!isFault(error, 'backup/no-repository')) throw error
-      return this.#run(['init'])
+      return this.#init()
     })
   }
 
@@ -300,6 +305,19 @@ export class Restic {
     )
   }
 
+  async #init(): Promise<void> {
+    await this.#run(['init'])
+    const address = directAddressOf(this.#repository)
+    if (address?.kind !== 'sftp') return
+    const keys =
+      String(await this.#run(['list', 'keys', '--no-lock'])).match(/^[\da-f]{64}$/gm) ?? []
+    await using scope = new AsyncDisposableStack()
+    using limit = deadline(systemClock, flushTimeoutMs, this.#options.signal)
+    const folder = await openSftpFolder(address, this.#repository, scope)
+    for (const file of [...keys.map((key) => `keys/${key}`), 'config'])
+      await untilAborted(limit.signal, () => commitFile(folder, file, file, async () => {}))
+  }
+
   /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */
   async #withIndex<T>(call: () => Promise<T>): Promise<T> {
     try {
@@ -377,7 +395,14 @@ export class Restic {
     } = call
     const { path: restic, version } = (this.#program ??= await requireProgram('restic'))
     const isBackup = args[0] === 'backup'
-    await using access = await prepareRestic(this.#repository, isBackup ? 'add' : 'read', signal)
+    // `init` connects twice, which the pipe of a confined program does not allow.
+    const isWriting = args[0] !== 'init' && !args.includes('--no-lock')
+    await using access = await prepareRestic(
+      this.#repository,
+      isBackup ? 'add' : 'read',
+      signal,
+      isWriting,
+    )
     const caches = cacheDir === undefined ? [] : [cacheDir]
     const cache = caches.length > 0 ? ['--cache-dir', ...caches] : ['--no-cache']
     // Without the folder, restic goes on without a cache.

@@ -3,7 +3,7 @@
 
 import { mkdir, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
-import type { Duplex } from 'node:stream'
+import { duplexPair, type Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
@@ -16,11 +16,12 @@ import { runCopyProgram, usableBytes } from '../copy/programs.ts'
 import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
 import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
+import { localFolder, uploadSuffix } from './durable-folder.ts'
 import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
-
-/** The name of the stream service. Its parameters are `repository`, and `adds` for a backup, which can delete nothing. */
-export const storeService = 'backup-store'
+import { relayRequest, serveRequests } from './relay.ts'
+import { storeService } from './repository.ts'
+import { serveArguments, TargetSession } from './target-session.ts'
 
 /** What the store needs from the daemon. */
 export interface BackupStoreDeps extends WatchedView<{ readonly catalog: CatalogReader }> {
@@ -29,16 +30,6 @@ export interface BackupStoreDeps extends WatchedView<{ readonly catalog: Catalog
   readonly dataDir: string
   readonly log: Log
 }
-
-/** Returns the arguments with which rclone serves restic's REST protocol on its standard input and output. */
-export const serveArguments = (remote: string, isAppendOnly: boolean): string[] => [
-  'serve',
-  'restic',
-  '--stdio',
-  '--config=/dev/null',
-  `--append-only=${isAppendOnly}`,
-  remote,
-]
 
 const spaceCheckIntervalMs = 250
 /** restic gives up within this time after its stream has ended. */
@@ -49,19 +40,19 @@ const storeId = 61_100
 
 /** Serves repositories to managers. */
 export function serveBackupStore(deps: BackupStoreDeps): Disposable {
-  const taken = new Set<string>()
+  const taken = new Map<string, Promise<void>>()
   const filled = new QuickLRU<string, true>({ maxSize: 1024, maxAge: filledMemoryMs })
   return deps.streams.serve(storeService, (request) => admit(deps, taken, filled, request))
 }
 
 /**
- * @param taken - The folders whose files this daemon has given to the store's user.
+ * @param taken - By folder: the cleanup before this daemon's first use of it.
  * @param filled - The repositories whose backup was cut for lack of space. A cut stream cannot carry a
  *   reason, so the next one is refused with it.
  */
 async function admit(
   deps: BackupStoreDeps,
-  taken: Set<string>,
+  taken: Map<string, Promise<void>>,
   filled: QuickLRU<string, true>,
   { peer, params, signal }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
@@ -76,18 +67,24 @@ async function admit(
   const { path: rclone } = await requireProgram('rclone')
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
-  await mkdir(root, { recursive: true, mode: 0o700 })
+  if (await mkdir(root, { recursive: true, mode: 0o700 }))
+    await localFolder(root).flush('..', 'folder')
   // A full disk still allows restores, the removal of old backups, and the small backups of the state.
   const isLimited = adds !== undefined && repository !== stateRepositoryName
   const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
   const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
   if (wasCut || (await isFull())) throw new Error(`the disk of ${root} is nearly full`)
   const folder = join(root, repository)
-  await mkdir(folder, { recursive: true, mode: 0o700 })
+  const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined
+  const isFirstUse = !taken.has(folder)
+  // A disk that is read-only still allows restores.
+  await taken.getOrInsertComputed(
+    folder,
+    async () => void (isNew || (await removeRemains(folder).catch(() => {}))),
+  )
   await requireReadableConfig(folder)
   // A folder that was created again belongs to root.
-  if (!taken.has(folder) || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
-  taken.add(folder)
+  if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
   return (stream) => {
     const cut = (): void => {
       if (!stream.destroyed) filled.set(repository, true)
@@ -100,12 +97,30 @@ async function admit(
       if (adds !== undefined && findFullError(text) !== null) cut()
     }
     const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
+    const [ours, theirs] = duplexPair()
+    for (const end of [ours, theirs]) end.on('error', () => {})
+    const session = new TargetSession(
+      ours,
+      new AsyncDisposableStack(),
+      async () => '',
+      localFolder(folder),
+    )
+    if (stream.destroyed) theirs.destroy()
+    stream.once('close', () => void [theirs.destroy(), session[Symbol.asyncDispose]()])
+    serveRequests(
+      stream,
+      (request, head) => relayRequest(request, head, session),
+      (reason) => {
+        log.warn({ repository, reason }, 'cannot store a file of a backup')
+        onErrors(reason)
+      },
+    )
     const args = serveArguments(folder, adds !== undefined)
     const job = { access: 'owner', write: [folder] } as const
-    void serveProgram(stream, rclone, args, { env: { HOME: root }, job, onErrors }).then(
-      async (reason) => {
+    void serveProgram(theirs, rclone, args, { env: { HOME: root }, job, onErrors }).then(
+      (reason) => {
         stopChecks()
-        if (filled.has(repository)) await removeEmptyFiles(folder).catch(() => {})
+        stream.destroy()
         if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
       },
     )
@@ -123,11 +138,19 @@ async function requireReadableConfig(folder: string): Promise<void> {
   }
 }
 
-/** rclone leaves an empty file if it cannot reserve its space. With an empty snapshot, restic refuses to prune. */
-function removeEmptyFiles(folder: string): Promise<void> {
-  const args = [join(folder, 'snapshots'), join(folder, 'index'), '-type', 'f', '-empty', '-delete']
+/**
+ * Removes what a power cut has left: uploads, the key of a repository that was never completed, and the
+ * empty files of version 0.7, with which restic refuses to prune. No session may use the folder.
+ */
+async function removeRemains(folder: string): Promise<void> {
+  const isCreated = ((await stat(join(folder, 'config')).catch(() => null))?.size ?? 0) > 0
+  const hasBackups = (await readdir(join(folder, 'snapshots')).catch(() => [])).length > 0
+  const hasData = (await readdir(join(folder, 'index')).catch(() => [])).length > 0
+  const keys = isCreated || hasBackups || hasData ? [] : ['-o', '-path', join(folder, 'keys/*')]
+  const remains = ['(', '-empty', '-o', '-name', `*${uploadSuffix}`, ...keys, ')']
   const job = { access: 'change', write: [folder] } as const
-  return runCopyProgram('find', args, { signal: new AbortController().signal, job })
+  const options = { signal: new AbortController().signal, job }
+  await runCopyProgram('find', ['-H', folder, '-type', 'f', ...remains, '-delete'], options)
 }
 
 /**

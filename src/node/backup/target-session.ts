@@ -10,12 +10,12 @@ import type { S3Address, SftpAddress } from '#model/backup/address.ts'
 import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
+import type { DurableFolder } from './durable-folder.ts'
 import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
-import { caFilesOf, sshFilesOf, type Repository } from './repository.ts'
+import { caFilesOf, openSftpFolder, sshFilesOf, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
-import { serveArguments } from './store.ts'
 
 /** The flow-control window of a stream. With the default of 64 KiB, a backup waits for round trips. */
 const windowBytes = 4 << 20
@@ -35,6 +35,16 @@ export const sessionOptions = {
 export function widenWindow(session: Http2Session): void {
   session.once('connect', () => session.destroyed || session.setLocalWindowSize(2 * windowBytes))
 }
+
+/** Returns the arguments with which rclone serves restic's REST protocol on its standard input and output. */
+export const serveArguments = (remote: string, isAppendOnly: boolean): string[] => [
+  'serve',
+  'restic',
+  '--stdio',
+  '--config=/dev/null',
+  `--append-only=${isAppendOnly}`,
+  remote,
+]
 
 /** The media type of a listing. */
 const listingType = 'application/vnd.x.restic.rest.v2'
@@ -63,12 +73,20 @@ export class FileNames {
 
 /** An open session. Disposal ends it, and its rclone. */
 export class TargetSession implements AsyncDisposable {
+  /** Where uploads are flushed. Absent for S3, which does that itself, and for a stream to a store. */
+  readonly folder: DurableFolder | undefined
   readonly #session: ClientHttp2Session
   readonly #scope: AsyncDisposableStack
   readonly #endServer: () => Promise<string>
 
   /** @param endServer - Ends the server, and resolves with its last error, if that is known. */
-  constructor(stream: Duplex, scope: AsyncDisposableStack, endServer: () => Promise<string>) {
+  constructor(
+    stream: Duplex,
+    scope: AsyncDisposableStack,
+    endServer: () => Promise<string>,
+    folder?: DurableFolder,
+  ) {
+    this.folder = folder
     this.#scope = scope
     this.#endServer = endServer
     this.#session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
@@ -173,6 +191,8 @@ export async function openTargetSession(
   } = address.kind === 's3'
     ? await s3Remote(address, repository, scope)
     : await sftpRemote(address, repository, scope)
+  const isFlushed = address.kind === 'sftp' && use === 'add'
+  const folder = isFlushed ? await openSftpFolder(address, repository, scope) : undefined
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
   const input = theirs.pipe(new PassThrough())
@@ -186,13 +206,13 @@ export async function openTargetSession(
     output: theirs,
     onErrors(text) {
       const line = findFullError(text)
-      if (line !== null) onFull?.(line.slice(-maxErrorLength))
+      if (line !== null) onFull?.(withoutLogPrefix(line).slice(-maxErrorLength))
     },
     signal: stop.signal,
   })
   const errors = exit.then(({ errors }) => firstErrorOf(errors)).catch(() => '')
   void errors.then(() => theirs.end())
-  return new TargetSession(ours, scope.move(), async () => {
+  const endServer = async (): Promise<string> => {
     // rclone exits at the end of its input, unless it is still connecting.
     theirs.unpipe().resume()
     input.end()
@@ -200,7 +220,8 @@ export async function openTargetSession(
       stop.abort()
       return errors
     })
-  })
+  }
+  return new TargetSession(ours, scope.move(), endServer, folder)
 }
 
 /**
@@ -292,11 +313,18 @@ async function sftpRemote(
 /** These say nothing about the target. rclone 1.53 logs the second at each start without a home folder. */
 const harmlessError = /directory not found|error reading available plugins/
 
+/** Removes the time and the level of a line of rclone, and the count of errors in its last line. */
+const withoutLogPrefix = (line: string): string =>
+  line.replace(
+    /^[\d/: ]*(?:ERROR|CRITICAL|NOTICE)?[ :]*(?:Failed to restic(?: with \d+ errors: last error was)?: )?/,
+    '',
+  )
+
 /** Returns rclone's most useful error. That is the first, because a later one is only a dump of a Go value. */
 function firstErrorOf(errors: string): string {
   const entries = errors.split(/^(?=\d{4}\/\d\d\/\d\d |Error: )/m)
   const entry =
     entries.find((it) => /ERROR|Failed|^Error: /.test(it) && !harmlessError.test(it)) ?? ''
-  const text = entry.replace(/^[\d/: ]*(?:ERROR|CRITICAL|NOTICE)?[ :]*/, '').replaceAll(/\s+/g, ' ')
+  const text = withoutLogPrefix(entry).replaceAll(/\s+/g, ' ')
   return text && `rclone: ${text.trim().slice(0, maxErrorLength)}`
 }

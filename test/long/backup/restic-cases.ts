@@ -14,10 +14,12 @@ import { dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
+import { findFullError } from '#node/backup/full-target.ts'
 import { probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
@@ -33,6 +35,7 @@ import type { TargetServer } from '#test/support/backup/target-servers.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 import { shellIn } from '#test/support/volumes/file-tree.ts'
+import { LoopDisk } from '#test/support/volumes/loop-disk.ts'
 
 const names = { name: 'volumes/data', password: 'one' }
 
@@ -87,7 +90,7 @@ function hostKeysOf({ address }: TargetServer): Promise<string[]> {
 const folder = 'volume-data-data'
 
 /** The second node is taking a backup through the first. The third is a store, and has no proxy. */
-async function startProxy(server: TargetServer | null) {
+async function startProxy(server: TargetServer | null, storeDir?: string) {
   await using scope = new AsyncDisposableStack()
   const { path: temp } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-store-')))
   const network = scope.use(new StreamNetwork())
@@ -119,7 +122,7 @@ async function startProxy(server: TargetServer | null) {
     view: () => cluster.mesh.view(),
     watchView: (listener) => cluster.mesh.watchCatalog(listener),
     clock,
-    dataDir: join(temp, 'data'),
+    dataDir: join(storeDir ?? temp, 'data'),
     log: silentLog,
   })
   const direct = (name: string): Repository => {
@@ -133,7 +136,7 @@ async function startProxy(server: TargetServer | null) {
     temp,
     setTarget,
     direct,
-    dir: server?.dir ?? join(temp, 'data-backups'),
+    dir: server?.dir ?? join(storeDir ?? temp, 'data-backups'),
     worker: new Restic(throughManagers(granted, managers, await network.add(cluster.node(1)))),
     probe: async () => (await probeTargets(cluster.catalog, streams, clock)).join(),
   })
@@ -155,6 +158,87 @@ async function assertWorkerOnlyAdds({ temp, dir, worker, direct }: ProxySetup): 
   assert.equal(await session.statusOf('DELETE', `/snapshots/${snapshot}`), 403)
   assert.equal((await session.list('locks', signal)).size, 0)
   assert.ok((await session.list('snapshots', signal)).has(snapshot ?? ''))
+}
+
+/** Starts a target on a disk that can lose power. */
+async function startOnDisk(kind: 'SFTP' | 'a node') {
+  await using scope = new AsyncDisposableStack()
+  const { path } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-disk-')))
+  const disk = scope.use(new LoopDisk(join(path, 'disk'), 128))
+  const sftp = kind === 'SFTP' ? scope.use(await startSftpServer()) : null
+  const server = sftp && {
+    ...sftp,
+    address: sftp.address.replace(sftp.dir, disk.path),
+    dir: disk.path,
+  }
+  const setup = scope.use(await startProxy(server, disk.path))
+  const write = (name: string) => writeFile(join(setup.temp, '_data', name), randomBytes(400_000))
+  const source = { cwd: setup.temp, paths: ['_data'] }
+  return Object.assign(scope.move(), { setup, disk, write, source })
+}
+
+/** Declares the tests of a target's disk. */
+export function testTargetDisk(): void {
+  for (const kind of ['a node', 'SFTP'] as const) {
+    test(`${kind}: a power cut after a backup or a prune loses nothing`, async () => {
+      await using target = await startOnDisk(kind)
+      const { setup, disk, write, source } = target
+      const manager = new Restic(setup.direct(folder))
+      const assertSurvives = async (id: string, count: number): Promise<void> => {
+        // The journal then has each name and each deletion, but no content that was not flushed.
+        shellIn(disk.path, 'echo >>commit; sync commit')
+        disk.cutPower(['true'])
+        assert.equal((await manager.snapshots()).length, count)
+        await manager.restore(id, join(setup.temp, 'out'))
+        shellIn(setup.temp, 'diff -r _data out/_data && rm -r out')
+      }
+      await Promise.all(['a', 'b', 'c'].map(write))
+      await setup.worker.prepare()
+      const first = await setup.worker.backup(source)
+      await assertSurvives(first.id, 1)
+      await Promise.all(['a', 'b'].map(write))
+      const second = await manager.backup(source)
+      await assertSurvives(second.id, 2)
+      // The prune moves the data of the third file into a new pack.
+      await manager.forget([first.id])
+      await assertSurvives(second.id, 1)
+    })
+  }
+
+  test('a node: what a power cut has left stops neither a backup nor a prune', async () => {
+    await using setup = await startProxy(null)
+    const { dir, temp, direct } = setup
+    await writeFile(join(temp, '_data/file'), 'content')
+    const source = { cwd: temp, paths: ['_data'] }
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    const first = await restic.backup(source)
+    // The store has not served these two folders since its start.
+    const name = 'a'.repeat(64)
+    shellIn(dir, `cp -a ${folder} torn; mkdir half; cp -a torn/keys half; touch half/config`)
+    shellIn(
+      dir,
+      `cd torn; touch snapshots/${name} index/${name} locks/${name}; echo >index/${name}-1.upload`,
+    )
+    const torn = new Restic({ ...direct('torn'), password: direct(folder).password })
+    await torn.backup(source)
+    await torn.forget([first.id])
+    assert.equal(shellIn(dir, `find torn -name '${name}*'`), '')
+    await new Restic(direct('half')).prepare()
+    assert.equal((await readdir(join(dir, 'half/keys'))).length, 1)
+  })
+
+  test('SFTP: a full disk is reported in plain words', async () => {
+    await using target = await startOnDisk('SFTP')
+    const { setup, disk, source } = target
+    await setup.worker.prepare()
+    await writeFile(join(setup.temp, '_data/file'), randomBytes(20 << 20))
+    using _ = disk.fillTo(0.95)
+    await assert.rejects(setup.worker.backup(source))
+    const reason = await setup.worker.requireCapacity().then(() => '', describeFault)
+    assert.notEqual(findFullError(reason), null, reason)
+    assert.doesNotMatch(reason, /\d:\d\d:\d|ERROR|Failed to restic/)
+  })
 }
 
 /** Puts programs first on the PATH for the tests of the current suite. */

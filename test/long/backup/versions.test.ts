@@ -10,7 +10,7 @@ import { probePrograms } from '#node/copy/versions.ts'
 import { debianProgram } from '#test/support/backup/debian-programs.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 import { runProgram } from '#test/support/daemon.ts'
-import { testManager, testWorker, usePrograms } from './restic-cases.ts'
+import { testManager, testTargetDisk, testWorker, usePrograms } from './restic-cases.ts'
 
 /** Runs a file of `test/integration/volumes` with another rsync. */
 async function assertPasses(file: string, rsync: string, pattern = '.'): Promise<void> {
@@ -80,6 +80,7 @@ describe('the rclone of Debian 11, with the newest restic', () => {
 
 describe('the restic and rclone of Debian 13', () => {
   usePrograms(async () => [await debianProgram(13, 'restic'), await debianProgram(13, 'rclone')])
+  testTargetDisk()
   testManager()
   testWorker()
 })

@@ -1,0 +1,64 @@
+// Puts a repository's files on the disk of a target. rclone flushes nothing and writes under the final
+// name, and restic flushes nothing over SFTP (findings/sftp-uploads-are-not-flushed.sh).
+import { constants, lstat, open, rename, rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { SerialQueue } from '#mesh/base/fifo.ts'
+
+/** The folder of one repository. A path is relative to it, and a failure is thrown. */
+export interface DurableFolder {
+  /** Calls fsync(2). A syncfs would also wait for the writes of the tasks on that disk. */
+  flush(path: string, kind: 'file' | 'folder'): Promise<void>
+  /** Fails if `to` exists. */
+  rename(from: string, to: string): Promise<void>
+  remove(path: string): Promise<void>
+}
+
+/** Ends the name of a file that is being uploaded. restic ignores a name that is no id. */
+export const uploadSuffix = '.upload'
+
+/**
+ * Gives a complete file its name, so that a power cut leaves all of it there or nothing.
+ *
+ * @param move - Performs the rename.
+ */
+export async function commitFile(
+  folder: DurableFolder,
+  from: string,
+  to: string,
+  move = () => folder.rename(from, to),
+): Promise<void> {
+  await folder.flush(from, 'file')
+  await move()
+  // The file's folder may be new too.
+  const parents = [dirname(to), join(to, '../..')]
+  await Promise.all(parents.map((path) => folder.flush(path, 'folder')))
+}
+
+/** A snapshot or an index that returned after a power cut would name data that is gone. A pack does no harm. */
+export async function commitRemoval(folder: DurableFolder, path: string): Promise<void> {
+  if (!/(?:^|\/)data\/(?:\w\w\/)?[^/]+$/.test(path)) await folder.flush(dirname(path), 'folder')
+}
+
+/** A slow disk must not take all threads of the pool, which also writes the Raft log. */
+const flushes = new SerialQueue()
+
+/** Returns a folder of this node. */
+export function localFolder(root: string): DurableFolder {
+  // rclone owns the folder, and may have put anything there.
+  const flags = constants.O_RDONLY | constants.O_NONBLOCK
+  return {
+    flush: (path, kind) =>
+      flushes.run(async () => {
+        await using file = await open(join(root, path), flags)
+        await file.sync().catch((error: NodeJS.ErrnoException) => {
+          // Some network file systems cannot flush a folder.
+          if (kind === 'file' || error.code !== 'EINVAL') throw error
+        })
+      }),
+    async rename(from, to) {
+      if (await lstat(join(root, to)).catch(() => null)) throw new Error(`${to} exists already`)
+      await rename(join(root, from), join(root, to))
+    },
+    remove: (path) => rm(join(root, path), { force: true }),
+  }
+}

@@ -1,0 +1,114 @@
+// Passes the requests of restic's REST protocol to rclone, for a manager's proxy and for a store. It confirms
+// an upload only when the file is on the disk, because restic then lists that data, or deletes its former copy.
+import { randomBytes } from 'node:crypto'
+import { performServerHandshake } from 'node:http2'
+import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
+import { Writable, type Duplex } from 'node:stream'
+import { describeFault } from '#mesh/base/mesh-error.ts'
+import { commitFile, commitRemoval, uploadSuffix } from './durable-folder.ts'
+import { responseOf, sessionOptions, widenWindow, type TargetSession } from './target-session.ts'
+
+const batchBytes = 512 * 1024
+const filePattern = /^\/(?:config|(?:data|index|snapshots|locks|keys)\/[\da-f]{64})$/
+
+/**
+ * Serves HTTP/2 on a stream between nodes, and destroys the stream when the session ends.
+ *
+ * @param onError - Gets the reason why `handle` has rejected. The client gets the status 502.
+ */
+export function serveRequests(
+  stream: Duplex,
+  handle: (request: ServerHttp2Stream, head: IncomingHttpHeaders) => Promise<unknown>,
+  onError: (reason: string) => void,
+): void {
+  const end = (): void => void stream.destroy()
+  const start = (): void => {
+    if (stream.destroyed || stream.readableEnded) return end()
+    const session = performServerHandshake(stream, sessionOptions).on('error', () => {})
+    // A stream between nodes stays half open after its end, and HTTP/2 does not notice.
+    stream.once('end', end).once('close', () => session.destroy())
+    widenWindow(session.once('close', end))
+    session.on('stream', (request, head) => {
+      request.on('error', () => {})
+      handle(request, head).catch((error: unknown) => {
+        onError(describeFault(error))
+        respondEmpty(request, 502)
+      })
+    })
+  }
+  // HTTP/2 takes over the socket, which must have no write pending. It has just been given the 101 response.
+  stream.write('', () => setImmediate(start))
+}
+
+/**
+ * Passes one request on, and starts to pass its response back.
+ *
+ * @returns The status of rclone, or 0 if it gave none.
+ * @throws If the session has ended, or a file cannot be flushed.
+ */
+export async function relayRequest(
+  request: ServerHttp2Stream,
+  head: IncomingHttpHeaders,
+  session: TargetSession,
+): Promise<number> {
+  const { ':method': method = '', ':path': path = '' } = head
+  const folder = filePattern.test(path) ? session.folder : undefined
+  const isUpload = method === 'POST'
+  const suffix = folder && isUpload ? `-${randomBytes(6).toString('hex')}${uploadSuffix}` : ''
+  const fields = pick(head, isUpload ? ['content-length'] : ['range'])
+  const upstream = session.request(method, path + suffix, fields)
+  // A request that is cut must not end like a complete one.
+  request.once('close', () => upstream.destroy(new Error('the request was cancelled')))
+  if (isUpload) upload(request, upstream)
+  else request.resume()
+  const response = await responseOf(upstream)
+  const status = Number(response[':status'] ?? 0)
+  const file = path.slice(1).replace(/^data\/(..)/, 'data/$1/$1')
+  if (folder && isUpload) {
+    const discard = (): Promise<void> => folder.remove(file + suffix).catch(() => {})
+    upstream.resume()
+    await (status === 200 ? commitFile(folder, file + suffix, file) : discard()).catch(
+      (error: unknown) => discard().then(() => Promise.reject(error)),
+    )
+  }
+  if (folder && method === 'DELETE' && status === 200) await commitRemoval(folder, file)
+  // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
+  if (!status || (path.endsWith('/') && status !== 200)) respondEmpty(request, 502)
+  else if (isUpload || method === 'DELETE') respondEmpty(request, status)
+  else if (!request.destroyed && !request.closed) {
+    const passed = pick(response, ['content-length', 'content-range', 'content-type'])
+    request.respond({ ':status': status, ...passed })
+    const requireEnd = (): void => void (upstream.readableEnded || respondEmpty(request, 502))
+    if (method === 'HEAD') upstream.resume()
+    else if (upstream.destroyed && !upstream.readableEnded) requireEnd()
+    else upstream.once('close', requireEnd).pipe(request)
+  }
+  return status
+}
+
+/**
+ * Passes a body on in large batches, because each costs several system calls. It reuses one buffer: the
+ * garbage collector frees buffers only in its slowest cycle.
+ */
+function upload(request: ServerHttp2Stream, upstream: ClientHttp2Stream): void {
+  const batch = Buffer.allocUnsafeSlow(batchBytes)
+  let bytes = 0
+  const write = (chunk: Buffer, _: unknown, done: (error?: Error | null) => void): void => {
+    const copied = chunk.copy(batch, bytes)
+    if ((bytes += copied) < batchBytes) return done()
+    bytes = 0
+    upstream.write(batch, (error) => (error ? done(error) : write(chunk.subarray(copied), _, done)))
+  }
+  const final = (): void => void (request.closed || upstream.end(batch.subarray(0, bytes)))
+  request.pipe(new Writable({ write, final }).on('error', () => {}))
+}
+
+const pick = (head: IncomingHttpHeaders, names: readonly string[]): IncomingHttpHeaders =>
+  Object.fromEntries(Object.entries(head).filter(([name]) => names.includes(name)))
+
+/** Responds with `status`, or resets the stream if its response has begun. */
+export function respondEmpty(request: ServerHttp2Stream, status: number): void {
+  if (request.destroyed || request.closed) return
+  if (request.headersSent) return void request.destroy(new Error('the response was cut'))
+  request.unpipe().resume().respond({ ':status': status }, { endStream: true })
+}
