@@ -22,6 +22,7 @@ const maxFrameBytes = 128 * 1024
 const maxUnreadBytes = 4 * 1024 * 1024
 /** Each frame counts for this much more, so that small frames cannot fill the memory. */
 const frameOverheadBytes = 512
+const maxUnreadPieces = 32_768
 
 /** A stream on an upgraded connection. It fails with `StreamInterruptedError` if that closes before the peer's end. */
 export class FramedSocket extends Duplex {
@@ -38,10 +39,11 @@ export class FramedSocket extends Duplex {
   #onFinished: (() => void) | null = null
 
   readonly #header = Buffer.alloc(headerBytes)
-  /** The header or the data that is being received. */
-  #target: Buffer = this.#header
   #filledBytes = 0
-  readonly #unread = new Fifo<Buffer>()
+  /** Of the frame that is being received. */
+  #missingBytes = 0
+  /** The pieces in which the frames have arrived. */
+  readonly #unread = new Fifo<{ readonly data: Buffer; readonly isLast: boolean }>()
   #unreadBytes = 0
   #isReading = false
   #hasPeerEnded = false
@@ -98,39 +100,46 @@ export class FramedSocket extends Duplex {
       const bytes = Math.min(available, data?.length ?? 0)
       const cost = bytes + frameOverheadBytes
       if (data !== null && (bytes === 0 || this.#untakenBytes + cost > maxUnreadBytes)) return
-      const frame = Buffer.allocUnsafe(headerBytes + bytes)
-      frame.writeUInt32BE(bytes, frame.writeUInt8(dataType))
-      data?.copy(frame, headerBytes, 0, bytes)
+      const header = Buffer.allocUnsafe(headerBytes)
+      header.writeUInt32BE(bytes, header.writeUInt8(dataType))
       this.#inFlight.push(this.#window.onSent(bytes, this.#clock.monotonicMs()))
       this.#untaken.push(cost)
       this.#untakenBytes += cost
       this.#idle.feed()
-      this.#transmit(frame)
-      if (data !== null && bytes < data.length) this.#write.data = data.subarray(bytes)
-      else {
-        this.#write = null
-        if (data === null) this.#onFinished = done
-        else done()
-      }
+      const isLast = data === null || bytes === data.length
+      if (isLast) this.#write = null
+      else this.#write.data = data.subarray(bytes)
+      if (data === null) this.#onFinished = done
+      this.#socket.cork()
+      this.#transmit(header)
+      // The writer may reuse its buffer after `done`. A failure closes the socket.
+      if (data !== null)
+        this.#socket.write(data.subarray(0, bytes), isLast ? () => done() : undefined)
+      this.#socket.uncork()
     }
   }
 
-  #transmit(frame: Buffer): void {
+  #transmit(header: Buffer): void {
     if (this.#socket.writableLength > 2 * maxUnreadBytes) this.#interrupt('the peer does not read')
-    else if (this.#socket.writable) this.#socket.write(frame)
+    else if (this.#socket.writable) this.#socket.write(header)
   }
 
   #receive(chunk: Buffer): void {
     for (let at = 0; at < chunk.length && !this.destroyed;) {
-      const target = this.#target
-      const bytes = chunk.copy(target, this.#filledBytes, at)
+      if (this.#missingBytes > 0) {
+        const piece = chunk.subarray(at, at + this.#missingBytes)
+        at += piece.length
+        this.#missingBytes -= piece.length
+        // A small piece must not keep a large chunk in memory.
+        this.#onData(
+          piece.length * 8 < chunk.length ? Buffer.from(new Uint8Array(piece).buffer) : piece,
+        )
+        continue
+      }
+      const bytes = chunk.copy(this.#header, this.#filledBytes, at)
       at += bytes
-      this.#filledBytes += bytes
-      if (this.#filledBytes < target.length) return
-      this.#filledBytes = 0
-      this.#target = this.#header
-      if (target === this.#header) this.#onHeader(target)
-      else this.#onData(target)
+      this.#filledBytes = (this.#filledBytes + bytes) % headerBytes
+      if (this.#filledBytes === 0) this.#onHeader(this.#header)
     }
   }
 
@@ -140,15 +149,18 @@ export class FramedSocket extends Duplex {
     const fits = bytes <= maxFrameBytes && this.#unreadBytes + bytes <= maxUnreadBytes
     if (header[0] !== dataType || this.#hasPeerEnded || !fits)
       return this.#interrupt('the peer has sent an invalid frame')
-    if (bytes > 0) this.#target = Buffer.allocUnsafeSlow(bytes)
-    else this.#onData(Buffer.alloc(0))
+    this.#missingBytes = bytes
+    if (bytes === 0) this.#onData(Buffer.alloc(0))
   }
 
   #onData(data: Buffer): void {
+    if (this.#unread.length >= maxUnreadPieces)
+      return this.#interrupt('the peer sends too many pieces')
+    const isLast = this.#missingBytes === 0
     this.#idle.feed()
-    this.#unread.push(data)
-    this.#unreadBytes += data.length + frameOverheadBytes
-    this.#arrived++
+    this.#unread.push({ data, isLast })
+    this.#unreadBytes += data.length + (isLast ? frameOverheadBytes : 0)
+    this.#arrived += Number(isLast)
     this.#hasPeerEnded = data.length === 0
     // The reader may close the stream as soon as it sees the end.
     if (this.#hasPeerEnded) this.#acknowledge()
@@ -158,9 +170,9 @@ export class FramedSocket extends Duplex {
 
   #deliver(): void {
     while (this.#isReading && this.#unread.length > 0) {
-      const data = this.#unread.shift()
-      this.#unreadBytes -= data.length + frameOverheadBytes
-      this.#taken++
+      const { data, isLast } = this.#unread.shift()
+      this.#unreadBytes -= data.length + (isLast ? frameOverheadBytes : 0)
+      this.#taken += Number(isLast)
       this.#acknowledgeSoon()
       this.#isReading = false
       if (this.push(data.length === 0 ? null : data)) this.#isReading = true
@@ -168,6 +180,7 @@ export class FramedSocket extends Duplex {
   }
 
   #acknowledgeSoon(): void {
+    if (this.#arrived + this.#taken === 0) return
     if (this.#arrived + this.#taken > maxUnreadBytes / frameOverheadBytes) this.#acknowledge()
     else this.#ackTimer ??= setImmediate(() => this.#acknowledge())
   }
