@@ -134,8 +134,6 @@ export interface MeshPolicy {
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns why a node with this description may not join, or null. */
   explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
-  /** Returns why a worker with this description may not join as an outbound-only node, or null. */
-  explainMissingDetours?(catalog: CatalogReader, description: JsonObject): string | null
   /** Returns the changes that add a node. `catalog` may hold settings that were prepared for it. */
   admit(node: JoiningNode, atMs: number, catalog?: CatalogReader): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */

@@ -105,8 +105,8 @@ async function admit(
   const unreachable = await findUnreachablePorts(request)
   const isOutboundOnly = unreachable.some(({ protocol }) => protocol === 'tcp')
   const finding = `the manager ${deps.selfName()} cannot reach ${unreachable.map(({ text }) => text).join(', ')}`
-  const obstacle = isOutboundOnly ? explainPortsNeeded(role, request, deps) : null
-  if (obstacle !== null) {
+  if (isOutboundOnly && role === 'manager') {
+    const obstacle = 'a manager must accept connections, and only a worker need not'
     return refuse(`${finding}; open the port, or correct the address; ${obstacle}`)
   }
   if (isOutboundOnly && request.probesManagers === true) {
@@ -173,12 +173,6 @@ function roleOfSecret(secret: string, ca: ClusterSecrets): NodeRole | null {
   if (isSameSecret(secret, ca.joinSecrets.manager)) return 'manager'
   if (isSameSecret(secret, ca.joinSecrets.worker)) return 'worker'
   return null
-}
-
-/** Returns why a node cannot join without open ports, or null if it can. */
-function explainPortsNeeded(role: NodeRole, request: JoinRequest, deps: AdmitDeps): string | null {
-  if (role === 'manager') return 'a manager must accept connections, and only a worker need not'
-  return deps.policy.explainMissingDetours?.(deps.catalog(), request.description) ?? null
 }
 
 /** Returns the ports that do not reply with the request's nonce, each with a text for the operator. */

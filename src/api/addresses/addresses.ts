@@ -21,7 +21,6 @@ import { badRequest, conflict, notFound, unavailable } from '../server/api-error
 import { decodeBody } from '../server/decode.ts'
 import { asStored, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
-import { checkFloatingAddress } from '../server/version-guards.ts'
 
 const maxAddresses = 16
 /** Enough for the first few candidates to probe the segment, one after the other. */
@@ -79,7 +78,6 @@ function checkNew(catalog: CatalogReader, address: FloatingAddress): void {
   for (const error of Constraints.map(validateConstraint)) {
     if (error !== null) throw badRequest(error)
   }
-  checkFloatingAddress(catalog)
   if (catalog.get(addressKind, Address) !== undefined) {
     const hint = `to change its constraints, first run \`meshctl address rm ${Address}\``
     throw conflict(`floating address ${Address} already exists`, undefined, hint)

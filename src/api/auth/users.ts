@@ -29,7 +29,6 @@ import { decodeBody } from '../server/decode.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 import { apiAddress } from '../server/render.ts'
 import { sendJson } from '../server/request-context.ts'
-import { checkUserRenewal } from '../server/version-guards.ts'
 import { isDnsName } from './user-listener.ts'
 
 const maxUsers = 1000
@@ -77,7 +76,7 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     const nowMs = clock.nowMs()
     const existing = findUsers(catalog, wanted.Name)
     const { Name } = existing[0] ?? wanted
-    checkRenewal(catalog, existing, Role)
+    checkRenewal(existing, Role)
     const valid = existing.filter(({ ExpiresAt }) => Date.parse(ExpiresAt) > nowMs)
     const expired = existing.filter((user) => !valid.includes(user))
     if (catalog.list('user').length - expired.length >= maxUsers)
@@ -110,9 +109,8 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
 }
 
 /** @throws ApiError 409 if the user exists and cannot get a further certificate. */
-function checkRenewal(catalog: CatalogReader, [user]: readonly ApiUser[], role: UserRole): void {
-  if (user === undefined) return
-  if (user.Role === role) return checkUserRenewal(catalog)
+function checkRenewal([user]: readonly ApiUser[], role: UserRole): void {
+  if (user === undefined || user.Role === role) return
   throw conflict(
     `user ${user.Name} already exists`,
     `it has the role ${user.Role}`,

@@ -27,7 +27,6 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
-import { checkSchedules } from '../server/version-guards.ts'
 import { checkPrograms } from './programs.ts'
 
 const maxTargets = 8
@@ -98,7 +97,6 @@ async function checkAndStore(
 ): Promise<AddedBackupTarget> {
   const { catalog } = await context.linearizableView()
   requireNew(catalog, wanted.Name)
-  checkSchedules(catalog, wanted.Schedule)
   const secret = findSecret(catalog, Secret, wanted.Address)
   const target: BackupTarget = {
     ...wanted,
@@ -151,7 +149,6 @@ async function checkAndUpdate(
   const { catalog } = await context.linearizableView()
   const former = backupTargetByName(catalog, name)
   if (former === undefined) throw notFound('backup target', name)
-  checkSchedules(catalog, wanted.Schedule)
   const {
     Address = former.Address,
     Schedule = former.Schedule,

@@ -1,10 +1,8 @@
 // Handlers for `/mesh/settings`: every setting in effect, with the place where it is changed.
 import * as z from 'zod'
 import { isJsonObject, type Json } from '#mesh/base/json.ts'
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { addressPoolsOf } from '#manager/allocator/subnets.ts'
-import { getBody } from '#model/catalog-object.ts'
 import {
   clusterOf,
   hasFormerDefaults,
@@ -13,7 +11,6 @@ import {
 } from '#model/cluster/cluster.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultClusterSpec } from '#model/cluster/mesh-policy.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import { formatDuration } from '#model/formats/units.ts'
@@ -21,7 +18,6 @@ import { limitRows } from '#model/labels/ingress-options.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ApiSetting, GivenSetting } from '#model/responses/settings.ts'
 import { namespaceLabel, servicesOf, servingOf, type ServiceView } from '#model/service.ts'
-import type { MissingNode } from '#model/stats/stats-api.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendJson } from '../server/request-context.ts'
 import { sectionOf } from './swarm-spec.ts'
@@ -63,19 +59,11 @@ export const listSettings: ApiHandler<'GET /mesh/settings'> = async (context, re
     ),
     ...byName(servicesOf(catalog)).flatMap(serviceRows),
   ]
-  const Missing = missing.map((node) => withReason(catalog, node))
-  sendJson(request, 200, { Settings, Missing })
+  sendJson(request, 200, { Settings, Missing: missing })
 }
 
 const byName = <Item extends { readonly name: string }>(items: readonly Item[]): Item[] =>
   items.toSorted((left, right) => left.name.localeCompare(right.name))
-
-/** A node of 0.6 does not have the route. Delete this in 0.9. */
-function withReason(catalog: CatalogReader, missing: MissingNode): MissingNode {
-  const node = getBody(catalog, 'node', missing.NodeID)
-  if (node === undefined || !isOlderRelease(meshVersionOf(node), '0.7')) return missing
-  return { ...missing, Error: `runs meshd ${meshVersionOf(node)}, which does not report them` }
-}
 
 /** A flag without its dashes, its value, and its default. */
 type FlagValue = readonly [name: string, value: string | number | boolean, initial: unknown]

@@ -17,7 +17,6 @@ import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.t
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
@@ -28,7 +27,6 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
-import { checkClientAuth, checkDays, checkSpellings } from '../server/version-guards.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
@@ -107,7 +105,6 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
-    if (change.Dynamic !== undefined) checkClientAuth(catalog, settings)
     liftWarnings = checkLiftedRequirements(storedEdgeSettings(catalog), change.Dynamic)
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
@@ -122,9 +119,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       (text) =>
         `any node can meet ${text} by what it reports about itself, and then gets the edge's keys; prefer node.labels`,
     )
-  const older = change.AccessLogFormat ? nodesOlderThan(context.localView().catalog, '0.7') : []
   const Warnings = [
-    ...older.map((text) => `node ${text}, and writes no access log file until it is upgraded`),
     ...fileWarnings,
     ...liftWarnings,
     ...constraintWarnings,
@@ -155,8 +150,6 @@ function applyChange(
 ): EdgeSettings {
   const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
   const { Acme: currentAcme, AccessLogFormat, ...kept } = current
-  checkDays(catalog, Object.entries(others.Limits ?? {}))
-  checkSpellings(catalog, Object.entries(others.Limits ?? {}))
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {

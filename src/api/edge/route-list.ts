@@ -22,7 +22,6 @@ import {
   edgeSettingsOf,
 } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
-import { nodesIgnoringClientAuth } from '#model/cluster/node-versions.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination } from '#model/diagnosis/observations.ts'
 import { nodeById } from '#model/node.ts'
@@ -123,10 +122,6 @@ export function examineRoutes(
     trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     labelledContainers: labelledContainers(view),
-    withoutClientAuth: {
-      managers: nodesIgnoringClientAuth(view.catalog, 'manager'),
-      workers: nodesIgnoringClientAuth(view.catalog, 'worker'),
-    },
   }
 }
 

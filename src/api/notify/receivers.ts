@@ -17,7 +17,6 @@ import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
-import { checkReceiverType } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
 const maxReceivers = 16
@@ -69,7 +68,6 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
     const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
     return sendJson(request, 200, { ...result, HasExisted: true })
   }
-  checkReceiverType(catalog, Format)
   const { Name = freeName(catalog, Format), CaPem } = wanted
   const receiver: NotifyReceiver = {
     ID: generateId(context.deps.random),

@@ -4,7 +4,6 @@ import { generateId } from '#mesh/base/ids.ts'
 import { includedMountsOf, sourceOnNode } from '#model/backup/planning/included-mounts.ts'
 import { hasFolder, repositoriesOf, updateRepository } from '#model/backup/repository.ts'
 import type { BackupRepository, MountRestore } from '#model/backup/repository.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -100,9 +99,8 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
 function destinationOf(context: ApiContext, view: ClusterView, reference: string): NodeView {
   const { id } = findNode(view, reference, context.deps.node.self)
   const node = nodeById(view.catalog, id) as NodeView
-  const why = node.state === 'down' ? 'it is down' : explainOldNode(node)
-  if (why !== null)
-    throw conflict(`cannot restore on ${node.name}`, why, 'choose another with --node')
+  if (node.state === 'down')
+    throw conflict(`cannot restore on ${node.name}`, 'it is down', 'choose another with --node')
   return node
 }
 

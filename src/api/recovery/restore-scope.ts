@@ -2,7 +2,6 @@
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -136,7 +135,7 @@ export function destinationOf(
   if (preferred !== undefined) return preferred
   if (source?.kind === 'empty') return null
   const unusable = nodesOf(view.catalog).filter(
-    (it) => it.availability === 'drain' || isNodeLost(view, it.id) || explainOldNode(it) !== null,
+    (it) => it.availability === 'drain' || isNodeLost(view, it.id),
   )
   const pass = scratchTransferPass(view, group)
   const picked = pickDestination(

@@ -1,10 +1,8 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { nodeById, type NodeView } from '#model/node.ts'
+import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
 import { tasksOfService } from '#model/task.ts'
@@ -191,11 +189,7 @@ function isEmptiedByTransfer(
   if (node === null || node.id !== volume.home || volume.body.Setup !== undefined) return false
   const record = view.observed.volumes.get(node.id)?.get(volume.name)
   if (record === undefined || record.isOpaque || record.device !== undefined) return false
-  return (
-    listCopies(view, volume).some(({ Kind, Unavailable }) => Kind === 'live' && !Unavailable) &&
-    explainOldNode(node) === null &&
-    nodesOlderThan(view.catalog, '0.7', 'manager').length === 0
-  )
+  return listCopies(view, volume).some(({ Kind, Unavailable }) => Kind === 'live' && !Unavailable)
 }
 
 function adopt(volume: VolumeView, source: RestoreSource, node: NodeView | null): Volume {
@@ -226,16 +220,9 @@ function requireCopyable(
   }
   const shared = group.volumes.find(({ body }) => isOnSharedStorage(body))
   if (shared !== undefined) refuse(`volume ${shared.name} is on shared storage`, 'add --as')
-  const tooOld = explainOldNode(node)
-  if (tooOld !== null) refuse(tooOld, 'upgrade that node')
   for (const source of sources) {
-    if (source.kind === 'backup') continue
-    const [manager] = nodesOlderThan(view.catalog, '0.7', 'manager')
-    if (manager !== undefined) refuse(`manager ${manager}`, 'upgrade that node')
-    if (source.kind === 'empty') continue
+    if (source.kind !== 'copy') continue
     const { Kind, Node, NodeID } = source.copy
-    if (explainOldNode(nodeById(view.catalog, NodeID) as NodeView) !== null)
-      refuse(`${Node} runs an earlier version, which cannot send a copy`, 'upgrade that node')
     if (Kind === 'live' && !isRenamed)
       refuse(`${Node} has the live copy`, `meshctl volume move ${source.owner.name} ${node.name}`)
     const writer = source.copy.Folder === dataFolder && findWriter(view, source.owner.name, NodeID)

@@ -5,7 +5,6 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
-import { backupLabel } from '#model/labels/backup-labels.ts'
 import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -39,13 +38,6 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import {
-  checkDays,
-  checkOutageTimeout,
-  checkSchedules,
-  checkSites,
-  checkSpellings,
-} from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -151,12 +143,6 @@ function draft(
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
   checkLabels(spec, ports)
-  const labels = Object.entries(spec.Labels ?? {}).filter(([label]) => label.startsWith('mesh.'))
-  checkOutageTimeout(context.view.catalog, spec.Labels)
-  checkDays(context.view.catalog, labels)
-  checkSpellings(context.view.catalog, labels)
-  checkSites(context.view.catalog, spec.Labels)
-  checkSchedules(context.view.catalog, spec.Labels?.[scheduleLabel], spec.Labels?.[backupLabel])
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()

@@ -1,7 +1,5 @@
 // Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
-import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { privilegedLabelsIn } from '#model/labels/container-options.ts'
 import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
@@ -27,7 +25,7 @@ export function specWarnings({ catalog }: ClusterView, service: ServiceView): st
       (key) =>
         `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
     ),
-    ...deprecationWarnings(catalog, service),
+    ...formerLabelWarnings(service.labels),
     ...taskWarnings(service),
     ...cronjobWarnings(service),
     ...trafficWarnings(service, serviceById(catalog, service.id)),
@@ -45,13 +43,6 @@ export function imageWarnings(
 ): string[] {
   const pushed = findPushedImage(catalog, image)
   return pushed === undefined ? [] : [pushedImageNotice(image, pushed.PushedAt, nowMs)]
-}
-
-function deprecationWarnings(catalog: CatalogReader, { labels }: ServiceView): string[] {
-  return formerLabelWarnings(labels).map((warning) => {
-    const when = nodesOlderThan(catalog, '0.7').length > 0 ? ' once every node runs meshd 0.7' : ''
-    return warning + when
-  })
 }
 
 function taskWarnings({ body, template }: ServiceView): string[] {

@@ -1,7 +1,6 @@
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -43,10 +42,7 @@ export const moveVolume: ApiHandler<'POST /mesh/volumes/{}/move'> = async (conte
     const Volumes = group.volumes.map(({ name }) => name)
     if (running?.Source.Kind === 'node' && running.To === To)
       return { ID: firstIdOf(running), Volumes }
-    // A home of version 0.6 cannot undo a restore.
-    const destination = running && nodeById(view.catalog, running.To)
-    const isFinal = running?.Phase === 'installing' && destination && explainOldNode(destination)
-    if (To === volume.home && !isFinal) {
+    if (To === volume.home) {
       if (running !== undefined) await context.write(cancelChanges(view, running.Id, now))
       return { ID: '', Volumes }
     }

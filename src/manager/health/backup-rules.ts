@@ -59,16 +59,11 @@ function checkBackups({
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
       warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
     ),
-    ...[...Map.groupBy(reports, (it) => it.Waiting && it.Node)].flatMap(([node, waiting]) => {
-      const names = [...new Set(waiting.flatMap(({ Volume }) => Volume?.Name ?? []))]
-      const what = `the backups of ${listOf(names)} wait, because ${node} runs an earlier version`
-      return node === undefined ? [] : warning(names, what, `upgrade ${node}`)
-    }),
     ...toRotate.flatMap(({ target, secret }) =>
       warning(
         [target],
         `workers had the credentials of backup target ${target} under meshd 0.6, and can delete its backups with them`,
-        `once every manager is upgraded, create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
+        `create new credentials, store them with \`meshctl secret rotate ${secret} FILE\`, and revoke the old ones`,
       ),
     ),
     ...warning(

@@ -54,21 +54,7 @@ function checkRoutes({ routes }: Examination): Finding[] {
       'run each as a service, or name its published port in the file of `meshctl edge apply`'
     findings.push(finding(problem, remedy))
   }
-  return [...selectionFindings(routes), ...versionFindings(routes), ...findings]
-}
-
-const versionError = (node: string, effect: string): Finding => ({
-  ...finding(`${node}, which cannot check client certificates, so ${effect}`, 'upgrade that node'),
-  severity: 'error',
-})
-
-/** A worker is told that the edge is disabled, but a manager reads the settings itself. */
-function versionFindings({ withoutClientAuth }: RouteExamination): Finding[] {
-  const { managers = [], workers = [] } = withoutClientAuth ?? {}
-  return [
-    ...managers.map((node) => versionError(node, 'its edge may serve requests without one')),
-    ...workers.map((node) => versionError(node, 'it does not serve the edge')),
-  ]
+  return [...selectionFindings(routes), ...findings]
 }
 
 function selectionFindings({ selection }: RouteExamination): Finding[] {

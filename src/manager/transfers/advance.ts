@@ -2,7 +2,6 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import {
   completeTransfer,
@@ -84,11 +83,8 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const isInterrupted = record?.stage === 'failed' && record.isInterrupted === true
   if (record?.stage === 'failed' && !isInterrupted) return fail(record.error, record.isSourceFault)
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
-  if (Phase === 'installing' && volumes.some(({ home }) => home === To)) {
-    if (isInstalled) return { kind: 'complete' }
-    // A home of version 0.6 cannot undo what it has begun, so only it can end this.
-    if (explainOldNode(destination) !== null) return { kind: 'wait' }
-  }
+  if (isInstalled && Phase === 'installing' && volumes.some(({ home }) => home === To))
+    return { kind: 'complete' }
   const home = volumes[0]?.home ?? null
   const isDrained = home === null || store.node(home)?.availability === 'drain'
   if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')

@@ -1,4 +1,5 @@
-// The spellings that two settings of `meshd up` had in 0.6. Delete this file in 0.9.
+// The spellings that two settings of `meshd up` had in 0.6. They stay readable, because `settings.json` or an
+// operator's file may have them, and an upgrade must not keep a node from starting.
 
 /** Unparsed values, by camelCase name. */
 type Values = Readonly<Record<string, unknown>>
@@ -9,15 +10,6 @@ export function withCurrentSpellings({ maxLogBytes, ...others }: Values = {}): V
     ...(maxLogBytes !== undefined && { maxRaftBytes: maxLogBytes }),
     ...others,
     ...(others['imageKeep'] === 'forever' && { imageKeep: 'unlimited' }),
-  }
-}
-
-/** Returns the values as they are saved, so that a node that goes back to 0.6 starts with them. */
-export function withFormerSpellings({ maxRaftBytes, ...others }: Values): Values {
-  return {
-    ...(maxRaftBytes !== undefined && { maxLogBytes: maxRaftBytes }),
-    ...others,
-    ...(others['imageKeep'] === 'unlimited' && { imageKeep: 'forever' }),
   }
 }
 

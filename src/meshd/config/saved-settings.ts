@@ -10,7 +10,7 @@ import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 import * as z from 'zod'
-import { withCurrentSpellings, withFormerSpellings } from './former-settings.ts'
+import { withCurrentSpellings } from './former-settings.ts'
 
 const path = 'settings.json'
 
@@ -96,7 +96,7 @@ export async function saveStandbySettings(disk: Disk): Promise<void> {
 }
 
 const writeSettings = (disk: Disk, settings: SavedSettings): Promise<void> =>
-  disk.replace(path, encodeJson({ ...settings, flags: withFormerSpellings(settings.flags) }))
+  disk.replace(path, encodeJson(settings))
 
 const pickSavable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
   Object.fromEntries(

@@ -8,7 +8,6 @@ import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
-import { ignoresClientAuth } from './node-versions.ts'
 import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
@@ -50,7 +49,6 @@ export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImage
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
-    ignoresClientAuth(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
@@ -121,7 +119,6 @@ export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): S
   return withBody(object, {
     ...settings,
     ...(Dynamic && servesEdge(catalog, worker) && { Dynamic }),
-    ...(ignoresClientAuth(catalog, worker) && { Enabled: false }),
   })
 }
 

@@ -317,8 +317,6 @@ export interface RouteExamination {
   readonly failingServers: readonly string[]
   /** The stand-alone containers whose labels ask for routes. */
   readonly labelledContainers: readonly string[]
-  /** The nodes whose version cannot check the edge's client certificates, each as `NAME runs VERSION`. */
-  readonly withoutClientAuth?: Readonly<Record<'managers' | 'workers', readonly string[]>>
 }
 
 /** Something that stops working at a known time. */

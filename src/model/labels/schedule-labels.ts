@@ -39,10 +39,6 @@ const maxIntervalMs = 3650 * 86_400_000
 /** Whether a pattern names its own time zone. */
 export const hasZonePrefix = (pattern: string): boolean => zonePrefix.test(pattern)
 
-/** Whether a pattern has a time zone or is an interval, neither of which version 0.6 reads. */
-export const isExtendedPattern = (pattern: string): boolean =>
-  hasZonePrefix(pattern) || everyPrefix.test(pattern.trim())
-
 /** Accepts a cron expression that some date matches. */
 export const cronPattern: ValueParser<string> = {
   values: cronValues,

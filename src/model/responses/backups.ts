@@ -70,8 +70,6 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' |
   readonly Status: BackupStatus
   /** Present exactly if the status is an error. */
   readonly Problem?: string
-  /** Why no run starts, while the home has an earlier version. */
-  readonly Waiting?: string
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
 }
 

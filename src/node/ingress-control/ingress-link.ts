@@ -4,7 +4,6 @@ import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
-import { clientAuthSince } from '#model/cluster/node-versions.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
@@ -191,9 +190,7 @@ export class IngressLink {
 
   /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
   sendRoutes(table: RouteTable): void {
-    this.#pendingTable = isOlderRelease(this.version, clientAuthSince)
-      ? withoutClientAuth(table)
-      : table
+    this.#pendingTable = isOlderRelease(this.version, '0.7') ? withoutClientAuth(table) : table
     if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
   }
 
@@ -365,7 +362,8 @@ function kill(pid: number): void {
 
 /**
  * Closes the routes that depend on client certificates. A retired ingress of 0.6 still gets tables for
- * its open connections, and would serve those routes to any of them. Delete this in 0.9.
+ * its open connections, and would serve those routes to any of them. It outlives two upgrades that follow
+ * each other within an hour. Delete this in 0.9.
  */
 export function withoutClientAuth(table: RouteTable): RouteTable {
   if (table.edge === undefined) return table

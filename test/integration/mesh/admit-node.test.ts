@@ -105,13 +105,10 @@ test('admits a worker with closed ports as outbound only, and blocked UDP with a
   const join = await joinClient(cluster)
   const markOf = (id: string) =>
     nodeView(cluster.get(1).view.get('node', id) ?? assert.fail()).mesh.OutboundOnly
-  const old = { ...(await requestOf(cluster.hostOf(2))), description: { MeshVersion: '0.6.0' } }
-  await assert.rejects(join(old), refusedFor(/cannot reach .*needs meshd 0\.7 on every node/))
 
   const { accepted } = await join(await requestOf(cluster.hostOf(2)))
   assert.match(accepted.warning ?? '', /cannot reach .*:4789\/tcp .*outbound only/)
   assert.equal(markOf(accepted.nodeId), true)
-  await assert.rejects(join(old), refusedFor(/cannot reach the outbound-only node n2/))
 
   const ports = { host: cluster.hostOf(3), tcpPorts: [2377, 7946, 4789], udpPort: 7947 }
   await using scope = new AsyncDisposableStack()

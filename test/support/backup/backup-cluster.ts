@@ -147,14 +147,6 @@ export class BackupCluster {
     )
   }
 
-  /** Sets the version of meshd that a node has reported. */
-  setVersion(at: number, MeshVersion: string): void {
-    const { claims } = this.catalog.get('node', this.node(at)) ?? assert.fail()
-    const body = getBody(this.catalog, 'node', this.node(at))
-    const Description = { ...body?.Description, MeshVersion }
-    this.put('node', this.node(at), { ...body, Description }, claims)
-  }
-
   /** Lets the node of a run report on it. The default is a good backup, which a manager then confirms. */
   reportRun(name: string, record?: RunRecord, from?: NodeId): void {
     const body = this.repository(name)

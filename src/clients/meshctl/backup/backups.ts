@@ -76,11 +76,7 @@ export async function listBackups(
         io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${problem}\n`)
     }
   }
-  // A manager of 0.6 lacks the route.
-  const gaps = await client.call('GET /mesh/backups/gaps').catch((error: unknown) => {
-    if (toCommandError(error).exitCode !== exitCodes.notFound) throw error
-    return []
-  })
+  const gaps = await client.call('GET /mesh/backups/gaps')
   const named = gaps.filter(({ Service, Mount }) => [undefined, Service, Mount].includes(name))
   const isForScript = flags.quiet === true || flags.format !== undefined
   for (const text of describeGaps(named)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
@@ -90,23 +86,13 @@ export async function listBackups(
 }
 
 function summaryRow(report: BackupReport, nowMs: number): ListingRow {
-  const {
-    Target,
-    Name,
-    Status,
-    Running,
-    NextAtMs,
-    Backups,
-    Waiting = '',
-    Problem = Waiting,
-  } = report
+  const { Target, Name, Status, Running, NextAtMs, Backups, Problem = '' } = report
   const age = (backup?: Backup): string =>
     backup ? `${humanDuration(nowMs - backup.AtMs)} ago` : 'never'
   const dueText = (dueMs: number): string =>
     dueMs > nowMs ? `in ${humanDuration(dueMs - nowMs)}` : 'due'
   const runText =
     Running && { backup: 'running', verify: 'verifying', restore: 'restoring' }[Running.Action]
-  const waitText = Waiting ? 'waiting' : undefined
   const fields = {
     ID: Name,
     Volume: subjectOf(report),
@@ -116,7 +102,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
     LastBackup: age(Backups[0]),
     LastVerified: age(lastVerifiedOf([report])),
     Size: sizeOf(Backups[0]),
-    Next: runText ?? waitText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
+    Next: runText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
     Repository: folderOf(report, Backups[0]),
     Error: Problem,
   }

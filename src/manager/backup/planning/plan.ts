@@ -36,7 +36,6 @@ import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-rec
 import { withAddedBackup, withSizeCheck } from '#model/backup/size-check.ts'
 import { explainRemovedStore, planStoreNodes } from '#model/backup/store-node.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
-import { explainOldNode } from '#model/backup/upgrade.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { containerOptionsOf } from '#model/labels/container-options.ts'
 import { correctedDueMs } from '#model/labels/schedule-labels.ts'
@@ -114,8 +113,6 @@ export function obstacleOf(
   if (home === undefined) return 'its home was removed from the cluster'
   if (home.state === 'down') return `its home ${home.name} is down`
   if (volume.body.Transfer !== undefined) return 'it is being moved or restored'
-  const tooOld = explainOldNode(home)
-  if (tooOld !== null) return withRemedy(`its home ${tooOld}`, `upgrade ${home.name}`)
   return volume.body.Setup === undefined ? null : `its home ${home.name} has not set it up yet`
 }
 

@@ -12,7 +12,7 @@ import { repositoriesOf, repositoryId, type BackupRepository } from '#model/back
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
-import { explainOldNode, targetsToRotate } from '#model/backup/upgrade.ts'
+import { targetsToRotate } from '#model/backup/upgrade.ts'
 import { backupSettingsOf, isBackupLabel } from '#model/labels/backup-labels.ts'
 import { nodeById } from '#model/node.ts'
 import type { BackupOverview, BackupReport } from '#model/responses/backups.ts'
@@ -92,11 +92,9 @@ export function reportOf(
 ): BackupReport {
   const { volume, users, settings } = subject
   const home = nodeById(catalog, volume?.home ?? '')
-  const tooOld = home && subject.isCovered ? explainOldNode(home) : null
   return {
     ...publicFields(subject.body),
     ...(home && { Node: home.name }),
-    ...(tooOld !== null && { Waiting: `its home ${tooOld}` }),
     Services: users.map(({ service }) => service.name),
     ...(volume && {
       Method:

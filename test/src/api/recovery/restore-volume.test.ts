@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
 import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
@@ -72,13 +71,6 @@ test('a restore reads the folder of its backup, and needs a node that is upgrade
     (await cluster.meshctl('backup', 'password', ...flags, 'data')).out.match(/[\da-f]{64}/g)
   const all = await passwords()
   assert.deepEqual([all?.length, await passwords('-q')], [2, all?.slice(0, 1)])
-
-  const { mesh } = cluster.api
-  const stored = mesh.view().catalog.get('node', cluster.node(1)) ?? assert.fail()
-  const node = typedBody('node', stored)
-  const body = toJson({ ...node, Description: { ...node.Description, MeshVersion: '0.6.0' } })
-  mesh.apply([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
-  assert.match((await post({})).text, /cannot restore on n2.*runs meshd 0\.6\.0/)
 })
 
 test('a target that responds is preferred, with a warning about the other', async () => {

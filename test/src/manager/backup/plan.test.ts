@@ -522,20 +522,7 @@ describe('the pruning after a backup', () => {
   })
 })
 
-describe('an upgrade from 0.6', () => {
-  test('lets the backups of an old home wait, says so, and reports them as overdue', () => {
-    const cluster = backedUp()
-    cluster.setVersion(1, '0.6.0')
-    cluster.settle(14 * hour)
-    const warning = 'warning: the backups of data wait, because n2 runs an earlier version'
-    assert.deepEqual([cluster.running, findingsOf(cluster)], [[], [warning]])
-    cluster.settle(hour)
-    assert.match(findingsOf(cluster).join(), /^error: .* overdue: its home n2 runs meshd 0\.6\.0/)
-    cluster.setVersion(1, '0.7.0')
-    cluster.settle()
-    assert.deepEqual(cluster.running, ['backup data'])
-  })
-
+describe('the objects of 0.6', () => {
   test('starts the run of an old leader again', () => {
     const cluster = started()
     const body = cluster.repository('data')
@@ -545,7 +532,7 @@ describe('an upgrade from 0.6', () => {
     assert.equal(cluster.repository('data').Run?.Folder, body.Name)
   })
 
-  test('names a secret until it is rotated after the last manager', () => {
+  test('names a secret until it is rotated', () => {
     const cluster = backedUp()
     const isNamed = (revision: number): boolean => {
       addSecret(cluster, 'keys', revision)
@@ -556,9 +543,6 @@ describe('an upgrade from 0.6', () => {
     assert.ok(!isNamed(1))
     cluster.addTarget('offsite', { Secret: 'keys' })
     assert.ok(isNamed(1))
-    cluster.setVersion(2, '0.6.0')
-    assert.ok(isNamed(2))
-    cluster.setVersion(2, '0.7.0')
-    assert.deepEqual([isNamed(2), isNamed(3)], [true, false])
+    assert.ok(!isNamed(2))
   })
 })

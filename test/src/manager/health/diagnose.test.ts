@@ -463,9 +463,7 @@ test('reports broken routes, failing servers and the route labels of containers'
     trust: ['the range includes the nodes'],
     failingServers: ['nas:80'],
     labelledContainers: ['container c'],
-    withoutClientAuth: { managers: ['n1 runs 0.6.0'], workers: ['n2 runs 0.6.0'] },
   }
-  assert.match(findingsOf({ routes }).join(), /n1 runs.*without one.*n2 runs.*not serve the edge/)
   assert.match(
     findingsOf({ routes }).join(),
     /route b takes.*route a is not served.*includes the nodes.*fails for nas:80.*labels of container c/,

@@ -117,7 +117,7 @@ const columns: TableColumn<BackupReport>[] = [
     cell: (report) => (
       <>
         <Status tone={tones[report.Status]}>{report.Status}</Status>
-        <div class="note">{formatCause(readBackupProblem(report)) || report.Waiting}</div>
+        <div class="note">{formatCause(readBackupProblem(report))}</div>
       </>
     ),
   },
