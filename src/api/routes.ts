@@ -87,7 +87,6 @@ import {
   wakeOnRequest,
   wakeService,
 } from './traffic/handlers.ts'
-import { adoptVolume } from './volumes/adopt-volume.ts'
 import { importVolume } from './volumes/import-volume.ts'
 import { moveVolume } from './volumes/move-volume.ts'
 import { removeOwnCopy, removeVolume } from './volumes/remove-volume.ts'
@@ -195,7 +194,6 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/volumes/{}': [readerOr('deployer'), 'no-audit', inspectVolume],
   'DELETE /mesh/volumes/{}': ['deployer', 'audit', removeVolume],
   'DELETE /mesh/volumes/self/{}': ['admin', 'audit', removeOwnCopy],
-  'POST /mesh/volumes/{}/adopt': ['deployer', 'audit', adoptVolume],
   'POST /mesh/volumes/{}/import': ['deployer', 'audit', importVolume],
   'GET /mesh/backup-targets': ['reader', 'no-audit', listTargets],
   'POST /mesh/backup-targets': ['admin', 'audit', addTarget],

@@ -4,7 +4,6 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { openClient, type ConnectionFlags, type LocalSession } from './session/connection.ts'
 import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.ts'
 import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
-import { warnOfFormerSpellings } from './flags/former-spellings.ts'
 import { overview } from './overview.ts'
 import { nameLister } from './name-lister.ts'
 import type { CliIo, SessionAction, WithSession } from './session/session.ts'
@@ -97,7 +96,6 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
     }
   }
   program.helpInformation = () => overview
-  warnOfFormerSpellings(program, (text) => io.err(text))
   addDockerAliases(program)
   addConnectionFlags(program, connection)
   return program

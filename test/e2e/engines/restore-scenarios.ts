@@ -72,7 +72,7 @@ export const failoverScenario: Scenario = {
     await waitForPs(fixture, 'saved', /volume saved is on n3/)
     assert.deepEqual(await fixture.containers(second, 'saved', 'all'), [])
 
-    await ok(first, 'volume', 'failover', 'saved', '--yes')
+    await ok(first, 'volume', 'restore', 'saved', '--yes')
     await waitFor('the task runs on n2', async () => {
       return (await waitForSingleTask(fixture, 'saved')).machine === second
     })

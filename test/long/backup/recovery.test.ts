@@ -126,14 +126,13 @@ describe('recovery from backups', { concurrency: false }, () => {
     await shell('db', 'echo third > /data/value')
     await ok(n1, 'backup', 'run', 'db')
     await shell('db', 'echo unsaved > /data/value')
-    assert.equal((await n1.daemon.meshctl('volume', 'failover', 'db_data', '--yes')).code, 4)
 
     await fixture.cutPower(n2)
     await waitFor(
       'n2 is down',
       async () => (await ok(n1, 'node', 'inspect', '-f', '{{.Status.State}}', 'n2')) === 'down',
     )
-    const { code, stderr } = await n1.daemon.meshctl('volume', 'failover', 'db_data', '--yes')
+    const { code, stderr } = await n1.daemon.meshctl('volume', 'restore', 'db_data', '--yes')
     assert.equal(code, 0, stderr)
     assert.match(stderr, /may take writes/)
     assert.deepEqual(

@@ -93,7 +93,7 @@ test('`meshctl service ls` loads neither the flags of a spec nor their libraries
   assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
   assert.deepEqual(
     files.filter((file) => file.includes('/meshctl/flags/')),
-    ['src/clients/meshctl/flags/common-flags.ts', 'src/clients/meshctl/flags/former-spellings.ts'],
+    ['src/clients/meshctl/flags/common-flags.ts'],
   )
 })
 

@@ -39,10 +39,6 @@ export async function addCertificate(
 
 const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
 
-/** The former `cert import`. */
-export const importCertificates = async (session: Session, file: string): Promise<void> =>
-  addFromAcmeJson(session, file, await readText(file, session.io))
-
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
 async function addFromAcmeJson(session: Session, file: string, text: string): Promise<void> {
   const { client, io } = session

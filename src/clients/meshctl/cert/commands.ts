@@ -3,13 +3,11 @@ import { listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import {
   addCertificate,
-  importCertificates,
   inspectCertificates,
   listCertificates,
   removeCertificates,
   renewCertificates,
 } from './cert.ts'
-import { formerCommand } from '../flags/former-spellings.ts'
 
 const addHelp = `
 One PEM file may hold both the certificate and its key. It replaces your earlier
@@ -30,7 +28,6 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .option('--default', 'Also serve it for names without a certificate')
     .addHelpText('after', addHelp)
     .action(withSession(addCertificate))
-  formerCommand(cert, 'import <acme.json>', 'cert add').action(withSession(importCertificates))
   cert
     .command('ls')
     .description('List certificates and orders, with issuer, expiry and the last error')

@@ -1,7 +1,6 @@
 import { Option, type Command } from 'commander'
 import type { WithSession } from '../session/session.ts'
 import type { DoctorFlags } from './doctor.ts'
-import { formerCommand } from '../flags/former-spellings.ts'
 
 const doctorHelp = `
 Checks engines, kernels, the cluster ports between all nodes, clocks, disks, Raft,
@@ -42,7 +41,4 @@ export function addDoctorCommands(program: Command, withSession: WithSession): v
         ? runDoctor(flags)
         : saveBundle(bundle === true ? {} : { output: bundle }),
     )
-  formerCommand(program.command('debug', { hidden: true }), 'bundle', 'doctor --bundle')
-    .option('-o, --output <file>', 'The file to write')
-    .action(saveBundle)
 }

@@ -5,7 +5,7 @@ import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
-import { edgeChangeOf, withFormerEmptyValues } from './settings-flags.ts'
+import { edgeChangeOf } from './settings-flags.ts'
 import {
   printListing,
   printObjects,
@@ -18,7 +18,9 @@ import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** `edge enable`. */
 export async function enableEdge(session: Session, options: object): Promise<void> {
-  const change = await edgeChangeOf(withFormerEmptyValues(options), session.io)
+  // An empty address is usually a variable that a script lacks, so it must not remove the contact.
+  const given = Object.entries(options).filter(([, value]) => value !== '')
+  const change = await edgeChangeOf(Object.fromEntries(given), session.io)
   await changeEdge(session, { Enabled: true, ...change })
 }
 

@@ -1,4 +1,4 @@
-// The flags of `edge update`, and those that `edge enable` had until 0.6.
+// The flags of `edge update` and `edge enable`.
 import type { Option } from 'commander'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import {
@@ -8,16 +8,15 @@ import {
 } from '#model/edge/settings.ts'
 import { splitKeyValue } from '#model/formats/key-value.ts'
 import { limitRows } from '#model/labels/ingress-options.ts'
-import { isFormerNone } from '#model/labels/label-row.ts'
 import { defaultLimit } from '#model/labels/limits.ts'
 import { acmeChangeOf, acmeDnsKeys, acmeOptions } from '../flags/acme-flags.ts'
 import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
-import { formerOption, warnOfFormerValue } from '../flags/former-spellings.ts'
 import { isUnset } from '../flags/value-parsers.ts'
 import { invalidValue } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
 
-const settingOptions = (): Option[] => [
+/** Creates the flags of `edge update`. */
+export const updateOptions = (): Option[] => [
   ...acmeOptions(),
   ...booleanOptions('--redirect-https', 'Redirect every request on web to HTTPS'),
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
@@ -48,44 +47,9 @@ const settingOptions = (): Option[] => [
   repeatedOption('--limit <name=value>', 'Set a timeout or a limit; see below'),
 ]
 
-/** A flag of 0.6 that is now a value of another flag: that flag, and what precedes the value. */
-type MergedFlag = readonly [former: string, flag: string, prefix: string]
-
-const mergedFlags: readonly MergedFlag[] = [
-  ['http-port', 'entrypoint-add', 'web='],
-  ['https-port', 'entrypoint-add', 'websecure='],
-  ['entrypoint', 'entrypoint-add', ''],
-  ...Object.keys(acmeDnsKeys).map((key): MergedFlag => [
-    `acme-dns-${key}`,
-    'acme-dns-opt',
-    `${key}=`,
-  ]),
-  ...[...limitRows.keys()].map((name): MergedFlag => [name, 'limit', `${name}=`]),
-]
-
-/** Creates the flags of `edge update`. */
-export const updateOptions = (): Option[] => [
-  ...settingOptions(),
-  formerOption(repeatedOption('--entrypoint <value>', ''), '--entrypoint-add'),
-]
-
-/** Creates the flags of `edge enable`. All but `--acme-email` are former spellings. */
-export const enableOptions = (): Option[] => [
-  ...settingOptions()
-    .filter(({ long }) => !mergedFlags.some(([, flag]) => long === `--${flag}`))
-    // The hidden ones are the forms `--flag=false`, for which the flag itself warns.
-    .map((option) =>
-      option.hidden || option.long === '--acme-email'
-        ? option
-        : formerOption(option, `edge update ${option.long}`),
-    ),
-  ...mergedFlags.map(([former, flag, prefix]) =>
-    formerOption(
-      repeatedOption(`--${former} <value>`, ''),
-      `edge update --${flag}${prefix && ` ${prefix}VALUE`}`,
-    ),
-  ),
-]
+/** Creates the only flag of `edge enable`, with which HTTPS takes one command. */
+export const enableOptions = (): Option[] =>
+  acmeOptions().filter(({ long }) => long === '--acme-email')
 
 const limitsHelp = [...limitRows].map(
   ([name, { defaultValue, note, description }]) =>
@@ -126,12 +90,12 @@ const switches = {
  * @throws CommandError (usage) for a malformed value.
  */
 export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChange> {
-  const flags = new FlagValues(withMergedFlags(options), io.env)
+  const flags = new FlagValues(options, io.env)
   const listOf = (flag: string) => flags.texts(flag)?.flatMap((list) => list.split(','))
   const Trust = listOf('trust')?.filter((range) => !isUnset(range))
   const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
   const accessLog = flags.text('access-log')
-  const limits = flags.texts('limit')?.map((text) => parseLimit(text, io))
+  const limits = flags.texts('limit')?.map(parseLimit)
   const [Network, PingEntryPoint] = ['network', 'ping'].map((flag) =>
     flags.text(flag)?.replace(/^none$/, ''),
   )
@@ -144,46 +108,15 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
     ...(Constraints && { Constraints }),
     ...(Trust && { Trust }),
-    ...(accessLog !== undefined && parseAccessLog(accessLog, io)),
-    ...(await acmeChangeOf(flags, io)),
+    ...(accessLog !== undefined && parseAccessLog(accessLog)),
+    ...(await acmeChangeOf(flags)),
   }
-}
-
-/**
- * Makes an empty value of `edge enable` mean what it meant in 0.6. There it is usually a variable that a
- * script lacks, so it must not remove a constraint or a limit.
- *
- * @throws CommandError (usage) for an empty value that 0.6 refused.
- */
-export const withFormerEmptyValues = (options: object): object =>
-  Object.fromEntries(
-    Object.entries(options).filter(([flag, value]) => {
-      if (flag.startsWith('acme-')) return value !== ''
-      if (flag === 'network' || flag === 'ping' || ![value].flat().includes('')) return true
-      throw invalidValue(
-        `--${flag}`,
-        '',
-        'give a value; only `edge update` returns a setting to its default',
-      )
-    }),
-  )
-
-function withMergedFlags(options: object): object {
-  const lists: Record<string, readonly string[]> = { ...options }
-  for (const [former, flag, prefix] of mergedFlags) {
-    const values = lists[former]?.map((value) => prefix + value)
-    if (values !== undefined) lists[flag] = [...(lists[flag] ?? []), ...values]
-  }
-  return lists
 }
 
 /** The manager checks the name and the value. */
-function parseLimit(text: string, io: CliIo): readonly [string, string] {
+function parseLimit(text: string): readonly [string, string] {
   const [name, value] = splitKeyValue(text)
   if (value === undefined) throw invalidValue('--limit', text, 'write it as body-timeout=2h')
-  if (value === defaultLimit) warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=`)
-  if (isFormerNone(limitRows.get(name), value))
-    warnOfFormerValue(io, `--limit ${text}`, `--limit ${name}=none`)
   return [name, value || defaultLimit]
 }
 
@@ -198,10 +131,9 @@ function parseEntryPoint(value: string): EntryPointSettings {
   return { Name, Protocol: protocol === 'udp' ? 'udp' : 'tcp', Port: Number(port) }
 }
 
-function parseAccessLog(value: string, io: CliIo): EdgeChange {
+function parseAccessLog(value: string): EdgeChange {
   if (value === 'common' || value === 'json') return { AccessLogFormat: value }
-  if (value === 'off') warnOfFormerValue(io, '--access-log off', '--access-log none')
-  if (value === 'off' || isUnset(value)) return { AccessLogEvery: 0 }
+  if (isUnset(value)) return { AccessLogEvery: 0 }
   const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
   if (every === undefined)
     throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or none')

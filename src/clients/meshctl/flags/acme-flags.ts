@@ -9,9 +9,8 @@ import {
 import { splitKeyValue } from '#model/formats/key-value.ts'
 import { usageError } from '../session/command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
-import { warnOfFormerValue } from './former-spellings.ts'
 import { isUnset, oneOf, parseDurationNs } from './value-parsers.ts'
-import { readText, type CliIo } from '../session/session.ts'
+import { readText } from '../session/session.ts'
 
 /** The keys of `--acme-dns-opt`, each with the form of its value and its help. */
 export const acmeDnsKeys = {
@@ -39,17 +38,12 @@ export const acmeOptions = (): Option[] => [
 ]
 
 /** Reads the flags. Settings without a flag are absent. */
-export async function acmeChangeOf(
-  flags: FlagValues,
-  io: CliIo,
-): Promise<Pick<EdgeChange, 'Acme'>> {
-  const isFormerReset = flags.text('acme-challenge') === 'default'
-  if (isFormerReset) warnOfFormerValue(io, '--acme-challenge default', "--acme-challenge ''")
+export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 'Acme'>> {
   const given = Object.entries({
     Email: flags.text('acme-email'),
     Directory: flags.text('acme-directory'),
     CaPem: flags.text('acme-ca'),
-    Challenge: isFormerReset ? '' : flags.text('acme-challenge'),
+    Challenge: flags.text('acme-challenge'),
     Dns: flags.text('acme-dns'),
   })
   // There is always a directory and a challenge, so `none` must not select those of Let's Encrypt.

@@ -2,7 +2,6 @@ import { parseMeshRoutes, routeLabel, siteOf, type MeshRoute } from '#model/edge
 import { invalidValue } from '../session/command-error.ts'
 import { withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption } from './flag-values.ts'
-import { formerOption } from './former-spellings.ts'
 
 const syntax = '<host[/prefix]:port>'
 
@@ -12,11 +11,6 @@ export const routeFlags: FlagSpec = {
     verb === 'create'
       ? [repeatedOption(`--route ${syntax}`, 'Serve a target port at this name through the edge')]
       : [
-          formerOption(
-            repeatedOption(`--route ${syntax}`, 'Replace all routes'),
-            '--route-add',
-            'That keeps the other routes, which --route-rm removes.',
-          ),
           repeatedOption(`--route-add ${syntax}`, 'Add a route, or change its port'),
           repeatedOption('--route-rm <host[/prefix]>', 'Remove a route'),
         ],

@@ -1,10 +1,7 @@
 import type { Command } from 'commander'
 import { listFormatHelp } from '../flags/common-flags.ts'
-import type { ListingOptions } from '../output/listing.ts'
 import type { WithSession } from '../session/session.ts'
 import { listIngress } from './ingress.ts'
-import { formerCommand } from '../flags/former-spellings.ts'
-import { listRouteTraffic } from '../output/route-traffic.ts'
 
 /** Declares `ingress`. */
 export function addIngressCommands(program: Command, withSession: WithSession): void {
@@ -15,8 +12,4 @@ export function addIngressCommands(program: Command, withSession: WithSession): 
     .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
-  formerCommand(ingress, 'routes', 'route ls --traffic')
-    .option('-q, --quiet', 'Print only the names of routes')
-    .option('--format <format>', listFormatHelp)
-    .action(withSession((session, flags: ListingOptions) => listRouteTraffic(session, flags)))
 }

@@ -3,7 +3,6 @@ import { messageFormats } from '#model/notify/receiver.ts'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { addReceiver, listReceivers, removeReceivers, testReceivers } from './notify.ts'
-import { formerOption } from '../flags/former-spellings.ts'
 
 const examples = `
 The URL is a secret. With - in its place, it is read from the terminal or from standard input.
@@ -24,7 +23,6 @@ export function addNotifyCommands(program: Command, withSession: WithSession): v
     .description('Send a message to a URL when something needs a person, and when it is over')
     .option('--name <name>', 'The name of the receiver (default: its type)')
     .addOption(new Option('--type <type>', typeHelp).choices(messageFormats))
-    .addOption(formerOption(new Option('--format <type>').choices(messageFormats), '--type'))
     .option('--ca-file <file>', 'Trust this CA for the URL, in place of the public ones')
     .addHelpText('after', examples)
     .action(withSession(addReceiver))

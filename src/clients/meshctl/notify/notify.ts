@@ -14,8 +14,6 @@ import {
 interface ReceiverFlags {
   readonly name?: string
   readonly type?: MessageFormat
-  /** The former name of `type`. */
-  readonly format?: MessageFormat
   readonly caFile?: string
 }
 
@@ -23,7 +21,7 @@ interface ReceiverFlags {
 export async function addReceiver(
   session: Session,
   url: string,
-  { name, format, type = format, caFile }: ReceiverFlags,
+  { name, type, caFile }: ReceiverFlags,
 ): Promise<void> {
   const { client, io } = session
   const CaPem = caFile === undefined ? undefined : await readText(caFile)

@@ -19,7 +19,7 @@ const routeColumns = {
 export async function listRouteTraffic(
   session: Session,
   flags: ListingOptions,
-  isSelected = (_name: string): boolean => true,
+  isSelected: (name: string) => boolean,
 ): Promise<void> {
   const nodes = await session.client.call('GET /mesh/ingress')
   for (const { NodeName, Error: reason } of nodes) {

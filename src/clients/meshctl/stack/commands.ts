@@ -3,7 +3,6 @@ import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
 import { listFormatHelp, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, planOptions, removeOptions } from './flags.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
-import { formerCommand } from '../flags/former-spellings.ts'
 
 /** Declares `stack`. Its actions are imported on demand, because the Compose parser is large. */
 export function addStackCommands(program: Command, withSession: WithSession): void {
@@ -23,10 +22,6 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
       '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
     )
     .action(lazy(async () => (await import('./deploy.ts')).deployStack))
-  const diff = formerCommand(stack, 'diff [stack]', 'stack deploy --dry-run')
-  withOptions(diff, [...fileOptions, ...planOptions]).action(
-    lazy(async () => (await import('./deploy.ts')).diffStack),
-  )
   withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
     lazy(async () => (await import('./stack-files.ts')).showConfig),
   )

@@ -28,13 +28,6 @@ import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { validatePlan } from './validate-plan.ts'
 
-/** The former `stack diff`. */
-export const diffStack = (
-  session: Session,
-  name: string | undefined,
-  options: object,
-): Promise<void> => deployStack(session, name, { ...options, 'dry-run': true })
-
 export async function deployStack(
   session: Session,
   name: string | undefined,

@@ -1,7 +1,6 @@
-import type { Command, Option } from 'commander'
-import { clusterOptions, switchOption } from '../flags/cluster-flags.ts'
-import { collect, withOptions } from '../flags/common-flags.ts'
-import { formerOption } from '../flags/former-spellings.ts'
+import type { Command } from 'commander'
+import { switchOption } from '../flags/cluster-flags.ts'
+import { collect } from '../flags/common-flags.ts'
 import { initSwarm, joinSwarm, updateSwarm } from './swarm-settings.ts'
 import {
   leaveSwarm,
@@ -89,11 +88,8 @@ const withCaOptions = (command: Command): Command =>
       collect,
     )
 
-const formerOptions = (): Option[] =>
-  clusterOptions().map((option) => formerOption(option, `cluster update ${option.long}`))
-
 const withSpecOptions = (command: Command): Command =>
-  withOptions(withCaOptions(command), formerOptions())
+  withCaOptions(command)
     .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
     .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
     .option(

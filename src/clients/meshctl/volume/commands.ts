@@ -3,9 +3,8 @@ import { backupTimeHelp } from '../flags/backup-time.ts'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { moveVolume } from './move.ts'
-import { failOverVolume, restoreVolume } from './restore.ts'
-import { adoptVolume, inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
-import { formerCommand } from '../flags/former-spellings.ts'
+import { restoreVolume } from './restore.ts'
+import { inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
 /** Declares `volume`, and `backup restore` if the program has `backup`. */
 export function addVolumeCommands(program: Command, withSession: WithSession): void {
@@ -55,24 +54,6 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     withRestoreFlags(backup.command('restore <volume>', { hidden: true })).action(
       withSession(restoreVolume),
     )
-  formerCommand(
-    volume,
-    'adopt <volume> [node]',
-    'volume restore --only --from NODE',
-    'That takes --empty in place of --from, and asks first unless it has --yes.',
-  )
-    .option('--empty', 'Start without data; existing data is set aside, and the node is optional')
-    .action(withSession(adoptVolume))
-  formerCommand(
-    volume,
-    'failover <volume> [node]',
-    'volume restore --node NODE',
-    'That also returns to a backup while the home is up, so a script must first check that the home is down.',
-  )
-    .option('--at <time>', backupTimeHelp)
-    .option('--target <name>', 'Only from this backup target')
-    .option('-y, --yes', 'Do not ask for confirmation')
-    .action(withSession(failOverVolume))
 }
 
 const withRestoreFlags = (command: Command): Command =>

@@ -1,4 +1,4 @@
-// `volume restore`, and its hidden alias `volume failover`.
+// `volume restore`.
 import { humanBytes } from '#model/formats/units.ts'
 import type {
   ChosenBackup,
@@ -23,33 +23,17 @@ interface RestoreFlags {
   readonly yes?: boolean
 }
 
-/** Returns the volumes of a task to one of their copies, or restores one into a new volume. */
+/**
+ * Returns the volumes of a task to one of their copies, or restores one into a new volume.
+ *
+ * @throws CommandError if the operator does not confirm, or the transfer fails.
+ */
 export async function restoreVolume(
   session: Session,
   reference: string,
   flags: RestoreFlags,
 ): Promise<void> {
   if (await restoreMount(session, reference, flags, describeBackup)) return
-  return run(session, 'restore', reference, flags)
-}
-
-/** Restores the backups of a task whose node is down on another node. */
-export function failOverVolume(
-  session: Session,
-  reference: string,
-  node: string | undefined,
-  flags: RestoreFlags,
-): Promise<void> {
-  return run(session, 'failover', reference, { ...flags, ...(node !== undefined && { node }) })
-}
-
-/** @throws CommandError if the operator does not confirm, or the transfer fails. */
-async function run(
-  session: Session,
-  route: 'restore' | 'failover',
-  reference: string,
-  flags: RestoreFlags,
-): Promise<void> {
   const { client, io } = session
   if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1)
     throw usageError('choose the data with only one of --from, --at and --empty')
@@ -62,8 +46,8 @@ async function run(
     As: flags.as,
     Node: flags.node,
   }
-  const plan = await client.call(`POST /mesh/volumes/{}/${route}`, reference, { body: request })
-  const isHomeDown = plan.IsHomeDown ?? route === 'failover'
+  const plan = await client.call('POST /mesh/volumes/{}/restore', reference, { body: request })
+  const isHomeDown = plan.IsHomeDown === true
   for (const line of describeSources(plan)) io.out(`${line}\n`)
   io.out(`${describeEffect(plan, isHomeDown, flags.as)}\n`)
   const isolation = `if ${plan.Home} is only cut off from the cluster, its task still runs and may take writes, which the new home will not have. Switch that machine off first if you can`
@@ -71,7 +55,7 @@ async function run(
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const { TransferID, VolumeIDs = [] } = await startConfirmed(
     session,
-    route,
+    'restore',
     reference,
     request,
     plan,
@@ -90,12 +74,9 @@ export function startConfirmed(
   route: 'restore' | 'failover',
   reference: string,
   request: VolumeRestoreRequest,
-  { Backups: Confirmed, Node, NodeID, Home, IsCopied }: VolumeRestorePlan,
+  { Backups: Confirmed, NodeID }: VolumeRestorePlan,
 ): Promise<VolumeRestorePlan> {
-  // A manager of 0.6 refuses a node for a restore at the home.
-  const isImplied =
-    NodeID === '' || (IsCopied === undefined && route === 'restore' && Node === Home)
-  const body = { ...request, Node: isImplied ? undefined : NodeID, Confirmed }
+  const body = { ...request, Node: NodeID || undefined, Confirmed }
   return client.call(`POST /mesh/volumes/{}/${route}`, reference, { body })
 }
 

@@ -8,7 +8,6 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { usageError } from '../session/command-error.ts'
 import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
 
 const columns = {
@@ -91,27 +90,6 @@ function withAges(volume: VolumeReport, nowMs: number): VolumeReport {
     return { ...copy, Age: copy.At ? humanDuration(nowMs - Date.parse(copy.At)) : undated }
   })
   return { ...volume, Copies }
-}
-
-/**
- * The hidden alias `volume adopt`. It does not wait for the tasks.
- *
- * @throws CommandError (usage) without a node and without `--empty`.
- */
-export async function adoptVolume(
-  session: Session,
-  reference: string,
-  node: string | undefined,
-  flags: { readonly empty?: boolean },
-): Promise<void> {
-  if (node === undefined && flags.empty !== true)
-    throw usageError('name the node whose data the volume continues with, or add --empty')
-  const adoption = { Node: node, Empty: flags.empty === true }
-  printWarnings(
-    session,
-    await session.client.call('POST /mesh/volumes/{}/adopt', reference, { body: adoption }),
-  )
-  session.io.out(`${reference}\n`)
 }
 
 /** `volume rm`. */

@@ -174,7 +174,6 @@ export interface Endpoints extends DataEndpoints {
   /** Takes `NAME`, `NAME@NODE`, or the id of a home, and returns one entry for each home. */
   'GET /mesh/volumes/{}': { response: VolumeReport[] }
   'DELETE /mesh/volumes/{}': { query: { force?: Flag }; response: WriteResult }
-  'POST /mesh/volumes/{}/adopt': { body: requests.VolumeAdoption; response: WriteResult }
   /** Records the machine on which a Swarm's service had a volume. */
   'POST /mesh/volumes/{}/import': {
     body: { Hostname: string; Service: string }

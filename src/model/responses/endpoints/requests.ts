@@ -88,7 +88,6 @@ export interface UserRequest {
 }
 
 export type NewAddress = { readonly Address: string; readonly Constraints: readonly string[] }
-export type VolumeAdoption = { readonly Node: string | undefined; readonly Empty: boolean }
 
 /** The body of `POST /mesh/edge`. `EntryPoints` and `Acme` are merged into the current ones. */
 export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {

@@ -156,8 +156,7 @@ test('--route, --route-add and --route-rm edit the label', async () => {
     1,
     /HOST\[\/PREFIX\]:PORT/,
   )
-  await succeeded(run(api, 'service update -d --route d.test:80 web'))
-  await succeeded(run(api, 'service update -d --route-rm d.test:80 web'))
+  await succeeded(run(api, 'service update -d --route-rm b.test/x --route-rm c.test:81 web'))
   assert.deepEqual(await labels(), {})
 })
 

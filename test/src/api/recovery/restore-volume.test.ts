@@ -118,10 +118,8 @@ test('a failover needs a home that is down, and takes all volumes of the task in
     cluster.api.call('POST', `/mesh/volumes/${name}/failover`, body)
   assert.match((await post('data', {})).text, /needs no failover/)
   cluster.api.mesh.setMember(cluster.node(1), 'dead')
-  for (const command of ['restore', 'failover']) {
-    const { out, err } = await cluster.meshctl('volume', command, 'data')
-    assert.match(out + err, /n[13] becomes the home[^]*may take writes/)
-  }
+  const { out, err } = await cluster.meshctl('volume', 'restore', 'data')
+  assert.match(out + err, /n[13] becomes the home[^]*may take writes/)
 
   const { Backups: foreign } = (await post('other', {})).json as VolumeRestorePlan
   assert.equal((await post('data', { Confirmed: foreign })).status, 409)

@@ -47,30 +47,6 @@ test('volume ls and the doctor say why a task waits, and what to try', async () 
   assert.match((await cluster.meshctl('doctor')).out, problem)
 })
 
-test('volume adopt takes only a node with data, unless --empty is given', async () => {
-  await using cluster = await VolumeCluster.start()
-  cluster.addHome(0, 'data')
-  cluster.addCopy(1, 'data')
-  const adopt = (...args: string[]) => cluster.meshctl('volume', 'adopt', ...args)
-  assert.equal((await adopt('data')).code, 2)
-  assert.equal((await adopt('dada', '--empty')).code, 3)
-  assert.match((await adopt('data', 'n3')).err, /n3 has no data[^]*on n1 and n2/)
-  await succeeded(adopt('data', 'n1'))
-  assert.deepEqual(cluster.bodies, [{ Name: 'data', Home: cluster.id(0), Epoch: 1, Services: [] }])
-  assert.match((await succeeded(adopt('data', 'n2'))).err, /data on n1 is no longer used/)
-  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(1), Epoch: 2, Setup: 'as-is' }])
-  await succeeded(adopt('data', 'n3', '--empty'))
-  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(2), Epoch: 3, Setup: 'empty' }])
-  assert.deepEqual(cluster.names, [['data'], ['data'], []])
-})
-
-test('volume adopt gives a home to a volume that no service has used', async () => {
-  await using cluster = await VolumeCluster.start()
-  for (const at of [1, 2]) cluster.addCopy(at, 'data')
-  await succeeded(cluster.meshctl('volume', 'adopt', 'data', 'n3'))
-  assert.partialDeepStrictEqual(cluster.bodies, [{ Home: cluster.id(2), Setup: 'as-is' }])
-})
-
 test('a create, an update and a scale warn if tasks would not run alone on their data', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'data', ['db'])
