@@ -35,11 +35,9 @@ const serviceCount = 5
 const programPeriodSeconds = 300
 const timeoutMs = 180_000
 const shapes = [
-  { nodes: 3, name: 'a manager of three', maxCpuRatio: 0.35 },
-  { nodes: 1, name: 'a single node', maxCpuRatio: 0.25 },
+  { nodes: 3, name: 'a manager of three' },
+  { nodes: 1, name: 'a single node' },
 ]
-/** The target for a node that keeps a standby ingress. */
-const maxMemoryRatio = 0.9
 
 /** Runs in each daemon, and appends one byte to a file for each program that the daemon starts. */
 const programCounter = `delete process.env.NODE_OPTIONS
@@ -96,11 +94,11 @@ export async function measureIdle(options: IdleOptions): Promise<Result[]> {
     resultsOf(shape, before[at] ?? [], after[at] ?? [], options.seconds),
   )
   const listMs = timeListings(groups[0] ?? [], options.rounds, folder.path)
-  return [...results, compare('meshctl service ls, whole process', listMs, 'ms', 0.7)]
+  return [...results, compare('meshctl service ls, whole process', listMs, 'ms')]
 }
 
 function resultsOf(
-  { name, maxCpuRatio }: (typeof shapes)[number],
+  { name }: (typeof shapes)[number],
   before: readonly IdleSample[],
   after: readonly IdleSample[],
   seconds: number,
@@ -108,7 +106,7 @@ function resultsOf(
   const rates = (figureOf: (sample: IdleSample) => number): number[] =>
     after.map((sample, at) => (figureOf(sample) - figureOf(before[at] ?? sample)) / seconds)
   const percents = rates(({ ownSeconds, engineSeconds }) => 100 * (ownSeconds + engineSeconds))
-  const cpu = compare(`CPU of ${name}, with its engine`, percents, '% of a core', maxCpuRatio)
+  const cpu = compare(`CPU of ${name}, with its engine`, percents, '% of a core')
   const [engine = 0] = rates(({ engineSeconds }) => 100 * engineSeconds)
   const [wakeUps = 0] = rates((sample) => sample.wakeUps)
   const [programs = 0, former = 0] = rates((sample) => programPeriodSeconds * sample.programs)
@@ -127,18 +125,19 @@ function resultsOf(
       ...(isWhole && { target: { atMost: 15 } }),
       spread: `${previousCommit}: ${formatNumber(former)}`,
     },
-    compare(`anonymous memory of meshd on ${name}`, memory, 'MiB', maxMemoryRatio),
+    compare(`anonymous memory of meshd on ${name}`, memory, 'MiB'),
   ]
 }
 
-function compare(name: string, values: readonly number[], unit: string, atMost: number): Result {
+/** No figure may be worse than that of the previous release. */
+function compare(name: string, values: readonly number[], unit: string): Result {
   const [ours = Number.NaN, former = Number.NaN, swarm] = values
   const ofSwarm = swarm === undefined ? '' : `, Swarm ${formatNumber(swarm)}`
   return {
     name,
     value: ours / former,
     unit: `of ${previousCommit}`,
-    target: { atMost },
+    target: { atMost: 1 },
     spread: `${formatNumber(ours)} against ${formatNumber(former)} ${unit}${ofSwarm}`,
   }
 }

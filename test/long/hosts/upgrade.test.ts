@@ -37,7 +37,7 @@ const server = (version: number): string => `
         printf '#!/bin/sh -e\\npage=$$(wget -q -O - http://store/)\\nprintf "\\r\\n"; echo $$page $$(cat /run/secrets/password)' >/www/cgi-bin/index.cgi;
         chmod +x /www/cgi-bin/index.cgi; exec httpd -f -h /www`
 
-/** Its labels have the spellings of 0.6. */
+/** Some labels have the spellings of 0.6, which stored specs may still have. */
 const stackFile = (version: number): string => `
 services:
   store:
@@ -66,6 +66,8 @@ services:
         mesh.edge.escaped-separators: allow
         mesh.edge.share-with: guest
         mesh.ingress.8081.protocol: http
+        mesh.ingress.8081.header-timeout: 10s
+        mesh.ingress.8081.max-header-size: 16k
         mesh.ingress.8081.idle-timeout: '0'
         mesh.ingress.8081.response-timeout: '0'
         mesh.ingress.8081.upload-timeout: 5m
@@ -88,11 +90,12 @@ secrets:
   password: { file: ./password }
 `
 
-/** The commands have the spellings of 0.6 too. */
 const settingsScript = `
-  meshctl swarm update --allow-privileged --volume-move-limit 3g
-  meshctl edge enable --max-body-size 1k --header-timeout 45s --idle-timeout 0 --access-log off`
+  meshctl cluster update --allow-privileged --volume-move-limit 3g
+  meshctl edge update --limit max-body-size=1k --limit header-timeout=45s --limit idle-timeout=none --access-log none
+  meshctl edge enable`
 
+/** These have the spellings of 0.6 too. */
 const nodeSettings = 'max-log-bytes: 33554432\nimage-keep: forever'
 
 const createService = (name: string, flags: string): string => `
@@ -116,59 +119,62 @@ async function assertEchoes(socket: Socket): Promise<void> {
   assert.equal(String(reply), 'ping\n')
 }
 
-describe('the package of 0.6', { skip: hostsUnavailable('openssl') ?? false }, () => {
-  let lan: DebianLan
-  let oldBackup = ''
-  let oldLimits: Record<string, unknown> = {}
-  const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
-  const urlsOf = (...patterns: string[]): string[] =>
-    patterns.flatMap((url) => lan.hosts.map(({ address }) => url.replace('HOST', address)))
-  const deploy = 'meshctl stack deploy --resolve-image never -c stack.yaml'
-  const containers = () => runOnAll(lan, 'docker ps --quiet | sort')
-  const inspect = (format: string, name: string): Promise<string> =>
-    h(1).run(`meshctl service inspect -f '${format}' ${name}`)
+describe(
+  'the package of the previous release',
+  { skip: hostsUnavailable('openssl') ?? false },
+  () => {
+    let lan: DebianLan
+    let oldBackup = ''
+    let oldLimits: Record<string, unknown> = {}
+    const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
+    const urlsOf = (...patterns: string[]): string[] =>
+      patterns.flatMap((url) => lan.hosts.map(({ address }) => url.replace('HOST', address)))
+    const deploy = 'meshctl stack deploy --resolve-image never -c stack.yaml'
+    const containers = () => runOnAll(lan, 'docker ps --quiet | sort')
+    const inspect = (format: string, name: string): Promise<string> =>
+      h(1).run(`meshctl service inspect -f '${format}' ${name}`)
 
-  /** The first URL of each host also gets a client that keeps its connection. */
-  async function underLoad(action: () => Promise<void>): Promise<void> {
-    const urls = urlsOf(
-      'http://HOST/version',
-      'https://HOST/version',
-      ...[80, 8080, 8081, 8082].map((port) => `http://HOST:${port}/`),
-    )
-    const load = { urls, periodMs: 50, keepAliveClients: lan.hosts.length }
-    const failed = await failuresDuring(load, action)
-    if (failed.length > 0) {
-      const log = 'journalctl --unit meshd --output short-precise --lines 200'
-      console.log((await runOnAll(lan, log)).join('\n'))
+    /** The first URL of each host also gets a client that keeps its connection. */
+    async function underLoad(action: () => Promise<void>): Promise<void> {
+      const urls = urlsOf(
+        'http://HOST/version',
+        'https://HOST/version',
+        ...[80, 8080, 8081, 8082].map((port) => `http://HOST:${port}/`),
+      )
+      const load = { urls, periodMs: 50, keepAliveClients: lan.hosts.length }
+      const failed = await failuresDuring(load, action)
+      if (failed.length > 0) {
+        const log = 'journalctl --unit meshd --output short-precise --lines 200'
+        console.log((await runOnAll(lan, log)).join('\n'))
+      }
+      assert.deepEqual(failed, [])
     }
-    assert.deepEqual(failed, [])
-  }
 
-  /** Waits until each node serves exactly `expected` at a URL. */
-  async function assertServes(url: string, ...expected: string[]): Promise<void> {
-    for (const target of urlsOf(url)) {
-      await eventually(async () => {
-        const bodies = new Set<string>()
-        for (let count = 0; count < 12; count++) bodies.add((await get(target)).body.trim())
-        assert.deepEqual([...bodies].toSorted(), expected, target)
-      })
+    /** Waits until each node serves exactly `expected` at a URL. */
+    async function assertServes(url: string, ...expected: string[]): Promise<void> {
+      for (const target of urlsOf(url)) {
+        await eventually(async () => {
+          const bodies = new Set<string>()
+          for (let count = 0; count < 12; count++) bodies.add((await get(target)).body.trim())
+          assert.deepEqual([...bodies].toSorted(), expected, target)
+        })
+      }
     }
-  }
 
-  async function assertCanariesRun(): Promise<void> {
-    await assertServes('http://HOST/version', '1', '2')
-    await assertServes('http://HOST:8082/version', '1', '2')
-    for (const name of ['s_web', 's_api']) {
-      const state = await inspect('{{.UpdateStatus.State}} {{.Traffic.Canary.Percent}}', name)
-      assert.equal(state, 'updating 50')
+    async function assertCanariesRun(): Promise<void> {
+      await assertServes('http://HOST/version', '1', '2')
+      await assertServes('http://HOST:8082/version', '1', '2')
+      for (const name of ['s_web', 's_api']) {
+        const state = await inspect('{{.UpdateStatus.State}} {{.Traffic.Canary.Percent}}', name)
+        assert.equal(state, 'updating 50')
+      }
     }
-  }
 
-  /** Each request has another status without the label or the setting that its comment names. */
-  async function assertLabelsApply(): Promise<void> {
-    const site = 'https://app.example.com'
-    const large = '$(printf %020000d 0)'
-    const script = `
+    /** Each request has another status without the label or the setting that its comment names. */
+    async function assertLabelsApply(): Promise<void> {
+      const site = 'https://app.example.com'
+      const large = '$(printf %020000d 0)'
+      const script = `
       request() {
         expected=$1; shift
         status=$(curl -sS -m 20 -o /dev/null -w '%{http_code}' --cacert site.pem --resolve app.example.com:443:$address "$@")
@@ -177,74 +183,74 @@ describe('the package of 0.6', { skip: hostsUnavailable('openssl') ?? false }, (
       request 403 ${site}/admin # the allow list
       request 404 ${site}/admin/guest # mesh.edge.share-with
       request 404 ${site}/a%2Fb # mesh.edge.escaped-separators
-      request 413 ${site}/ --data ${large} # --max-body-size
-      request 431 $address:8081/version -H "X-Large: ${large}" # the default of an HTTP port`
-    await Promise.all(lan.hosts.map((host) => host.poll(`address=${host.address}; ${script}`)))
-  }
+      request 413 ${site}/ --data ${large} # the edge's max-body-size
+      request 431 $address:8081/version -H "X-Large: ${large}" # the port's max-header-size`
+      await Promise.all(lan.hosts.map((host) => host.poll(`address=${host.address}; ${script}`)))
+    }
 
-  /** Returns the options of each port and upstream from the nodes' route tables, and the settings of the nodes and the cluster. */
-  async function readLimits(): Promise<Record<string, unknown>> {
-    await h(1).run(`
+    /** Returns the options of each port and upstream from the nodes' route tables, and the settings of the nodes and the cluster. */
+    async function readLimits(): Promise<Record<string, unknown>> {
+      await h(1).run(`
       rm -rf bundle; mkdir bundle
-      meshctl debug bundle --output bundle.tar.gz
+      meshctl doctor --bundle bundle.tar.gz
       tar -xf bundle.tar.gz -C bundle --strip-components 1`)
-    const readJson = async (script: string) => JSON.parse(await h(1).run(script))
-    const limits: Record<string, unknown> = {
-      cluster: await readJson(
-        "docker -H unix:///run/meshd.sock info -f '{{json .Swarm.Cluster.Spec}}'",
-      ),
-    }
-    for (const { name } of lan.hosts) {
-      const table: RouteTable = await readJson(`cat bundle/nodes/${name}-*/routes.json`)
-      for (const { port, options } of table.listeners) limits[`${name}:${port}`] = options
-      for (const { serviceName, options } of table.edgeUpstreams ?? []) {
-        limits[`${name} ${serviceName}`] = options
+      const readJson = async (script: string) => JSON.parse(await h(1).run(script))
+      const limits: Record<string, unknown> = {
+        cluster: await readJson(
+          "docker -H unix:///run/meshd.sock info -f '{{json .Swarm.Cluster.Spec}}'",
+        ),
       }
-      const settings = await readJson(`cat bundle/nodes/${name}-*/settings.json`)
-      const { maxLogBytes, maxRaftBytes = maxLogBytes, imageKeep } = settings
-      limits[name] = { maxRaftBytes, imageKeep }
+      for (const { name } of lan.hosts) {
+        const table: RouteTable = await readJson(`cat bundle/nodes/${name}-*/routes.json`)
+        for (const { port, options } of table.listeners) limits[`${name}:${port}`] = options
+        for (const { serviceName, options } of table.edgeUpstreams ?? []) {
+          limits[`${name} ${serviceName}`] = options
+        }
+        const settings = await readJson(`cat bundle/nodes/${name}-*/settings.json`)
+        const { maxRaftBytes, imageKeep } = settings
+        limits[name] = { maxRaftBytes, imageKeep }
+      }
+      return limits
     }
-    return limits
-  }
 
-  async function assertLimitsAreKept(): Promise<void> {
-    assert.partialDeepStrictEqual(await readLimits(), oldLimits)
-    await assertLabelsApply()
-  }
+    async function assertLimitsAreKept(): Promise<void> {
+      assert.partialDeepStrictEqual(await readLimits(), oldLimits)
+      await assertLabelsApply()
+    }
 
-  async function upgrade(host: DebianHost): Promise<void> {
-    await host.run(`${documented('apt install')} --yes </dev/null`)
-    const version = documented('meshctl node inspect').replace('NODE', host.name)
-    await h(1).poll(`
+    async function upgrade(host: DebianHost): Promise<void> {
+      await host.run(`${documented('apt install')} --yes </dev/null`)
+      const version = documented('meshctl node inspect').replace('NODE', host.name)
+      await h(1).poll(`
       [ "$(${version})" = ${productVersion} ]
       [ "$(meshctl node ls | grep -c ' Ready ')" = 4 ]
       [ "$(meshctl node ls | grep -cE 'Reachable|Leader')" = 3 ]`)
-    await host.poll("journalctl --unit meshd | grep 'new ingress has taken over'")
-  }
+      await host.poll("journalctl --unit meshd | grep 'new ingress has taken over'")
+    }
 
-  before(async () => {
-    lan = new DebianLan()
-    await lan.boot(['bookworm', 'trixie', 'bookworm', 'trixie'])
-    cpSync(await buildPreviousPackage(), join(lan.share, 'previous.deb'))
-    await buildPackages(lan.share, '--no-compress')
-    await runOnAll(
-      lan,
-      `apt install --yes ./previous.deb restic rclone rsync
+    before(async () => {
+      lan = new DebianLan()
+      await lan.boot(['bookworm', 'trixie', 'bookworm', 'trixie'])
+      cpSync(await buildPreviousPackage(), join(lan.share, 'previous.deb'))
+      await buildPackages(lan.share, '--no-compress')
+      await runOnAll(
+        lan,
+        `apt install --yes ./previous.deb restic rclone rsync
       echo '${nodeSettings}' >>/etc/meshd/config.yaml
       systemctl restart meshd`,
-    )
-    await importImages(lan, { busybox: {} })
-    await formCluster(lan, 3)
-    const certificate = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -keyout site.key -out site.pem -subj /CN=app -addext subjectAltName=DNS:app.example.com`
-    execFileSync('openssl', certificate.split(' '), { cwd: lan.share, stdio: 'pipe' })
-    writeFileSync(join(lan.share, 'password'), 'hunter2')
-  })
-  after(() => lan[Symbol.asyncDispose]())
+      )
+      await importImages(lan, { busybox: {} })
+      await formCluster(lan, 3)
+      const certificate = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -keyout site.key -out site.pem -subj /CN=app -addext subjectAltName=DNS:app.example.com`
+      execFileSync('openssl', certificate.split(' '), { cwd: lan.share, stdio: 'pipe' })
+      writeFileSync(join(lan.share, 'password'), 'hunter2')
+    })
+    after(() => lan[Symbol.asyncDispose]())
 
-  test('runs a stack with a volume, a backup, the edge and two canaries', async () => {
-    assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), previousVersion)
-    writeFileSync(join(lan.share, 'stack.yaml'), stackFile(1))
-    await h(1).run(`${settingsScript}
+    test('runs a stack with a volume, a backup, the edge and two canaries', async () => {
+      assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), previousVersion)
+      writeFileSync(join(lan.share, 'stack.yaml'), stackFile(1))
+      await h(1).run(`${settingsScript}
       meshctl cert add --default site.pem site.key
       meshctl node update --label-add spare=true h4
       ${deploy} s
@@ -252,92 +258,91 @@ describe('the package of 0.6', { skip: hostsUnavailable('openssl') ?? false }, (
       ${createService('single', '--label mesh.reschedule=never')}
       meshctl backup target add spare node:h3
       meshctl backup run s_data`)
-    oldBackup = await h(1).run('meshctl backup ls --quiet s_data | sed -n 1p')
-    await h(4).run('echo later >/var/lib/docker/volumes/s_data/_data/index.html')
-    writeFileSync(join(lan.share, 'stack.yaml'), stackFile(2))
-    await h(1).run(`${deploy} --detach s`)
-    await assertCanariesRun()
-    await assertServes('http://HOST:8080/', 'later hunter2')
-    await assertLabelsApply()
-    oldLimits = await readLimits()
-    assert.partialDeepStrictEqual(oldLimits, {
-      h4: { maxRaftBytes: 33_554_432 },
-      'h4:443': { headTimeoutMs: 45_000 },
-      'h4:8081': { headTimeoutMs: 10_000, uploadTimeoutMs: 300_000 },
-    })
-  })
-
-  test('is upgraded node by node without a failed request, a closed connection or a new task', async () => {
-    const running = await containers()
-    const held = lan.hosts.map(({ address }) => connect(8007, address).on('error', () => {}))
-    try {
-      await Promise.all(held.map(assertEchoes))
-      await underLoad(async () => {
-        await h(1).run(documented('meshctl cluster snapshot save'))
-        for (const host of lan.hosts) {
-          if (host === h(4)) await h(1).poll("meshctl backup ls | grep 's_data.* waiting .*h4'")
-          await upgrade(host)
-          await assertCanariesRun()
-          await assertLabelsApply()
-        }
-        await h(1).run('meshctl backup run s_data')
+      oldBackup = await h(1).run('meshctl backup ls --quiet s_data | sed -n 1p')
+      await h(4).run('echo later >/var/lib/docker/volumes/s_data/_data/index.html')
+      writeFileSync(join(lan.share, 'stack.yaml'), stackFile(2))
+      await h(1).run(`${deploy} --detach s`)
+      await assertCanariesRun()
+      await assertServes('http://HOST:8080/', 'later hunter2')
+      await assertLabelsApply()
+      oldLimits = await readLimits()
+      assert.partialDeepStrictEqual(oldLimits, {
+        h4: { maxRaftBytes: 33_554_432 },
+        'h4:443': { headTimeoutMs: 45_000 },
+        'h4:8081': { headTimeoutMs: 10_000, uploadTimeoutMs: 300_000 },
       })
-      await Promise.all(held.map(assertEchoes))
-    } finally {
-      for (const socket of held) socket.destroy()
-    }
-    assert.deepEqual(await containers(), running)
-  })
-
-  test('keeps every limit and the effect of every label and setting', async () => {
-    await assertLimitsAreKept()
-    for (const text of await runOnAll(lan, 'cat /etc/meshd/config.yaml')) {
-      assert.ok(text.endsWith(nodeSettings), text)
-    }
-    const backups = await h(1).run("meshctl backup ls --format '{{.Volume}} {{.LastBackup}}'")
-    assert.match(backups, /^s_data .* ago$/m)
-    assert.doesNotMatch(backups, /^s_scratch .* ago$/m)
-  })
-
-  test('promotes one canary of 0.6 and rolls the other back, without a failed request', async () => {
-    await underLoad(async () => {
-      await h(1).run('meshctl service promote s_web; meshctl service rollback s_api')
-      await assertServes('http://HOST/version', '2')
-      await assertServes('http://HOST:8082/version', '1')
     })
-    assert.equal(await inspect('{{.UpdateStatus.State}}', 's_web'), 'completed')
-  })
 
-  test('takes the commands and the stack file of 0.6 again, with the same limits and tasks', async () => {
-    const tasks = 'meshctl service ps --quiet --filter desired-state=running s_web s_store s_echo'
-    const running = await h(1).run(tasks)
-    const output = await h(1).run(`exec 2>&1; ${settingsScript}; ${deploy} --detach s`)
-    assert.match(output, /deprecated; use `meshctl edge update --limit max-body-size/)
-    await h(1).poll('meshctl service promote s_api')
-    await assertLimitsAreKept()
-    assert.equal(await h(1).run(tasks), running)
-  })
-
-  test('restores a backup and the snapshot of 0.6, and the doctor finds no error', async () => {
-    await h(1).run(`meshctl volume restore --yes --at ${oldBackup} s_data`)
-    await assertServes('http://HOST:8080/', 'first hunter2')
-    await h(1).run('meshctl service rm guest; meshctl cluster snapshot restore backup.snap')
-    await assertLabelsApply()
-    await assertServes('http://HOST:8080/', 'first hunter2')
-    await h(1).run('meshctl backup run s_data; meshctl backup verify s_data')
-    await eventually(async () => {
-      const findings = await findingsOn(h(1))
-      assert.deepEqual(
-        findings.filter(({ Severity }) => Severity === 'error'),
-        [],
-      )
+    test('is upgraded node by node without a failed request, a closed connection or a new task', async () => {
+      const running = await containers()
+      const held = lan.hosts.map(({ address }) => connect(8007, address).on('error', () => {}))
+      try {
+        await Promise.all(held.map(assertEchoes))
+        await underLoad(async () => {
+          await h(1).run(documented('meshctl cluster snapshot save'))
+          for (const host of lan.hosts) {
+            await upgrade(host)
+            await assertCanariesRun()
+            await assertLabelsApply()
+          }
+          await h(1).run('meshctl backup run s_data')
+        })
+        await Promise.all(held.map(assertEchoes))
+      } finally {
+        for (const socket of held) socket.destroy()
+      }
+      assert.deepEqual(await containers(), running)
     })
-  })
 
-  test('leaves the task with mesh.reschedule=never on a lost node, and replaces another', async () => {
-    await h(1).run('meshctl node update --label-add spare=true h1')
-    await h(4).cutPower()
-    await h(1).poll(`[ "$(${nodeOf('guest')})" = h1 ]; docker ps | grep guest`)
-    assert.equal(await h(1).run(nodeOf('single')), 'h4')
-  })
-})
+    test('keeps every limit and the effect of every label and setting', async () => {
+      await assertLimitsAreKept()
+      for (const text of await runOnAll(lan, 'cat /etc/meshd/config.yaml')) {
+        assert.ok(text.endsWith(nodeSettings), text)
+      }
+      const backups = await h(1).run("meshctl backup ls --format '{{.Volume}} {{.LastBackup}}'")
+      assert.match(backups, /^s_data .* ago$/m)
+      assert.doesNotMatch(backups, /^s_scratch .* ago$/m)
+    })
+
+    test('promotes one of its canaries and rolls the other back, without a failed request', async () => {
+      await underLoad(async () => {
+        await h(1).run('meshctl service promote s_web; meshctl service rollback s_api')
+        await assertServes('http://HOST/version', '2')
+        await assertServes('http://HOST:8082/version', '1')
+      })
+      assert.equal(await inspect('{{.UpdateStatus.State}}', 's_web'), 'completed')
+    })
+
+    test('takes the commands and the stack file again, with the same limits and tasks', async () => {
+      const tasks = 'meshctl service ps --quiet --filter desired-state=running s_web s_store s_echo'
+      const running = await h(1).run(tasks)
+      await h(1).run(`${settingsScript}; ${deploy} --detach s`)
+      await h(1).poll('meshctl service promote s_api')
+      await assertLimitsAreKept()
+      assert.equal(await h(1).run(tasks), running)
+    })
+
+    test('restores its backup and its snapshot, and the doctor finds no error', async () => {
+      await h(1).run(`meshctl volume restore --yes --at ${oldBackup} s_data`)
+      await assertServes('http://HOST:8080/', 'first hunter2')
+      await h(1).run('meshctl service rm guest; meshctl cluster snapshot restore backup.snap')
+      await assertLabelsApply()
+      await assertServes('http://HOST:8080/', 'first hunter2')
+      await h(1).run('meshctl backup run s_data; meshctl backup verify s_data')
+      await eventually(async () => {
+        const findings = await findingsOn(h(1))
+        assert.deepEqual(
+          findings.filter(({ Severity }) => Severity === 'error'),
+          [],
+        )
+      })
+    })
+
+    test('leaves the task with mesh.reschedule=never on a lost node, and replaces another', async () => {
+      await h(1).run('meshctl node update --label-add spare=true h1')
+      await h(4).cutPower()
+      await h(1).poll(`[ "$(${nodeOf('guest')})" = h1 ]; docker ps | grep guest`)
+      assert.equal(await h(1).run(nodeOf('single')), 'h4')
+    })
+  },
+)

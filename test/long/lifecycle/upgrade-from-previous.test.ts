@@ -153,14 +153,6 @@ describe('a cluster of the previous release', { skip }, () => {
     await restart(second, oldDaemon)
     await assertVersions([second], previousVersion)
     assert.notEqual(await eventually(leader), second.name)
-    const days = await first.daemon.meshctl(
-      'service',
-      'update',
-      '--label-add',
-      'mesh.drain=1d',
-      's_web',
-    )
-    assert.match(days.stderr, /needs meshd 0.7 on every node.*n2 runs 0.6.0/s)
     await replaceTasks(second)
     assert.equal(await readPage(fixture), page)
   })

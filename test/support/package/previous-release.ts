@@ -10,8 +10,8 @@ import { runProgram } from '../daemon.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
 import { architecture } from './documents.ts'
 
-export const previousCommit = '6e58498e'
-export const previousVersion = '0.6.0'
+export const previousCommit = '166939fa'
+export const previousVersion = '0.7.0'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
 const checkout = join(cacheDir, 'meshd-test', previousCommit)
 /** The folder with `bin/meshd` and `bin/meshctl`. */

@@ -60,7 +60,7 @@ function assertContent(catalog: CatalogReader): void {
   assert.equal(storedEdgeSettings(catalog).Enabled, true)
 }
 
-test("loads a manager's data directory of the previous release", async (t) => {
+test("loads a manager's data directory of 0.6", async (t) => {
   const disk = await openDataDir('manager')
   assert.equal((await loadRaftIncarnation(disk)).hasLog, true)
   const storage = await RaftStorage.open({ disk, log, mustExist: true })
@@ -73,7 +73,7 @@ test("loads a manager's data directory of the previous release", async (t) => {
   assert.deepEqual([state.catalog.list('node').length, state.catalog.list('task').length], [2, 4])
 })
 
-test("loads a worker's data directory of the previous release", async () => {
+test("loads a worker's data directory of 0.6", async () => {
   const cached = await loadCatalogCache(await openDataDir('worker'), log)
   assert.partialDeepStrictEqual(
     cached?.upserts.filter(({ kind }) => kind === 'task'),
@@ -81,7 +81,7 @@ test("loads a worker's data directory of the previous release", async () => {
   )
 })
 
-test('restores a snapshot of the previous release', async () => {
+test('restores a snapshot of 0.6', async () => {
   await using server = await startApi()
   const restored = await server.call('POST', '/mesh/snapshot?force=1', fileAt('cluster.snap'))
   assert.equal(restored.status, 200, restored.text)
