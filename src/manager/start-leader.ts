@@ -2,6 +2,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
+import { recordHolders } from './leader/address-history.ts'
 import { manageTasks, type LeaderDeps } from './leader/leader-loop.ts'
 import { clearOutboundOnlyMarks } from './leader/outbound-only-marks.ts'
 import { manageTraffic, type TrafficLoopDeps } from './leader/traffic-loop.ts'
@@ -18,6 +19,11 @@ type StartLeaderDeps = LeaderDeps &
 export interface RunningLeader extends Disposable {
   /** Returns what decides about traffic in this term. Null unless this node leads. */
   readonly traffic: () => TrafficController | null
+  /**
+   * Starts the history of the floating addresses, which the caller stops. Started before the API's event
+   * log, it would record a move from the time that this manager was down, and that move would be no event.
+   */
+  readonly startAfterEventLog: () => Disposable
 }
 
 /**
@@ -35,5 +41,8 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   scope.use(manageCertificates(named('acme')))
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))
-  return Object.assign(scope, { traffic: () => traffic.current?.traffic ?? null })
+  return Object.assign(scope, {
+    traffic: () => traffic.current?.traffic ?? null,
+    startAfterEventLog: () => recordHolders(named('leader')),
+  })
 }

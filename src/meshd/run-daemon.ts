@@ -30,7 +30,6 @@ import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import { createUsage } from '#node/usage/create-usage.ts'
-import { recordHolders } from '#manager/leader/address-history.ts'
 import { startLeader } from '#manager/start-leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
 import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
@@ -154,19 +153,63 @@ interface DaemonParts {
   readonly stopped: Promise<StopRequest>
 }
 
+/** What every phase of `runNode` gets. */
+interface NodeContext extends Omit<DaemonParts, 'stopped'> {
+  readonly run: NodeRun
+  readonly config: Config
+  /** Stops the parts in the reverse order of their start. */
+  readonly scope: AsyncDisposableStack
+  readonly shutdown: ShutdownSteps
+  readonly stopped: PromiseWithResolvers<StopRequest>
+  /** How the node stops. It is `normalStop` if the start fails. */
+  readonly stopRequest: () => StopRequest
+}
+
+// Each phase gets the parts of the phases before it.
+type AfterMesh = NodeContext & Awaited<ReturnType<typeof startMesh>>
+type AfterControlPlane = AfterMesh & ReturnType<typeof startControlPlane>
+type AfterDataPlane = AfterControlPlane & Awaited<ReturnType<typeof startDataPlane>>
+type AfterTasks = AfterDataPlane & Awaited<ReturnType<typeof startTasks>>
+type StartedNode = AfterTasks & Awaited<ReturnType<typeof serveApi>>
+
 /**
  * Runs the node as a member of its cluster. This is the composition root: the parts start in the
- * order in which they appear here, and `scope` stops them in reverse order.
+ * order in which they appear in this file, and `scope` stops them in reverse order.
  */
 async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['membership']> {
-  const { config, saved, wasLocked, newCluster } = run
-  const { name, names, runtime, disk, docker, log } = daemon
   const stopped = Promise.withResolvers<StopRequest>()
   void daemon.stopped.then(stopped.resolve)
   void run.interrupted.then((reason) => stopped.resolve(commandStops[reason]))
   let stopRequest = normalStop
-  const shutdown = new ShutdownSteps(clock, log)
+  const shutdown = new ShutdownSteps(clock, daemon.log)
   await using scope = new AsyncDisposableStack()
+  const { config } = run
+  const context = {
+    ...daemon,
+    run,
+    config,
+    scope,
+    shutdown,
+    stopped,
+    stopRequest: () => stopRequest,
+  }
+
+  const afterMesh = { ...context, ...(await startMesh(context)) }
+  const afterControlPlane = { ...afterMesh, ...startControlPlane(afterMesh) }
+  const afterDataPlane = { ...afterControlPlane, ...(await startDataPlane(afterControlPlane)) }
+  const afterTasks = { ...afterDataPlane, ...(await startTasks(afterDataPlane)) }
+  const started = { ...afterTasks, ...(await serveApi(afterTasks)) }
+  await announceStart(started)
+
+  stopRequest = await stopped.promise
+  await prepareStop(started, stopRequest)
+  return stopRequest.membership
+}
+
+/** Joins or creates the cluster, and opens this node's view of it. */
+async function startMesh(context: NodeContext) {
+  const { config, name, names, runtime, disk, log, scope, shutdown, stopped } = context
+  const { saved, newCluster } = context.run
   const loopDelay = scope.use(watchEventLoopDelay(clock))
 
   const state = await loadNodeState(disk)
@@ -230,12 +273,18 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
 
   await readEdgeLabels(store.view.catalog)
   const shared = { node, view: () => store.view, clock, random, log }
+  return { node, mode, store, shared, address, dataPathHost, describeNode, detours, loopDelay }
+}
+
+/** Starts the floating addresses, the clients of other nodes, and the leader's controllers. */
+function startControlPlane(context: AfterMesh) {
+  const { config, runtime, disk, docker, log, scope, node, store, shared, detours } = context
   // Starts before the ingress, to withdraw the claims of before a reboot, and stops after it.
   const { publishAddr } = config
   const floating = scope.use(
     new FloatingAddresses({ node, store, clock, log, publishAddr, host: systemAddressHost() }),
   )
-  scope.defer(() => void (stopRequest.leaveRunning && floating.detach()))
+  scope.defer(() => void (context.stopRequest().leaveRunning && floating.detach()))
   const peers = connectPeers({ ...shared, detours }, scope)
   const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(
@@ -247,15 +296,21 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
       collect: (isFresh) => collectTraffic({ ...peers, ...usage }, isFresh),
     }),
   )
+  return { floating, peers, usage, leader }
+}
 
+/** Starts or adopts the ingress, and feeds it this node's tables. */
+async function startDataPlane(context: AfterControlPlane) {
+  const { config, name, log, scope, stopped, node, store, shared, detours } = context
+  const { dataPathHost, floating, peers, usage } = context
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
     listenAddr: dataPathHost,
-    publishAddr,
+    publishAddr: config.publishAddr,
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
     engine: config.ingressEngine,
-    user: daemon.ingressUser,
+    user: context.ingressUser,
     detours,
     signingKey: node.identity.libp2pPrivateKey,
     handoverTimeoutMs: config.ingressHandoverTimeout,
@@ -265,7 +320,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     log: log.child('ingress'),
     clock,
   })
-  scope.defer(() => ingress.stop(stopRequest))
+  scope.defer(() => ingress.stop(context.stopRequest()))
   ingress.setIdentity(node.identity)
   node.onIdentity((identity) => ingress.setIdentity(identity))
   scope.use(feedCredentials({ node, store, clock, apply: (it) => ingress.setEdgeCredentials(it) }))
@@ -295,7 +350,13 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   ingress.onStatusChange(() => {
     if (!ingress.isServing) tables.stopWaiting()
   })
+  return { ingress, waker, tables }
+}
 
+/** Starts the agent, and what works on the images and volumes of its tasks. */
+async function startTasks(context: AfterDataPlane) {
+  const { config, name, runtime, disk, docker, log, scope, shutdown } = context
+  const { node, store, shared, describeNode, detours, ingress, waker, tables } = context
   const dockerd = new DockerdSettingsReader(config.dockerSocket, ({ dns }) =>
     tables.setNameServers(dns.servers),
   )
@@ -316,7 +377,7 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   const agent = await startAgent({
     ...parts,
     docker,
-    ingressUser: daemon.ingressUser,
+    ingressUser: context.ingressUser,
     name,
     controlAddress,
     disk,
@@ -333,13 +394,17 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   scope.use(
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),
   )
+  return { parts, agent, backups }
+}
 
+/** Starts the history of snapshots and the API, and then the controllers that need the API's event log. */
+async function serveApi(context: AfterTasks) {
+  const { run, disk, scope, shutdown, node, store, shared, address, loopDelay } = context
+  const { peers, usage, leader, parts, agent, backups } = context
   const snapshots = new SnapshotHistory({ ...shared, disk, version: productVersion })
   scope.use(shutdown.withDeadline('snapshots', snapshots))
   void snapshots.run()
 
-  const isLocalAddress = await hostNetwork.has(address.current)
-  const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
   const api = await startApi({
     ...parts,
     peers,
@@ -356,15 +421,24 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
     membership: run.commands,
     socket: run.socket,
     engine: run.engine,
-    audit: daemon.audit,
+    audit: context.audit,
     snapshots,
-    logTail: daemon.tail,
+    logTail: context.tail,
   })
   scope.use(shutdown.withDeadline('api', api))
-  // After the API's event log, which would miss a move from the time that this manager was down.
-  scope.use(recordHolders({ ...shared, watchView, log: log.child('leader') }))
+  scope.use(leader.startAfterEventLog())
   scope.use(finishRestoring({ node, store, clock }))
+  return { snapshots, api }
+}
 
+/** Saves the settings, and tells the operator and the lifecycle that the node is up. */
+async function announceStart(context: StartedNode): Promise<void> {
+  const { run, config, name, runtime, disk, log, node, mode, store, address, ingress, api } =
+    context
+  const { saved, wasLocked } = run
+  const { controlAddress } = context.describeNode()
+  const isLocalAddress = await hostNetwork.has(address.current)
+  const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
   // Saved last, so that a flag that prevents the start is not inherited by the next one.
   await saveSettings(disk, { ...startup, nodeId: node.self }, log)
   const warnings = settingWarnings(startup, {
@@ -380,8 +454,11 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   printBanner({ ...summary, clusterId: node.clusterId, controlAddress, socketPath }, store)
   const isReady = () => nodeById(store.view.catalog, node.self)?.body.Status.State === 'ready'
   run.onStarted({ id: node.self, isReady, applyInitSettings: api.applyInitSettings })
+}
 
-  stopRequest = await stopped.promise
+/** Hands over and drains what the node serves, while all of its parts still run. */
+async function prepareStop(context: StartedNode, stopRequest: StopRequest): Promise<void> {
+  const { log, shutdown, floating, ingress, agent, snapshots } = context
   log.info({ ...stopRequest }, 'stopping')
   // The other nodes have dropped the records of a removed one, so none would take over from it.
   if (stopRequest.membership === 'removed') floating[Symbol.dispose]()
@@ -398,5 +475,4 @@ async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['
   }
   // Start draining the ingress now, so that it drains in parallel with the tasks.
   if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())
-  return stopRequest.membership
 }
