@@ -1,3 +1,5 @@
+// Computes the membership that results from a change, after etcd's `confchange` (Raft thesis, chapter 4). A
+// refused change modifies nothing, no change removes all voters, and no node is both voter and learner.
 import { assert, unreachable } from '../../base/assert.ts'
 import {
   areConfStatesEquivalent,

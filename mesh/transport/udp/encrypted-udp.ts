@@ -1,3 +1,4 @@
+// A packet changes no state until it has been authenticated. Bad packets are counted, and never logged.
 import type { RemoteInfo, Socket } from 'node:dgram'
 import { assert } from '../../base/assert.ts'
 import type { Datagrams } from '../../base/datagrams.ts'

@@ -1,3 +1,4 @@
+// Each process encrypts with its own derived key and a counter, so no nonce is used twice.
 import {
   createCipheriv,
   createDecipheriv,

@@ -1,4 +1,5 @@
-// Handlers for `/mesh/addresses`.
+// Handlers for `/mesh/addresses`. A worker serves the list too, because an address moves without a quorum. A
+// refused address does not stay in the catalog, where a node would claim it once its owner is switched off.
 import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '#mesh/base/ip-address.ts'

@@ -1,4 +1,5 @@
-// Handlers for `/mesh/edge`.
+// Handlers for `/mesh/edge`. An enabled edge claims its ports in the catalog, so it shares no port with a
+// service.
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { parseIpRange } from '#mesh/base/ip-address.ts'

@@ -1,4 +1,5 @@
-// The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy.
+// The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy. The list
+// omits the options of middlewares, which may be password hashes.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'

@@ -1,3 +1,5 @@
+// `GET /events`: the events of the cluster and of the node's engine, in one stream. A failure of the engine
+// does not end the stream. A client that falls behind the event log is disconnected.
 import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import { eventKinds } from '#model/kinds.ts'

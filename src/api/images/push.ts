@@ -1,4 +1,5 @@
-// The three steps of a push: learn which blobs are missing, upload them, and name the image.
+// The three steps of a push: learn which blobs are missing, upload them, and name the image. The server keeps
+// no state of a push besides its blobs, so each step may go to another manager.
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'

@@ -1,4 +1,5 @@
-// Handlers for `/mesh/notifications`.
+// Handlers for `/mesh/notifications`. A URL arrives only in the body of a request, and no log, response or
+// error repeats it. Only the response that creates a receiver has its signing key.
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'

@@ -1,4 +1,5 @@
-// Validates the spec of a secret or config, and builds the changes that store it.
+// Validates the spec of a secret or config, and builds the changes that store it. A transaction holds the
+// data of at most one version, so it fits into a Raft entry.
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'

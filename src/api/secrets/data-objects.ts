@@ -1,4 +1,5 @@
-// Handlers for `/secrets` and `/configs`.
+// Handlers for `/secrets` and `/configs`. No response holds the data of a secret, or anything derived from
+// that data.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'

@@ -1,4 +1,5 @@
-// Sums the reports of all nodes into the responses of `/mesh/stats`.
+// Sums the reports of all nodes into the responses of `/mesh/stats`. A request counts on the node that
+// accepted it. Connections and bytes count on the task's node.
 import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'

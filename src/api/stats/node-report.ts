@@ -1,4 +1,5 @@
-// One node's part of the statistics, as it sends it to a manager. All field names are wire names.
+// One node's part of the statistics, as it sends it to a manager. All field names are wire names. A report
+// has rates and ages but no timestamp, so the clocks of the nodes need not agree.
 import * as z from 'zod'
 import { loadField, rounded, type Load } from '#model/stats/load.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'

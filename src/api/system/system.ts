@@ -1,4 +1,5 @@
-// The system endpoints, which every node serves without a leader.
+// The system endpoints, which every node serves without a leader. A hung engine delays them by a few seconds
+// at most.
 import { explainCutOff, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'

@@ -1,3 +1,5 @@
+// Accepts the upgrade of `meshctl exec` and `port-forward`, and serves the session or relays it to the task's
+// node. A request of another node is never relayed again. Sessions need no quorum.
 import type { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'

@@ -1,4 +1,6 @@
-// The handler of `GET /mesh/watch`, in the format of the HTML standard, §9.2 (server-sent events).
+// The handler of `GET /mesh/watch`, in the format of the HTML standard, §9.2 (server-sent events). The stream
+// reads this manager's own view, so it continues without a quorum. Nothing is queued: a slow client gets
+// fewer, larger deltas, or a new snapshot.
 import type { ServerResponse } from 'node:http'
 import { setImmediate } from 'node:timers/promises'
 import { sleep, type Clock } from '#mesh/base/clock.ts'

@@ -1,3 +1,4 @@
+// A relay reads nothing from the client until a task has accepted, so a retry loses no data.
 import { BidirectionalCopy, type CopyObserver } from '#platform/io/bidirectional-copy.ts'
 import type {
   ByteStream,

@@ -1,3 +1,5 @@
+// Accepts the connections of a published TCP port. Each admitted connection is released from the limiter
+// exactly once.
 import { isInRanges, parseIpRange, type IpRange } from '#mesh/base/ip-address.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { IdleTimeout } from '#platform/io/idle-timeout.ts'

@@ -1,3 +1,5 @@
+// A flow stays with its task until that task drains, leaves the routes or stops listening. Every queue is
+// bounded, and a datagram that does not fit is dropped.
 import type { Address } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { DatagramSocket } from '../datagram/datagram-loop.ts'

@@ -1,3 +1,4 @@
+// Flows use at most half of the descriptors. A full port evicts its least recently used flow.
 import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
 import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'

@@ -1,4 +1,6 @@
-// Turns the conditions of each moment into alerts that fire and are resolved.
+// Turns the conditions of each moment into alerts that fire and are resolved. An undecided condition, such as
+// the disk of a node that is down, neither fires nor resolves its alert. The number of alerts and their texts
+// are bounded, so that all fit one Raft entry.
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'

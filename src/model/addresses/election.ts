@@ -1,4 +1,6 @@
-// Decides from gossiped state which node holds a floating address. Every node computes it for itself.
+// Decides from gossiped state which node holds a floating address. Every node computes it for itself. The
+// election reads no clock, and nothing that needs a quorum to change, except a requested move. A holder is
+// preferred to every candidate that does not serve more, so an address never moves back by itself.
 import { hash32 } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLeftOutOfEdge } from '../cluster/edge-nodes.ts'

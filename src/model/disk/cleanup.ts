@@ -1,4 +1,5 @@
-// Which of an engine's images and containers a node removes, and in which order.
+// Which of an engine's images and containers a node removes, and in which order. An image is removed only if
+// meshd pulled it, and has given it all of its names.
 import { imageKey, imageName, repositoryOf } from '../formats/image-reference.ts'
 
 /** An image of the engine. Its names are in the form of `imageName`. */

@@ -1,4 +1,5 @@
-// The images that a node keeps, however full its disk is.
+// The images that a node keeps, however full its disk is. A worker gets hashes of the services' images, and
+// no names. A collision keeps an image longer.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, typedBody } from '../catalog-object.ts'

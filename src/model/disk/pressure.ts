@@ -1,4 +1,5 @@
-// When a disk counts as filling up, and the wording of a node's report about it.
+// When a disk counts as filling up, and the wording of a node's report about it. Each level ends well below
+// the value at which it starts, so that it does not flap.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isPresent, presenceOf, type DiskPressure, type Observed } from '../observed.ts'
 

@@ -1,4 +1,5 @@
-// The kinds `image` and `image-tag`: the images that were pushed to the cluster.
+// The kinds `image` and `image-tag`: the images that were pushed to the cluster. The text of a manifest never
+// changes, because specs hold its digest.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody, typedBody } from '../catalog-object.ts'
 import { imageRefOf, normalizeImage } from '../formats/image-reference.ts'

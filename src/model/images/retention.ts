@@ -1,4 +1,5 @@
-// Decides which images and blobs the managers keep.
+// Decides which images and blobs the managers keep. An image stays while a tag, a current or previous spec,
+// or a task that has not ended names it.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'

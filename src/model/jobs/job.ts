@@ -1,4 +1,5 @@
-// Jobs: their stored status, how a run starts, and how Swarm's API shows their tasks.
+// Jobs: their stored status, how a run starts, and how Swarm's API shows their tasks. The task of a job is
+// stored like any other task, so agents know nothing of jobs.
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import type {
   DesiredState,

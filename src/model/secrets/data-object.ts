@@ -1,5 +1,6 @@
-// The kinds `secret` and `config`. Both are data objects: named, immutable data that tasks receive
-// as files. A catalog object is one version; the versions of a name share one `data-name` object.
+// The kinds `secret` and `config`. Both are data objects: named, immutable data that tasks receive as files.
+// A catalog object is one version; the versions of a name share one `data-name` object. A write that depends
+// on a name rewrites that object, so the write cannot overlap with the name's removal.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from '../catalog-object.ts'
 

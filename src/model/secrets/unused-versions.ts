@@ -1,4 +1,5 @@
-// Finds the earlier versions of secrets and configs that nothing needs any more.
+// Finds the earlier versions of secrets and configs that nothing needs any more. A version is kept while a
+// spec, a previous spec or a live task refers to it.
 import type { CatalogIndex, CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { TaskSpec } from '../docker.ts'

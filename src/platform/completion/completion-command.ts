@@ -1,4 +1,6 @@
-// The completion scripts, and the two commands that print and serve them.
+// The completion scripts, and the two commands that print and serve them. On each Tab, a script runs `PROGRAM
+// __complete -- WORD…`, which prints one `VALUE<tab>DESCRIPTION` per line, or the single line `:files`. If
+// the daemon is unreachable, it prints no names and no error.
 
 import { Argument, type Command } from 'commander'
 import { findCandidates, type NameLister } from './candidates.ts'

@@ -1,4 +1,4 @@
-// `meshctl cert`.
+// `meshctl cert`. A private key comes from a file or standard input, never from an argument.
 import { parseAcmeJson } from '#model/formats/acme-json.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { humanDuration } from '#model/formats/units.ts'

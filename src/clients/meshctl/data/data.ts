@@ -1,4 +1,4 @@
-// The `secret` and `config` commands.
+// The `secret` and `config` commands. Data comes from a file or standard input, never from an argument.
 import { createReadStream } from 'node:fs'
 import type { ApiData } from '#model/responses/objects.ts'
 import { maxDataBytes, type DataKind } from '#model/secrets/data-object.ts'

@@ -1,3 +1,4 @@
+// `doctor --bundle`. The daemons remove secrets before they respond, so nothing is redacted here.
 import { open, rename, rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'

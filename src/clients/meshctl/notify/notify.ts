@@ -1,4 +1,5 @@
-// The actions of `meshctl notify`.
+// The actions of `meshctl notify`. A URL is never printed. A name is checked before it becomes part of a
+// path, because the audit log records paths, and the operator may have given a URL as the name.
 import { receiverNamePattern, type MessageFormat } from '#model/notify/receiver.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'

@@ -1,4 +1,5 @@
-// The `swarm` commands for tokens, keys and the CA, and `swarm leave`.
+// The `swarm` commands for tokens, keys and the CA, and `swarm leave`. Keys come from files or standard
+// input, never from arguments.
 import type { RotationQuery } from '#model/responses/endpoints/requests.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'

@@ -1,4 +1,4 @@
-// `meshctl user`.
+// `meshctl user`. A user's private key is generated here, and is never sent or printed.
 import { generateKeyPairSync } from 'node:crypto'
 import { existsSync, mkdirSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,5 @@
-// Dry runs for the API: they run the scheduler on a change set that is then discarded.
+// Dry runs for the API: they run the scheduler on a change set that is then discarded. A result depends
+// neither on the time nor on chance.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { memoize } from '#model/catalog-object.ts'

@@ -1,4 +1,6 @@
-// Reconciles the runs of a job, and starts those that its schedule makes due.
+// Reconciles the runs of a job, and starts those that its schedule makes due. The write that starts a
+// scheduled run also advances `NextExecution`, and is conditional on the service's version. So a time starts
+// at most one run, under any leader.
 import { isInFuture } from '#mesh/base/clock.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type { JobRun, JobStatus } from '#model/docker.ts'

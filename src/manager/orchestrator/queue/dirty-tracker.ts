@@ -1,4 +1,6 @@
-// Turns changes of the catalog and of the observed state into work for the next pass.
+// Turns changes of the catalog and of the observed state into work for the next pass. A rule that reads
+// anything outside its own service must be known here, or call `ChangeSet.waitFor`. The control simulation
+// compares every pass with a full pass to find omissions.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'

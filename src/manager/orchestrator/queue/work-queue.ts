@@ -1,3 +1,4 @@
+// A service with edits stays queued, because the edits may not be committed.
 import type { Capacity } from '../../scheduler/cluster-load.ts'
 
 /** Something outside a service whose change can give that service work. */

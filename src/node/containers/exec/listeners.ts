@@ -1,4 +1,5 @@
-// Finds a task's listening sockets through proc(5), and connects to them.
+// Finds a task's listening sockets through proc(5), and connects to them. A task that shares the host's
+// network is reached only at a socket that its own processes hold.
 import { createReadStream } from 'node:fs'
 import { readdir, readlink } from 'node:fs/promises'
 import { connect, type BoundSocket, type Socket } from 'node:net'

@@ -1,3 +1,4 @@
+// Makes the operator's own containers on attachable networks part of service discovery.
 import { Resolver } from 'node:dns'
 import { join } from 'node:path'
 import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'dockerode'

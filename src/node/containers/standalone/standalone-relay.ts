@@ -1,3 +1,5 @@
+// No container is stopped or removed. A container is restarted only if it has a restart policy and has
+// started without the relay, and then once for each relay.
 import { existsSync, mkdirSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
 import { connect, type Socket } from 'node:net'
