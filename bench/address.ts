@@ -9,6 +9,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { pathOf } from './ingress/programs.ts'
 import { formatSpread, quantile, type Result } from './result.ts'
+import { printProgress, printRound } from './run-benchmarks.ts'
 
 const [vrrpAddress] = addressesAt(60)
 /** Only what keepalived requires. Its defaults are an advertisement each second, and the priority 100. */
@@ -25,11 +26,17 @@ const keepalivedConfig = `vrrp_instance bench {
  * n1 is the manager and runs the task; n2 and n3 are the candidates of meshd and of keepalived. Both addresses
  * lead to the same ingress, and lose the same node at the same moment.
  */
-export async function measureAddress({ rounds }: { readonly rounds: number }): Promise<Result[]> {
+export async function* measureAddress({
+  rounds,
+}: {
+  readonly rounds: number
+}): AsyncIterable<Result> {
   await using world = await AddressLan.start(3, ['--constraint', 'node.hostname==n1'])
   for (const address of floatingAddresses)
     await ok(world.node(1), 'address', 'add', address, '--constraint', 'node.role==worker')
-  return [...(await measurePowerCuts(world, rounds)), ...(await measureHandovers(world))]
+  yield* await measurePowerCuts(world, rounds)
+  printProgress('handovers')
+  yield* await measureHandovers(world)
 }
 
 function startKeepalived(world: AddressLan, number: number): AsyncDisposable {
@@ -56,6 +63,7 @@ async function measurePowerCuts(world: AddressLan, rounds: number): Promise<Resu
   const addresses = [...floatingAddresses, vrrpAddress]
   const samples = addresses.map((): number[] => [])
   for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
     await waitFor('keepalived has one master', () => world.ownersOf(vrrpAddress).length === 1)
     const [holder = 2] = world.ownersOf(vrrpAddress)
     await world.moveTo(holder)

@@ -6,9 +6,13 @@ import { rows, type Row } from './ingress/rows.ts'
 import * as z from 'zod'
 
 /** The parsed command line of `npm run bench`. */
-export interface BenchArguments {
+export interface BenchArguments extends BenchOptions {
   /** The benchmarks to run. Empty means all. */
   readonly names: readonly string[]
+}
+
+/** The options of all benchmarks. */
+export interface BenchOptions {
   readonly rounds?: number
   readonly seconds?: number
   readonly warmSeconds?: number
@@ -21,6 +25,7 @@ export interface BenchArguments {
   /** The proxies to compare with. */
   readonly peers: readonly PeerName[]
   readonly engines: readonly Engine[]
+  readonly isVerbose: boolean
 }
 
 const listOf = <Name extends string>(names: readonly Name[]) =>
@@ -42,9 +47,11 @@ const options = z
     rows: listOf([...rows, ...edgeRows].map(({ id }) => id)),
     peers: listOf(allPeers),
     engines: listOf(['io_uring', 'node']),
+    verbose: z.boolean().default(false),
   })
-  .transform(({ 'warm-seconds': warmSeconds, rows: ids, ...others }) => ({
+  .transform(({ 'warm-seconds': warmSeconds, rows: ids, verbose, ...others }) => ({
     ...others,
+    isVerbose: verbose,
     rows: rows.filter(({ id }) => ids.includes(id)),
     edgeRows: edgeRows.filter(({ id }) => ids.includes(id)),
     ...(warmSeconds !== undefined && { warmSeconds }),
@@ -73,19 +80,21 @@ export function parseArguments(
       rows: text,
       peers: text,
       engines: text,
+      verbose: { type: 'boolean' },
     },
   })
   const unknown = names.filter((name) => !benchmarks.includes(name))
-  if (unknown.length > 0)
-    throw new Error(`unknown benchmark: ${unknown.join(', ')}
-  rows of edge: ${edgeRows.map(({ id }) => id).join(', ')}
-  peers: ${allPeers.join(', ')}`)
+  if (unknown.length > 0) throw new Error(`unknown benchmark: ${unknown.join(', ')}`)
   const parsed = options.safeParse(values)
   if (!parsed.success) throw new Error(z.prettifyError(parsed.error))
   return { names, ...parsed.data }
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--engines io_uring,node] [--rows …] [--peers …]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--services N] [--megabytes N] [--threads N] [--engines io_uring,node] [--rows …] [--peers …] [--verbose]]
+npm run bench -- --install
   names: ${benchmarks.join(', ')} (default: all)
-  rows of ingress: ${rows.map(({ id }) => id).join(', ')}`
+  rows of ingress: ${rows.map(({ id }) => id).join(', ')}
+  rows of edge: ${edgeRows.map(({ id }) => id).join(', ')}
+  peers: ${allPeers.join(', ')}
+  --verbose prints the configurations of the proxies, and --install installs what all benchmarks need.`

@@ -4,7 +4,6 @@ import { randomBytes } from 'node:crypto'
 import { open, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { BackupReport } from '#model/responses/backups.ts'
-import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { startS3Server } from '#test/support/backup/target-servers.ts'
 import { DaemonCluster, type Daemon } from '#test/support/daemon.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
@@ -13,6 +12,7 @@ import { callApi } from '#test/support/api-server.ts'
 import { outputOf } from '#test/support/meshctl.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const maxRatio = 1.5
 const net = '198.18.97'
@@ -25,11 +25,6 @@ export async function measureBackup(options: {
   rounds: number
   megabytes: number
 }): Promise<Result[]> {
-  const problem = enginesUnavailable()
-  if (problem !== false) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
   Object.assign(process.env, { NO_PROXY: '*', no_proxy: '*' })
   await using scope = new AsyncDisposableStack()
   const { manager, engines, dir, outside } = await startCluster(scope)
@@ -77,6 +72,7 @@ export async function measureBackup(options: {
   const firstTerm = await termOf(manager)
   const times: Record<Side, number[]> = { direct: [], proxied: [] }
   for (let round = 0; round < options.rounds; round++) {
+    printRound(round + 1, options.rounds)
     const order: Side[] = round % 2 === 0 ? ['direct', 'proxied'] : ['proxied', 'direct']
     for (const side of order) times[side].push(await secondsOf(side))
   }

@@ -4,6 +4,7 @@ import { lines } from '#test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad } from '#test/support/load/process-cost.ts'
 import { RegisterClient } from '#test/support/linearizability/register-client.ts'
 import { formatSpread, quantile, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const rounds = 20
 const writeTimeoutMs = 30_000
@@ -17,6 +18,7 @@ export async function measureFailover(): Promise<Result[]> {
   const load = new MachineLoad()
   const samples: number[] = []
   for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
     await waitFor('all three managers are ready', () => areAllManagersReady(daemons), 30_000)
     await sleep(rejoinMs)
     samples.push(await killLeader(daemons, round))

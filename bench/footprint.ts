@@ -1,6 +1,6 @@
 // Compares the memory, idle CPU and `meshctl` start of the packaged build with an earlier commit.
 
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { mkdtempDisposableSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,9 +8,8 @@ import { buildRelease } from '#tools/packaging/release.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { DaemonCluster, sleep, type Daemon } from '#test/support/daemon.ts'
 import { formatNumber, quantile, type Result } from './result.ts'
-
-/** The last commit before the footprint was reduced. It has no packaged build. */
-const peerCommit = '5d562d3'
+import { printProgress } from './run-benchmarks.ts'
+import { baselineCommit } from './requirements.ts'
 
 interface FootprintOptions {
   /** The number of `meshctl` calls. */
@@ -34,12 +33,15 @@ export async function measureFootprint(options: FootprintOptions): Promise<Resul
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-footprint-'))
   await using clusters = new AsyncDisposableStack()
   const release = join(folder.path, 'release')
+  printProgress('building and starting the clusters')
   await buildRelease({ directory: release })
-  const builds = [await startBuild(release, clusters)]
   const peer = join(folder.path, 'peer')
-  if (checkOutPeer(peer)) builds.push(await startBuild(peer, clusters))
+  checkOutPeer(peer)
+  const builds = [await startBuild(release, clusters), await startBuild(peer, clusters)]
 
+  printProgress(`warm-up of ${options.warmSeconds} s`)
   await sleep(options.warmSeconds * 1000)
+  printProgress(`measuring for ${options.seconds} s`)
   const before = builds.map(cpuOf)
   await sleep(options.seconds * 1000)
   const cpu = builds.map((each, at) => ((cpuOf(each) - (before[at] ?? 0)) / options.seconds) * 100)
@@ -63,20 +65,20 @@ export async function measureFootprint(options: FootprintOptions): Promise<Resul
 const cpuOf = ({ managers }: Build): number => mean(managers.map(nodeCpuSeconds))
 
 function compare(name: string, values: readonly number[], unit: string, atMost: number): Result {
-  const [ours = Number.NaN, theirs] = values
-  if (theirs === undefined) return { name, value: ours, unit, spread: `git lacks ${peerCommit}` }
+  const [ours = Number.NaN, theirs = Number.NaN] = values
   const spread = `${formatNumber(ours)} against ${formatNumber(theirs)} ${unit}`
-  return { name, value: ours / theirs, unit: `of ${peerCommit}`, target: { atMost }, spread }
+  return { name, value: ours / theirs, unit: `of ${baselineCommit}`, target: { atMost }, spread }
 }
 
-/** Unpacks the peer, with this checkout's libraries. Returns false if git does not have it. */
-function checkOutPeer(directory: string): boolean {
-  const archive = spawnSync('git', ['archive', peerCommit], { cwd: productRoot, maxBuffer: 1e9 })
-  if (archive.status !== 0) return false
+/** Unpacks the peer, with this checkout's libraries. */
+function checkOutPeer(directory: string): void {
+  const archive = execFileSync('git', ['archive', baselineCommit], {
+    cwd: productRoot,
+    maxBuffer: 1e9,
+  })
   mkdirSync(directory)
-  execFileSync('tar', ['-x', '-C', directory], { input: archive.stdout })
+  execFileSync('tar', ['-x', '-C', directory], { input: archive })
   symlinkSync(join(productRoot, 'node_modules'), join(directory, 'node_modules'))
-  return true
 }
 
 async function startBuild(root: string, clusters: AsyncDisposableStack): Promise<Build> {

@@ -11,16 +11,13 @@ const morePorts = Array.from({ length: 1999 }, (_, at) => 10_000 + at)
  * Measures how the cost of a request grows with the number of clients and services, and the cost of
  * a route change.
  */
-export async function measureGrowth(
+export async function* measureGrowth(
   options: Omit<IngressBenchOptions, 'rows' | 'morePorts'>,
-): Promise<Result[]> {
+): AsyncIterable<Result> {
   const rows = connectionCounts.map((connections) => rowOf(connections, 1))
-  const results = await measureIngress({ ...options, rows, morePorts: [] })
-  const manyServices = [rowOf(64, 1 + morePorts.length)]
-  results.push(...(await measureIngress({ ...options, rows: manyServices, morePorts })))
-  for (const engine of options.engines)
-    results.push(...(await measureRouteChanges(engine, morePorts)))
-  return results
+  yield* measureIngress({ ...options, rows, morePorts: [] })
+  yield* measureIngress({ ...options, rows: [rowOf(64, 1 + morePorts.length)], morePorts })
+  for (const engine of options.engines) yield* measureRouteChanges(engine, morePorts)
 }
 
 const rowOf = (connections: number, services: number): Row => ({

@@ -7,7 +7,8 @@ import { readBackendCounters } from './ingress/nginx.ts'
 import { startProxies, type ProxyChoice } from './ingress/proxy-set.ts'
 import { printSettings, proxiesServing, type ProxyUnderTest } from './ingress/proxy-under-test.ts'
 import { Sandbox } from './ingress/sandbox.ts'
-import { absoluteResult, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 export interface IdleConnectionsOptions extends ProxyChoice {
   readonly rounds: number
@@ -25,12 +26,13 @@ const maxRatio: Readonly<Record<Engine, number>> = { io_uring: 1, node: 4.5 }
 export async function measureIdleConnections(options: IdleConnectionsOptions): Promise<Result[]> {
   const samples = new Map<string, number[]>()
   for (let round = 0; round < options.rounds; round++) {
+    printRound(round + 1, options.rounds)
     await using sandbox = new Sandbox()
     const { backend, proxies } = await startProxies(sandbox, options, {
       paths: ['tcp'],
       morePorts: [],
     })
-    if (round === 0) printSettings(proxies)
+    if (round === 0 && options.isVerbose) printSettings(proxies)
     for (const proxy of proxiesServing(proxies, 'tcp')) {
       const kilobytes = (await measureAddedMemory(proxy, backend)) / connections / 1024
       samples.set(proxy.name, [...(samples.get(proxy.name) ?? []), kilobytes])
@@ -41,7 +43,6 @@ export async function measureIdleConnections(options: IdleConnectionsOptions): P
   return options.engines.map((engine) => {
     const ours = samples.get(`meshd ${engine}`) ?? []
     const label = `8,000 idle connections: added memory, ${engine}`
-    if (theirs.length === 0) return absoluteResult(label, ours, 'kB per connection')
     return {
       name: label,
       value: quantile(ratiosOf(ours, theirs), 0.5),

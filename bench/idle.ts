@@ -8,7 +8,7 @@ import { availableParallelism, tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { DaemonCluster, runProgram, sleep } from '#test/support/daemon.ts'
-import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import * as cost from '#test/support/load/process-cost.ts'
 import { Lan } from '#test/support/namespaces.ts'
@@ -20,6 +20,7 @@ import {
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, quantile, type Result } from './result.ts'
 import { formSwarm } from './stack.ts'
+import { printProgress } from './run-benchmarks.ts'
 
 interface IdleOptions {
   /** The number of `service ls` calls. */
@@ -64,15 +65,11 @@ interface IdleSample {
 }
 
 /** Reports each figure as a ratio to the previous release, with Swarm's beside it. */
-export async function measureIdle(options: IdleOptions): Promise<Result[]> {
-  const problem = swarmUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
+export async function* measureIdle(options: IdleOptions): AsyncIterable<Result> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-idle-'))
   await using scope = new AsyncDisposableStack()
   const release = join(folder.path, 'release')
+  printProgress('building and starting the clusters')
   await buildRelease({ directory: release })
   await buildPreviousRelease()
   const roots = [release, previousRelease, null]
@@ -86,15 +83,17 @@ export async function measureIdle(options: IdleOptions): Promise<Result[]> {
     groups.push(await Promise.all(starts))
   }
 
+  printProgress(`warm-up of ${options.warmSeconds} s`)
   await sleep(options.warmSeconds * 1000)
+  printProgress(`measuring for ${options.seconds} s`)
   const before = groups.map((clusters) => clusters.map(sampleOf))
   await sleep(options.seconds * 1000)
   const after = groups.map((clusters) => clusters.map(sampleOf))
-  const results = shapes.flatMap((shape, at) =>
+  yield* shapes.flatMap((shape, at) =>
     resultsOf(shape, before[at] ?? [], after[at] ?? [], options.seconds),
   )
   const listMs = timeListings(groups[0] ?? [], options.rounds, folder.path)
-  return [...results, compare('meshctl service ls, whole process', listMs, 'ms')]
+  yield compare('meshctl service ls, whole process', listMs, 'ms')
 }
 
 function resultsOf(

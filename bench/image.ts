@@ -9,12 +9,12 @@ import { stringify } from 'yaml'
 import type { ApiTask } from '#model/responses/objects.ts'
 import { DaemonCluster, runProgram, sleep } from '#test/support/daemon.ts'
 import { LanEngine, type EngineKind } from '#test/support/docker/lan-engine.ts'
-import { Registries, registryUnavailable } from '#test/support/docker/registry.ts'
+import { Registries } from '#test/support/docker/registry.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
-import { swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const block = '198.18.91'
 /** The first one also builds, and its node is the manager. */
@@ -48,11 +48,6 @@ export async function measureImage(options: {
   readonly rounds: number
   readonly megabytes: number
 }): Promise<Result[]> {
-  const problem = swarmUnavailable() ?? registryUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
   await using scope = new AsyncDisposableStack()
   const sandbox = scope.use(new Sandbox())
   const { registry, ...setup } = await start(scope, sandbox)
@@ -61,6 +56,7 @@ export async function measureImage(options: {
   const samples = deliveries.map((): Sample[] => [])
   // Round 0 brings the base layer to every node.
   for (let round = 0; round <= options.rounds; round++) {
+    printRound(round, options.rounds)
     for (const [at, delivery] of deliveries.entries()) {
       const sample = await deliver(setup, delivery)
       if (round > 0) samples[at]?.push(sample)

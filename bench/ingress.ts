@@ -17,14 +17,8 @@ import {
 import { bytesOf, type Row } from './ingress/rows.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { costOf, underLoad } from './ingress/wrk.ts'
-import {
-  absoluteResult,
-  formatNumber,
-  formatSpread,
-  quantile,
-  ratiosOf,
-  type Result,
-} from './result.ts'
+import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 export interface IngressBenchOptions extends ProxyChoice {
   readonly rounds: number
@@ -41,27 +35,30 @@ export interface IngressBenchOptions extends ProxyChoice {
  * Measures the CPU time per unit of work of meshd's ingress and of other proxies, interleaved in
  * the same run.
  */
-export async function measureIngress(options: IngressBenchOptions): Promise<Result[]> {
+export async function* measureIngress(options: IngressBenchOptions): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
   const { rounds, seconds, warmSeconds, rows, engines, morePorts } = options
   const paths = [...new Set(rows.map(({ path }) => path))]
   const all = await startProxies(sandbox, options, { paths, morePorts })
   await verifyResponses(all, 'bulk')
   const { backend, proxies } = all
-  printSettings(proxies)
-  const table = new SampleTable()
-  for (let round = 0; round <= rounds; round++) {
-    const isWarmUp = round === 0
-    for (const row of rows) {
-      for (const proxy of proxiesServing(proxies, row.path)) {
-        const isLong = isWarmUp && proxy.needsWarmUp === true
-        const sample = await measure({ row, backend }, proxy, isLong ? warmSeconds : seconds)
-        if (!isWarmUp) table.add(row, proxy, sample)
-      }
-    }
+  if (options.isVerbose) printSettings(proxies)
+  // All rows come first, so that no row is measured with code that is optimised only for its load.
+  for (const row of rows) {
+    printRound(0, rounds, row.name)
+    for (const proxy of proxiesServing(proxies, row.path))
+      await measure({ row, backend }, proxy, proxy.needsWarmUp === true ? warmSeconds : seconds)
   }
-  const results = rows.flatMap((row) => engines.map((engine) => table.result(row, engine)))
-  return [...results, ...table.failures()]
+  const table = new SampleTable()
+  for (const row of rows) {
+    for (let round = 1; round <= rounds; round++) {
+      printRound(round, rounds, row.name)
+      for (const proxy of proxiesServing(proxies, row.path))
+        table.add(row, proxy, await measure({ row, backend }, proxy, seconds))
+    }
+    yield* engines.map((engine) => table.result(row, engine))
+  }
+  yield* table.failures()
 }
 
 interface Sample {
@@ -150,13 +147,8 @@ class SampleTable {
     const ratios = ratiosOf(costsOf(`meshd ${engine}`), costsOf('HAProxy'))
     const atMost = row.maxRatio[engine]
     const costs = [...byProxy].map(([name, samples]) => `${name} ${formatCosts(samples)}`)
-    const label = `${row.name}, ${engine}`
-    if (!byProxy.has('HAProxy')) {
-      const spread = `${row.unit}: ${costs.join(', ')}`
-      return { ...absoluteResult(label, costsOf(`meshd ${engine}`), row.unit), spread }
-    }
     return {
-      name: label,
+      name: `${row.name}, ${engine}`,
       value: quantile(ratios, 0.5),
       unit: row.unit === 'µs of latency' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
       spread: `${formatSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,

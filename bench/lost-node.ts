@@ -3,6 +3,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
 import { ok, runningTasks } from '#test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const rounds = 20
 const port = 18_046
@@ -54,6 +55,7 @@ async function measureNodeFailure({
   const workers = [await cluster.startNode('worker'), await cluster.startNode('worker')]
   const samples: number[] = []
   while (samples.length < rounds) {
+    printRound(samples.length + 1, rounds)
     // Tasks that are killed again and again would wait up to a minute for their restart.
     await createWeb(manager, '--mode', 'global')
     await waitForAllTasks(manager)
@@ -80,6 +82,7 @@ export async function measureLostDaemon(): Promise<Result[]> {
   let sent = 0
   let failed = 0
   for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
     const requests = await sendRequestsAfter([victim], 3000, () => {
       void victim.killDaemon().then(() => victim.start())
     })

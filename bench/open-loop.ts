@@ -1,14 +1,14 @@
-import { formatSpread, quantile, ratiosOf, absoluteResult, type Result } from './result.ts'
+import { formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import type { IngressBenchOptions } from './ingress.ts'
 import { printSettings } from './ingress/proxy-under-test.ts'
 import { startProxies } from './ingress/proxy-set.ts'
-import { isInstalled } from './ingress/programs.ts'
 import { runH2load, type LoadStats, type LoadRate, type LoadClients } from './ingress/h2load.ts'
 import { Sandbox } from './ingress/sandbox.ts'
+import { printRound } from './run-benchmarks.ts'
 
 type Options = Omit<IngressBenchOptions, 'rows' | 'morePorts'>
-/** meshd's value, then HAProxy's if it is installed. */
-type Pair<Each> = readonly [Each, ...Each[]]
+/** meshd's value, then HAProxy's. */
+type Pair<Each> = readonly [Each, Each]
 
 interface Round {
   /** At the highest rate that each proxy reaches. */
@@ -28,22 +28,20 @@ const loadFactor = 0.7
 /**
  * Measures latency under open-loop load: clients keep their request rate when responses are late.
  */
-export async function measureOpenLoop(options: Options): Promise<Result[]> {
+export async function* measureOpenLoop(options: Options): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
   const { proxies } = await startProxies(sandbox, options, { paths, morePorts: [] })
-  printSettings(proxies)
-  const peers = isInstalled('haproxy') ? ['HAProxy'] : []
-  const results: Result[] = []
+  if (options.isVerbose) printSettings(proxies)
   for (const path of paths) {
     const addressOf = (name: string): string =>
       proxies.find((each) => each.name === name)?.addresses[path] ?? ''
     for (const engine of options.engines) {
-      const pair = [addressOf(`meshd ${engine}`), ...peers.map(addressOf)] as const
+      const pair = [addressOf(`meshd ${engine}`), addressOf('HAProxy')] as const
+      printRound(0, options.rounds, `${path}, ${engine}`)
       const rounds = await compare(sandbox, pair, { ...options, clients: clientsOf[path] })
-      results.push(...describe(`${path}, ${engine}`, rounds))
+      yield* describe(`${path}, ${engine}`, rounds)
     }
   }
-  return results
 }
 
 async function compare(
@@ -54,11 +52,12 @@ async function compare(
   const { rounds, seconds, warmSeconds, clients } = options
   const loadBoth = async (rate: LoadRate): Promise<Pair<LoadStats>> => [
     await runH2load(sandbox, pair[0], { ...rate, ...clients }),
-    ...(pair[1] === undefined ? [] : [await runH2load(sandbox, pair[1], { ...rate, ...clients })]),
+    await runH2load(sandbox, pair[1], { ...rate, ...clients }),
   ]
   await loadBoth({ seconds: warmSeconds })
   const measured: Round[] = []
   while (measured.length < rounds) {
+    printRound(measured.length + 1, rounds)
     const saturated = await loadBoth({ seconds })
     const perSecond = loadFactor * Math.min(...saturated.map((each) => each.perSecond))
     measured.push({ saturated, paced: await loadBoth({ seconds, perSecond }) })
@@ -87,8 +86,7 @@ function ratio(
   valueOf: (stats: LoadStats) => number,
 ): Result {
   const ours = pairs.map(([each]) => valueOf(each))
-  const theirs = pairs.flatMap(([, ...peers]) => peers.map(valueOf))
-  if (theirs.length === 0) return absoluteResult(name, ours, 'by meshd')
+  const theirs = pairs.map(([, each]) => valueOf(each))
   return {
     name: name,
     value: quantile(ratiosOf(ours, theirs), 0.5),

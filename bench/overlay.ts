@@ -15,7 +15,7 @@ import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
-import { namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
+import type { LanHost } from '#test/support/namespaces.ts'
 import { endpointAt, networkOf } from '#test/support/overlay/frames.ts'
 import { OverlayLan, OverlayNode, shellIn } from '#test/support/overlay/overlay-lan.ts'
 import { temporaryPaths } from './ingress/nginx.ts'
@@ -25,6 +25,7 @@ import { Sandbox } from './ingress/sandbox.ts'
 import { runWrk } from './ingress/wrk.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import * as z from 'zod'
+import { printProgress, printRound } from './run-benchmarks.ts'
 
 interface OverlayBenchOptions {
   readonly rounds: number
@@ -82,23 +83,18 @@ const workloads: readonly Workload[] = [
   },
 ]
 
-export async function measureOverlay(options: OverlayBenchOptions): Promise<Result[]> {
-  const problem = namespacesUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
-  const results: Result[] = []
+export async function* measureOverlay(options: OverlayBenchOptions): AsyncIterable<Result> {
   for (const engine of options.engines) {
     await using overlay = await OverlayLan.create('bench', 2)
     await using sandbox = new Sandbox()
     const testbed = await setUp(overlay, sandbox, engine)
     for (const workload of workloads) {
-      results.push(await compare(testbed, workload, options, engine))
+      printProgress(`${workload.name}, ${engine}`)
+      yield await compare(testbed, workload, options, engine)
     }
-    results.push(await measureClientAddress(testbed, options, engine))
+    printProgress(`the client's address, ${engine}`)
+    yield await measureClientAddress(testbed, options, engine)
   }
-  return results
 }
 
 async function compare(
@@ -116,6 +112,7 @@ async function compare(
   const ours: number[] = []
   const theirs: number[] = []
   for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
     ours.push(await measure('overlay', seconds))
     theirs.push(await measure('vxlan', seconds))
   }
@@ -162,6 +159,7 @@ async function measureClientAddress(
   const kept: number[] = []
   const hidden: number[] = []
   for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
     kept.push(await measure('keep', seconds))
     hidden.push(await measure('hide', seconds))
   }

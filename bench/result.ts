@@ -45,11 +45,3 @@ export function formatNumber(value: number): string {
   const digits = Math.abs(value) >= 100 ? 0 : Math.abs(value) >= 10 ? 1 : 2
   return value.toFixed(digits)
 }
-
-/** Reports meshd's median without a target. It replaces the ratio when HAProxy is not installed. */
-export const absoluteResult = (name: string, ours: readonly number[], unit: string): Result => ({
-  name,
-  value: quantile(ours, 0.5),
-  unit: `${unit} (no ratio without HAProxy)`,
-  spread: formatSpread(ours),
-})

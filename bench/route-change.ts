@@ -7,6 +7,7 @@ import { formatNumber, type Result } from './result.ts'
 import { startIngress, type BenchIngress } from './ingress/bench-ingress.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { buildRouteTables } from './ingress/route-tables.ts'
+import { printProgress } from './run-benchmarks.ts'
 
 const hosts = ['127.0.57.11', '127.0.57.12'] as const
 const warmUpChanges = 100
@@ -27,10 +28,10 @@ const changeKinds: Readonly<
 }
 
 /** Measures the CPU time that an ingress worker needs to apply a change to one of many services. */
-export async function measureRouteChanges(
+export async function* measureRouteChanges(
   engine: Engine,
   morePorts: readonly number[],
-): Promise<Result[]> {
+): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
   const cluster = new TestCluster()
   const entry = await cluster.member()
@@ -41,7 +42,6 @@ export async function measureRouteChanges(
     hosts,
   )
   const ingress = await startIngress(sandbox, entry, { host: hosts[0], engine })
-  const results: Result[] = []
   let { version } = table
   for (const [what, listenersAt] of Object.entries(changeKinds)) {
     const change = async (times: number): Promise<void> => {
@@ -55,13 +55,13 @@ export async function measureRouteChanges(
         await sleep(probeMs)
       }
     }
+    printProgress(`route changes (${what}), ${engine}`)
     await change(warmUpChanges)
     const before = secondsOf(ingress)
     await change(changes)
     const where = `${table.listeners.length} services (${what}), the busiest worker, ${engine}`
-    results.push(toResult(where, before, secondsOf(ingress)))
+    yield toResult(where, before, secondsOf(ingress))
   }
-  return results
 }
 
 function toResult(where: string, before: readonly number[], after: readonly number[]): Result {

@@ -1,21 +1,19 @@
 /**
  * Runs benchmarks in sequence: `npm run bench [-- name …]`, all of them by default. It exits with 1
- * if a result misses its target. `--help` lists the names and options.
+ * if a result misses its target, and with 2 if a benchmark did not run. `--help` lists the names and options.
  */
-import { availableParallelism, loadavg } from 'node:os'
+import { availableParallelism } from 'node:os'
 import { measureAddress } from './address.ts'
-import { parseArguments, usage, type BenchArguments } from './arguments.ts'
+import { parseArguments, usage, type BenchArguments, type BenchOptions } from './arguments.ts'
 import { measureBackup } from './backup.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
 import { measureFootprint } from './footprint.ts'
-import { formatResult, isMissed, type Result } from './result.ts'
 import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
 import { measureImage } from './image.ts'
 import { measureIngress } from './ingress.ts'
-import { missingPrograms } from './ingress/programs.ts'
 import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
@@ -27,10 +25,10 @@ import { measureScheduling } from './scale/scheduling.ts'
 import { measureStack } from './stack.ts'
 import { measureVolume } from './volume.ts'
 import { measureWake } from './wake.ts'
+import { explainMissing, installRequirements, type BenchName } from './requirements.ts'
+import { exitCodes, runBenchmarks, type BenchRun } from './run-benchmarks.ts'
 
-type BenchOptions = Omit<BenchArguments, 'names'>
-
-const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Result[]>>> = {
+const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnType<BenchRun>>> = {
   proposals: measureProposals,
   idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
   footprint: (options) =>
@@ -67,37 +65,28 @@ const benchmarks: Readonly<Record<string, (options: BenchOptions) => Promise<Res
   wake: (options) => measureWake({ rounds: 7, ...options }),
 }
 
-const { names, ...options } = readArguments()
-const missed: Result[] = []
-for (const [name, measure] of Object.entries(benchmarks)) {
-  const isPartOfScale = name.startsWith('scale-') && names.includes('scale')
-  if (names.length > 0 && !names.includes(name) && !isPartOfScale) continue
-  const load = loadavg().map((each) => each.toFixed(1))
-  console.log(`${name} (load average before: ${load.join(' ')})`)
-  const { notes, canRun } = missingPrograms(name)
-  for (const note of notes) console.log(`  ${note}`)
-  if (!canRun) continue
-  for (const result of await measure(options)) {
-    console.log(`  ${formatResult(result)}`)
-    if (isMissed(result)) missed.push(result)
-  }
+const allNames = Object.keys(benchmarks) as BenchName[]
+const args = process.argv.slice(2)
+if (args.includes('--help')) console.log(usage(allNames))
+else if (args.includes('--install')) installRequirements()
+else process.exit(await runChosen(readArguments()))
+
+function runChosen({ names, ...options }: BenchArguments): Promise<number> {
+  const chosen = allNames.filter(
+    (name) =>
+      names.length === 0 ||
+      names.includes(name) ||
+      (name.startsWith('scale-') && names.includes('scale')),
+  )
+  const measurements = new Map(chosen.map((name) => [name, () => benchmarks[name](options)]))
+  return runBenchmarks(measurements, explainMissing(chosen, options), console.log)
 }
-if (missed.length > 0) {
-  console.log(`missed:\n${missed.map((result) => `  ${formatResult(result)}`).join('\n')}`)
-}
-process.exit(missed.length > 0 ? 1 : 0)
 
 function readArguments(): BenchArguments {
-  const args = process.argv.slice(2)
-  const all = Object.keys(benchmarks)
-  if (args.includes('--help')) {
-    console.log(usage(all))
-    process.exit(0)
-  }
   try {
-    return parseArguments(args, all)
+    return parseArguments(args, allNames)
   } catch (error) {
-    console.error(`${error instanceof Error ? error.message : String(error)}\n${usage(all)}`)
-    process.exit(2)
+    console.error(`${error instanceof Error ? error.message : String(error)}\n${usage(allNames)}`)
+    process.exit(exitCodes.notRun)
   }
 }

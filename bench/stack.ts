@@ -8,10 +8,11 @@ import type { ApiTask } from '#model/responses/objects.ts'
 import { DaemonCluster, runProgram, sleep, type ProgramOutput } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
-import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const block = '198.18.90'
 const serviceCount = 20
@@ -27,11 +28,6 @@ interface Deployer {
 }
 
 export async function measureStack({ rounds }: { readonly rounds: number }): Promise<Result[]> {
-  const problem = swarmUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
   await using scope = new AsyncDisposableStack()
   const sandbox = scope.use(new Sandbox())
   const engines = await startEngines(scope, sandbox.folder)
@@ -53,6 +49,7 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
   const samples = deployers.map((): number[] => [])
   // Round 0 is a warm-up. Each cluster creates its bridges in it.
   for (let round = 0; round <= rounds; round++) {
+    printRound(round, rounds)
     for (const [at, deployer] of deployers.entries()) {
       const name = `bench${round}${at}`
       const seconds = await deploy(deployer, file, name)

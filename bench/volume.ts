@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { removeAndWait } from '#test/e2e/engines/scenario-context.ts'
 import { runProgram, sleep } from '#test/support/daemon.ts'
 import { endProcess } from '#test/support/docker/docker-engine.ts'
@@ -14,6 +13,7 @@ import { Database } from '#test/support/volumes/database.ts'
 import { Ledger } from '#test/support/volumes/ledger.ts'
 import { shapeLinks } from '#test/support/volumes/shaped-link.ts'
 import { formatNumber, type Result } from './result.ts'
+import { printProgress, printRound } from './run-benchmarks.ts'
 
 const maxRatio = 0.6
 const transactionsPerSecond = 100
@@ -37,11 +37,6 @@ interface Setup {
 }
 
 export async function measureVolume({ rounds, megabytes }: VolumeOptions): Promise<Result[]> {
-  const problem = enginesUnavailable()
-  if (problem !== false) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
   await using fixture = await EngineFixture.ofEngines(['current', 'current', 'current'])
   using database = await Database.start(fixture, 'db', port)
   using _ = shapeLinks(fixture.machines, '1gbit')
@@ -51,6 +46,7 @@ export async function measureVolume({ rounds, megabytes }: VolumeOptions): Promi
   await using ledger = new Ledger([() => fixture.connect(setup.entry, port)])
   await ledger.waitForWrites()
   const scale = Math.max(1, Math.round((megabytes - otherMegabytes) / megabytesPerScale))
+  printProgress('filling the database')
   await run(pgbench(setup, '--initialize', '--quiet', '--init-steps=dtGvp', `--scale=${scale}`))
   // Otherwise the first stop would also have to write out what was loaded.
   await run([...clientOf(setup, 'psql'), '--command=checkpoint'])
@@ -61,6 +57,7 @@ export async function measureVolume({ rounds, megabytes }: VolumeOptions): Promi
   const measure = async (relocate: () => Promise<unknown>): Promise<number> => {
     let totalMs = 0
     for (let round = 0; round < rounds; round++) {
+      printRound(round + 1, rounds)
       totalMs += await stoppedMs(setup, ledger, relocate)
       ;[from, to] = [to, from]
     }

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { DaemonCluster } from '#test/support/daemon.ts'
 import { LanEngine } from '#test/support/docker/lan-engine.ts'
-import { swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
 import { ok } from '#test/support/meshctl.ts'
@@ -13,6 +12,7 @@ import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { printRound } from './run-benchmarks.ts'
 
 const block = '198.18.92'
 const address = `${block}.1`
@@ -22,11 +22,6 @@ const timeoutMs = 60_000
 const pollMs = 5
 
 export async function measureWake({ rounds }: { readonly rounds: number }): Promise<Result[]> {
-  const problem = swarmUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
   await using scope = new AsyncDisposableStack()
   const dir = join(scope.use(new Sandbox()).folder, 'n1')
   const [host] = scope.use(new Lan('wake', [[address]])).hosts as [LanHost]
@@ -60,6 +55,7 @@ export async function measureWake({ rounds }: { readonly rounds: number }): Prom
   const theirs = [] as number[]
   // Round 0 warms both up.
   for (let round = 0; round <= rounds; round++) {
+    printRound(round, rounds)
     await waitFor('the service sleeps', isAsleep, timeoutMs)
     const runMs = await timeOf(async () => {
       await engine.docker('run', '-d', '--name=peer', `--publish=${ports.container}:80`, ...server)

@@ -3,7 +3,6 @@ import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { startBackend } from '../ingress/nginx.ts'
-import { isInstalled } from '../ingress/programs.ts'
 import type { ProxyChoice } from '../ingress/proxy-set.ts'
 import { printSettings, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
@@ -20,6 +19,7 @@ import {
 } from './edge-proxies.ts'
 import type { EdgeRow } from './edge-rows.ts'
 import { verifyEqualWork } from './equal-work.ts'
+import { printProgress, printRound } from '../run-benchmarks.ts'
 
 export interface EdgeBenchOptions extends ProxyChoice {
   readonly rounds: number
@@ -40,27 +40,32 @@ interface Comparison {
 }
 
 /** Measures the CPU time of the edge, Traefik and HAProxy, interleaved in the same run. */
-export async function measureEdge(options: EdgeBenchOptions): Promise<Result[]> {
+export async function* measureEdge(options: EdgeBenchOptions): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
   const backend = startBackend(sandbox)
   const certificate = testCertificate(domain, `*.${domain}`)
   const setup = { sandbox, backend, certificate, threads: options.threads }
+  printProgress('starting the proxies')
   const comparisons = await startComparisons(setup, options)
-  const proxies = proxiesOf(comparisons)
-  printSettings(proxies)
-  for (const proxy of proxies) await warmUp(proxy, backend, options)
+  if (options.isVerbose) printSettings(proxiesOf(comparisons))
+  const cold = new Set(proxiesOf(comparisons))
   const samples = new EdgeSamples()
-  for (let round = 0; round <= options.rounds; round++) {
-    for (const [row, ofRow] of Map.groupBy(comparisons, (each) => each.row)) {
+  for (const [row, ofRow] of Map.groupBy(comparisons, (each) => each.row)) {
+    const proxies = proxiesOf(ofRow)
+    // A proxy is warmed up before its first row, so that the other rows do not wait for that.
+    for (const proxy of proxies) if (cold.delete(proxy)) await warmUp(proxy, backend, options)
+    for (let round = 0; round <= options.rounds; round++) {
+      printRound(round, options.rounds, row.name)
       // The order alternates, so that no proxy always follows the same one.
-      for (const proxy of round % 2 === 0 ? proxiesOf(ofRow) : proxiesOf(ofRow).toReversed()) {
+      for (const proxy of round % 2 === 0 ? proxies : proxies.toReversed()) {
         const sample = await row.load(proxy, backend, options.seconds)
         // Round 0 is discarded: V8 still compiles in it, also after the warm-up.
         if (round > 0) samples.add(row, proxy, sample)
       }
     }
+    yield* ofRow.map((each) => samples.ratio(each))
   }
-  return [...comparisons.map((each) => samples.ratio(each)), ...samples.failures()]
+  yield* samples.failures()
 }
 
 const proxiesOf = (comparisons: readonly Comparison[]): ProxyUnderTest[] => [
@@ -77,6 +82,7 @@ async function warmUp(
   { edgeRows, warmSeconds }: EdgeBenchOptions,
 ): Promise<void> {
   if (proxy.needsWarmUp !== true) return
+  printProgress(`warming up ${proxy.name}`)
   const loads = new Map(edgeRows.map(({ load, warmFactor = 1 }) => [load, warmFactor]))
   for (const [load, factor] of [...loads, ...loads]) {
     await load(proxy, backend, (warmSeconds * factor) / 2)
@@ -98,7 +104,7 @@ async function startComparisons(
   }
   const others = new Map<'Traefik' | 'HAProxy', ProxyUnderTest>()
   if (peers.includes('traefik')) others.set('Traefik', await served(startTraefik(setup)))
-  if (peers.includes('haproxy') && isInstalled('haproxy')) {
+  if (peers.includes('haproxy')) {
     others.set('HAProxy', await served(startHaproxyEdge(setup)))
   }
   const comparisons: Comparison[] = []
@@ -116,7 +122,6 @@ async function startComparisons(
         continue
       }
       if (row.accessLog !== undefined) {
-        if (!others.has('Traefik')) continue
         const logging = { ...setup, accessLog: row.accessLog }
         const theirs = await loggingPeers.getOrInsertComputed(row, () =>
           served(startTraefik(logging)),

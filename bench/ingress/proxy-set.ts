@@ -5,7 +5,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { startHaproxyPair, startSplicingHaproxy, type Topology } from './haproxy.ts'
 import { startMeshd } from './meshd.ts'
 import { startBackend, startNginxProxy } from './nginx.ts'
-import { isInstalled, type PeerName } from './programs.ts'
+import type { PeerName } from './programs.ts'
 import { childrenOf, type ProxyUnderTest } from './proxy-under-test.ts'
 import { startReferences } from './reference.ts'
 import type { BackendFile } from './rows.ts'
@@ -22,9 +22,11 @@ export interface ProxySet {
 export interface ProxyChoice {
   readonly engines: readonly Engine[]
   readonly peers: readonly PeerName[]
+  /** Whether to print the configuration of each proxy. */
+  readonly isVerbose: boolean
 }
 
-/** Starts the backend and the chosen proxies that are installed, and verifies their responses. */
+/** Starts the backend and the chosen proxies, and verifies their responses. */
 export async function startProxies(
   sandbox: Sandbox,
   choice: ProxyChoice,
@@ -47,12 +49,10 @@ async function startAll(
 ): Promise<ProxyUnderTest[]> {
   const proxies: ProxyUnderTest[] = []
   for (const engine of engines) proxies.push(await startMeshd(sandbox, topology, engine))
-  if (isInstalled('haproxy')) {
-    if (peers.includes('haproxy')) proxies.push(startHaproxyPair(sandbox, topology))
-    if (peers.includes('haproxy-splice'))
-      proxies.push(startSplicingHaproxy(sandbox, topology.backend))
-  }
-  if (peers.includes('nginx') && isInstalled('nginx stream module')) {
+  if (peers.includes('haproxy')) proxies.push(startHaproxyPair(sandbox, topology))
+  if (peers.includes('haproxy-splice'))
+    proxies.push(startSplicingHaproxy(sandbox, topology.backend))
+  if (peers.includes('nginx')) {
     const nginx = startNginxProxy(sandbox, topology)
     await waitFor('nginx has its workers', () => childrenOf(nginx.main).length > 0, 10_000)
     proxies.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })

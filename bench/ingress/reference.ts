@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
-import { isInstalled, type PeerName } from './programs.ts'
+import type { PeerName } from './programs.ts'
 import type { Sandbox } from './sandbox.ts'
 
 const caddyHost = '127.0.57.8'
@@ -16,7 +16,7 @@ export function startReferences(
   peers: readonly PeerName[],
 ): ProxyUnderTest[] {
   return [
-    ...(peers.includes('caddy') && isInstalled('caddy') ? [startCaddy(sandbox, backend)] : []),
+    ...(peers.includes('caddy') ? [startCaddy(sandbox, backend)] : []),
     ...(peers.includes('http-proxy') ? [startHttpProxyPackage(sandbox, backend)] : []),
   ]
 }

@@ -14,7 +14,7 @@ import { cpuSeconds } from '#test/support/load/process-cost.ts'
 import { LossyLan } from '#test/support/lossy-lan.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
-import { Lan, namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
+import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { shellIn, useCubic } from '#test/support/overlay/overlay-lan.ts'
 import { temporaryPaths } from '../ingress/nginx.ts'
 import { pathOf } from '../ingress/programs.ts'
@@ -23,6 +23,7 @@ import { Sandbox } from '../ingress/sandbox.ts'
 import { runWrk } from '../ingress/wrk.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
 import { measurePath, roundTripMs, type Connect } from './round-trips.ts'
+import { printProgress, printRound } from '../run-benchmarks.ts'
 
 interface DetourBenchOptions {
   /** Of the CPU time. */
@@ -44,18 +45,13 @@ const maxOutageMs = 30_000
 const hopRoundTripMs = 20
 const downloadSeconds = 10
 
-export async function measureDetour(options: DetourBenchOptions): Promise<Result[]> {
-  const problem = namespacesUnavailable('nft')
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
-  const results: Result[] = []
+export async function* measureDetour(options: DetourBenchOptions): AsyncIterable<Result> {
   for (const engine of options.engines) {
-    const rows = [...(await measureOnLan(engine, options)), ...(await measureOnSlowLink(engine))]
-    results.push(...rows.map((row) => ({ ...row, name: `${engine}: ${row.name}` })))
+    const named = (row: Result): Result => ({ ...row, name: `${engine}: ${row.name}` })
+    for await (const row of measureOnLan(engine, options)) yield named(row)
+    printProgress(`${engine}: a slow link`)
+    yield* (await measureOnSlowLink(engine)).map(named)
   }
-  return results
 }
 
 /** Three nodes, with an echo server on each of the last two. */
@@ -160,7 +156,7 @@ class Triangle {
   }
 }
 
-async function measureOnLan(engine: Engine, options: DetourBenchOptions): Promise<Result[]> {
+async function* measureOnLan(engine: Engine, options: DetourBenchOptions): AsyncIterable<Result> {
   await using scope = new AsyncDisposableStack()
   const lan = scope.use(
     new Lan(
@@ -174,6 +170,7 @@ async function measureOnLan(engine: Engine, options: DetourBenchOptions): Promis
   await triangle.deploy(ports.http, nginxScript(sandbox))
   const outages: number[] = []
   for (let round = 0; round < cuts; round++) {
+    printRound(round + 1, cuts, `${engine}: a silent cut`)
     if (round > 0) triangle.setCut(false)
     await triangle.waitForPath(false)
     // Otherwise each cut would come at the same moment between two PINGs.
@@ -181,14 +178,14 @@ async function measureOnLan(engine: Engine, options: DetourBenchOptions): Promis
     outages.push(await measureOutageSeconds(triangle))
     await triangle.waitForPath(true)
   }
-  const recovery: Result = {
+  yield {
     name: 'until requests succeed again after a silent cut',
     value: Math.max(...outages),
     unit: 's at worst',
     target: { atMost: 6 },
     spread: formatSpread(outages),
   }
-  return [recovery, await measureCpu(triangle, options)]
+  yield await measureCpu(triangle, options)
 }
 
 /** Starts requests at a fixed rate from the moment of the cut, until the first has its response. */
@@ -227,6 +224,7 @@ async function measureCpu(triangle: Triangle, options: DetourBenchOptions): Prom
   for (const port of Object.values(ports.http)) await costOf(port, options.warmSeconds)
   const costs = { direct: [] as number[], detour: [] as number[] }
   for (let round = 0; round < options.rounds; round++) {
+    printRound(round + 1, options.rounds)
     for (const path of ['direct', 'detour'] as const)
       costs[path].push(await costOf(ports.http[path], options.seconds))
   }

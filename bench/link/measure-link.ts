@@ -6,7 +6,7 @@ import type { Engine } from '#platform/io/engine.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { LossyLan } from '#test/support/lossy-lan.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
-import { namespacesUnavailable, type LanHost } from '#test/support/namespaces.ts'
+import type { LanHost } from '#test/support/namespaces.ts'
 import { endpointAt, networkOf } from '#test/support/overlay/frames.ts'
 import {
   nodeAddress,
@@ -19,6 +19,7 @@ import {
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, type Result } from '../result.ts'
 import { measurePath, roundTripMs, type Connect, type LinkSample } from './round-trips.ts'
+import { printProgress } from '../run-benchmarks.ts'
 
 interface LinkBenchOptions {
   /** For each link. */
@@ -33,18 +34,13 @@ const addresses = {
   vxlan: ['10.61.0.2', '10.61.0.3'],
 } as const
 
-export async function measureLink({ seconds, engines }: LinkBenchOptions): Promise<Result[]> {
-  const problem = namespacesUnavailable()
-  if (problem !== null) {
-    console.log(`  skipped: ${problem}`)
-    return []
-  }
-  const results: Result[] = []
+export async function* measureLink({ seconds, engines }: LinkBenchOptions): AsyncIterable<Result> {
   for (const engine of engines) {
-    results.push(...compare(`${engine}, 20 ms and 1 % loss`, await measureLossy(engine, seconds)))
-    results.push(...compare(`${engine}, 100 Mbit/s`, await measureShaped(engine, seconds)))
+    printProgress(`${engine}, 20 ms and 1 % loss`)
+    yield* compare(`${engine}, 20 ms and 1 % loss`, await measureLossy(engine, seconds))
+    printProgress(`${engine}, 100 Mbit/s`)
+    yield* compare(`${engine}, 100 Mbit/s`, await measureShaped(engine, seconds))
   }
-  return results
 }
 
 /** Loss limits each connection by itself, so the paths run at the same time. */

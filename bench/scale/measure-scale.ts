@@ -4,12 +4,13 @@ import { join } from 'node:path'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { DaemonCluster } from '#test/support/daemon.ts'
-import { SwarmEngine, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, type Result } from '../result.ts'
 import { loadManager, type LoadCost } from './engine-load.ts'
 import { measureOneChange } from './one-change.ts'
+import { printProgress } from '../run-benchmarks.ts'
 
 const address = '198.18.91.1'
 
@@ -24,28 +25,29 @@ const rows = [
 const sizes = [1000, 10_000, 30_000, 100_000]
 
 /** Measures the cost of one change at each size. */
-export async function measureChangeCost(): Promise<Result[]> {
+export async function* measureChangeCost(): AsyncIterable<Result> {
   // The first run would also pay for the compiler's work.
   for (let run = 0; run < 3; run++) await measureOneChange(1000)
-  const points: Result[] = []
+  const costs: number[] = []
   for (const tasks of sizes) {
+    printProgress(`starting ${tasks} tasks`)
     const value = await measureOneChange(tasks)
-    points.push({ name: `one change with ${tasks} tasks`, value, unit: 'ms of CPU' })
+    costs.push(value)
+    yield { name: `one change with ${tasks} tasks`, value, unit: 'ms of CPU' }
   }
-  const value = (points.at(-1)?.value ?? Number.NaN) / (points[0]?.value ?? Number.NaN)
+  const value = (costs.at(-1) ?? Number.NaN) / (costs[0] ?? Number.NaN)
   const name = `one change with ${sizes.at(-1)} tasks, from the API to the route table`
-  return [...points, { name, value, unit: `× that with ${sizes[0]}`, target: { atMost: 2 } }]
+  yield { name, value, unit: `× that with ${sizes[0]}`, target: { atMost: 2 } }
 }
 
 /** Loads a packaged meshd and then a Swarm manager with the same services of ten replicas. */
 export async function measureLoad({ services }: { readonly services: number }): Promise<Result[]> {
+  printProgress('loading meshd')
   const ours = await loadMeshd(services)
-  const problem = swarmUnavailable()
-  if (problem !== null) console.log(`  not compared with Swarm: ${problem}`)
-  const theirs = problem === null ? await loadSwarm(services) : null
+  printProgress('loading Swarm')
+  const theirs = await loadSwarm(services)
   return rows.map(({ field, name: what, unit, atMost }) => {
     const name = `${services} services, ${what}`
-    if (theirs === null) return { name, value: ours[field], unit }
     const spread = `${formatNumber(ours[field])} against ${formatNumber(theirs[field])} ${unit}`
     return { name, value: ours[field] / theirs[field], unit: '× Swarm', target: { atMost }, spread }
   })

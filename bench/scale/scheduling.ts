@@ -12,8 +12,9 @@ import { productRoot } from '#platform/runtime/paths.ts'
 import { LargeCluster, threadCpuMs, type ClusterSize } from '#test/sim/control/large-cluster.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
 import { formatNumber, quantile, type Result } from '../result.ts'
+import { printProgress } from '../run-benchmarks.ts'
+import { baselineCommit } from '../requirements.ts'
 
-const baselineCommit = '5d562d3'
 /** The baseline is stopped after this much CPU time, and the ratio is then a lower bound. */
 const maxCpuMs = 90_000
 
@@ -29,15 +30,15 @@ type Pass = (input: PassInput) => {
 }
 
 /** Schedules 64,000 tasks on 1,000 nodes. Both versions commit to the current catalog. */
-export async function measureScheduling(
+export async function* measureScheduling(
   size: ClusterSize = { nodes: 1000, services: 640, replicas: 100 },
-): Promise<Result[]> {
+): AsyncIterable<Result> {
   const reconciler = new Reconciler()
   const ours = schedule(size, (input) => reconciler.pass({ ...input, state: initialLeaderState }))
   if (ours.tasks !== size.services * size.replicas)
     throw new Error(`only ${ours.tasks} tasks were assigned`)
   const name = `schedule ${ours.tasks} tasks on ${size.nodes} nodes`
-  const results: Result[] = [
+  yield* [
     { name, value: ours.cpuMs, unit: 'ms of CPU' },
     {
       name: `${name}, longest pass`,
@@ -48,11 +49,11 @@ export async function measureScheduling(
   ]
   await using sandbox = new Sandbox()
   const baseline = await loadBaseline(sandbox.folder)
-  if (baseline === null) return results
+  printProgress(`scheduling with ${baselineCommit}`)
   const theirs = schedule(size, baseline)
   const spread = `${baselineCommit} assigned ${theirs.tasks} in ${formatNumber(theirs.cpuMs)} ms`
   const value = theirs.cpuMs / ours.cpuMs
-  return [...results, { name, value, unit: '× faster', target: { atLeast: 40 }, spread }]
+  yield { name, value, unit: '× faster', target: { atLeast: 40 }, spread }
 }
 
 function schedule(
@@ -79,17 +80,11 @@ function schedule(
 const createsAssignedTask = (change: Change): boolean =>
   change.kind === 'create' && typedBody('task', change.object).NodeID !== undefined
 
-/** Returns null if the checkout does not have the commit. */
-async function loadBaseline(folder: string): Promise<Pass | null> {
+async function loadBaseline(folder: string): Promise<Pass> {
   const archive = join(folder, 'baseline.tar')
-  try {
-    execFileSync('git', ['archive', '-o', archive, baselineCommit, 'mesh', 'src', 'package.json'], {
-      cwd: productRoot,
-    })
-  } catch {
-    console.log(`  not compared: this checkout does not have commit ${baselineCommit}`)
-    return null
-  }
+  execFileSync('git', ['archive', '-o', archive, baselineCommit, 'mesh', 'src', 'package.json'], {
+    cwd: productRoot,
+  })
   execFileSync('tar', ['-xf', archive, '-C', folder])
   symlinkSync(join(productRoot, 'node_modules'), join(folder, 'node_modules'))
   const { emptyMemory: memory } = (await import(join(folder, 'src/orchestrator/memory.ts'))) as {
