@@ -1,6 +1,6 @@
 // Reads the errors in the records and responses of nodes. Such an error is data: it is shown as a
 // quotation, and it can at most select one of the remedies in `remedies.ts`.
-import { asData, quote, selectRemedy, type Cause } from '#mesh/base/mesh-error.ts'
+import { asData, formatCause, quote, selectRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 import { explainVersion, programNeeds, type ProgramNeed } from './backup/programs.ts'
 import { dnsPort } from './network.ts'
 import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
@@ -48,6 +48,13 @@ function read(error: string, known: readonly string[], fallback: string): Requir
  */
 export const readHostError = (error: string, fallback = ''): Required<Cause> =>
   read(error, knownHostRemedies, fallback)
+
+/** Returns such an error as one string: the quotation, and the remedy that it selects. */
+export const showHostError = (error: string): string => formatCause(readHostError(error))
+
+/** Returns a node's warning about a port. Most are plain states, and only an error with a remedy is quoted. */
+export const showPortWarning = (warning: string): string =>
+  asData(warning) === warning ? warning : showHostError(warning)
 
 /**
  * Reads the error of a backup, a restore, a move or one of their programs, as `readHostError` does.

@@ -70,6 +70,15 @@ export const dataRemedies = {
   writeToStdout: 'make it write to standard output',
 } as const
 
+/** For a command in a task, and for a connection to a task. */
+export const sessionRemedies = {
+  runDoctor: 'run `meshctl doctor`',
+  listTasks: 'see the state of the tasks with `meshctl service ps`',
+  allowCommands: 'npm start -- --allow-host-commands, or meshd up --host-commands allow',
+  omitTerminal: 'leave out -t',
+  omitUser: 'leave out -u',
+} as const
+
 type VolumeRemedy = 'inspect' | 'listCopies' | 'restore' | 'awaitUndo' | 'mountDisk'
 
 /** For the data of the volume `name`. */

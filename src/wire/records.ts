@@ -3,6 +3,7 @@
 
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
+import { printable } from '#mesh/base/mesh-error.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
 import {
@@ -34,6 +35,8 @@ const maxSubnets = 256
 const maxNames = 256
 
 const text = z.string().max(maxTextLength)
+/** A text that operators read. A line break in it could pass for a line of meshd's own. */
+const line = text.overwrite(printable)
 const idText = z.string().regex(/^[0-9a-z]{1,64}$/)
 const count = z.int().nonnegative()
 const portList = z.string().refine((list) => parsePortList(list) !== null)
@@ -63,8 +66,8 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   generation: count,
   state: z.enum(taskStates),
   at: z.iso.datetime({ offset: true }),
-  message: text,
-  err: text,
+  message: line,
+  err: line,
   containerId: text,
   exitCode: z.int().nullable(),
   pid: count,
@@ -97,7 +100,7 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
   stage: z.enum(transferStages),
   copiedBytes: count,
   totalBytes: count,
-  error: text,
+  error: line,
   isSourceFault: z.boolean().exactOptional(),
   isInterrupted: z.boolean().exactOptional(),
 })
@@ -191,19 +194,19 @@ const timeMs = count.max(253_402_300_799_000)
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
-  message: text,
-  secretsError: text,
-  diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: text }).exactOptional(),
+  message: line,
+  secretsError: line,
+  diskFault: z.object({ kind: z.enum(['full', 'hanging', 'failing']), path: line }).exactOptional(),
   diskPressure: z
     .object({
       level: z.enum(['high', 'critical']),
       resource: z.enum(['space', 'inodes']),
-      path: text,
+      path: line,
     })
     .exactOptional(),
   certificate: z.object({ notBeforeMs: timeMs, notAfterMs: timeMs }).exactOptional(),
   hostFaults: z.array(text).max(16).exactOptional(),
-  networkError: text.exactOptional(),
+  networkError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   reservedSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
@@ -212,7 +215,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
   publishAddr: text.exactOptional(),
-  portConflicts: boundedRecord(text, text, maxPorts),
+  portConflicts: boundedRecord(line, line, maxPorts),
   unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
   detours: boundedRecord(idText, idText, maxReportedDetours).exactOptional(),
 })

@@ -89,7 +89,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
   test('ingress ls lists each port on each node, and warns of a port conflict', async () => {
     await waitFor('n3 warns', async () => {
       const warnings = (await rowOf(at(0), 'n3'))?.Warnings ?? ''
-      return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
+      return /^"another program listens at 127\.0\.53\.3" \(try: [^;]+\)$/.test(warnings)
     })
     await waitFor('both tasks are ready', async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')

@@ -234,6 +234,13 @@ describe('names and text', () => {
     assert.deepEqual(pathsMatching(/\(try\b/), ['mesh/base/mesh-error.ts'])
   })
 
+  test('splitRemedy has at most eight callers, because it believes the hint in a text', () => {
+    const calls = productFiles.flatMap(({ path, text }) =>
+      [...text.matchAll(/(?<!function )splitRemedy\(/g)].map(() => path),
+    )
+    assert.ok(calls.length > 0 && calls.length <= 8, calls.join(', '))
+  })
+
   test('no two exported types have the same name', () => {
     const declarations = allFiles.flatMap(({ path, text }) =>
       [...text.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm)].map(

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { diagnose } from '#manager/health/diagnose.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
@@ -39,11 +39,23 @@ import { sendJson, sendSlowJson } from '../server/request-context.ts'
 import { doctorChecks } from './checks.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 
-const text = z.string().max(4096)
+/** An error that may select a remedy; see `readHostError`. */
+const record = z.string().max(4096)
+const text = record.overwrite((value) => asData(printable(value)))
 const error = text.nullable()
 
 /** These become part of a command that the operator runs, so they have no syntax of the shell. */
 const firewallName = z.string().regex(/^[\w+./-]{1,128}$/)
+const word = (placeholder: string) =>
+  z
+    .string()
+    .regex(/^(?!-)[\w+./@:-]{0,256}$/)
+    .catch(placeholder)
+const port = z
+  .string()
+  .regex(/^\d{1,5}\/[a-z]{3,4}$/)
+  .catch('PORT')
+const node = word('NODE')
 const containerName = z
   .string()
   .regex(/^[a-zA-Z0-9][\w.-]*$/)
@@ -59,16 +71,21 @@ const firewallSchema = z.discriminatedUnion('name', [
   }),
 ])
 
-const peerProbeSchema = z.object({ node: text, kind: z.enum(clusterPortKinds), port: text, error })
+const peerProbeSchema = z.object({ node, kind: z.enum(clusterPortKinds), port, error })
 
-const observationSchema: z.ZodType<NodeObservation> = z.object({
+/** What a manager accepts of another node's observation. */
+export const observationSchema: z.ZodType<NodeObservation> = z.object({
   version: text,
   engine: z
-    .object({ version: text, error, defect: z.enum(engineDefects).exactOptional() })
+    .object({
+      version: text,
+      error: record.nullable(),
+      defect: z.enum(engineDefects).exactOptional(),
+    })
     .nullable(),
   kernel: z.object({
-    overlayError: error,
-    secretsError: error,
+    overlayError: record.nullable(),
+    secretsError: record.nullable(),
     lacksForwarding: z.boolean(),
     conntrackUsage: z.number(),
   }),
@@ -89,7 +106,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   pausedMs: figureSchema.optional(),
   unmeasured: z.array(text).max(32).exactOptional(),
   failing: z.array(text).max(32).optional(),
-  backupProblems: z.array(text).max(16).optional(),
+  backupProblems: z.array(record).max(16).optional(),
   programProblems: programProblemsSchema.optional(),
   raft: z.object({ isLeader: z.boolean(), appliedIndex: z.number() }),
   certificate: z.object({ notBeforeMs: z.int().min(0), notAfterMs: z.int().min(0).max(8e15) }),
@@ -98,9 +115,9 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   ports: z
     .array(
       z.object({
-        port: text,
-        service: text,
-        bindError: error,
+        port,
+        service: word('SERVICE'),
+        bindError: record.nullable(),
         isPartlyBound: z.boolean().exactOptional(),
         wakesService: z.boolean().exactOptional(),
         missingAddresses: z.array(text).exactOptional(),
@@ -111,14 +128,14 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       }),
     )
     .nullable(),
-  peerPorts: z.array(z.object({ node: text, port: text, error })),
+  peerPorts: z.array(z.object({ node, port, error })),
   overlays: z.array(
     z.object({
       network: text,
       skipped: error,
       dnsError: error,
       vipError: error,
-      paths: z.array(z.object({ node: text, error })),
+      paths: z.array(z.object({ node, error })),
     }),
   ),
   ingress: z
@@ -130,7 +147,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
       hasFilter: z.boolean(),
       hasLandlock: z.boolean(),
       hasRestrictedRings: z.boolean().exactOptional(),
-      error,
+      error: record.nullable(),
     })
     .exactOptional(),
   programs: z
@@ -138,7 +155,7 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
     .or(z.literal('unknown'))
     .nullable()
     .exactOptional(),
-  exposedTokenFile: text.exactOptional(),
+  exposedTokenFile: word('FILE').exactOptional(),
   processes: z
     .array(z.object({ name: z.enum(processNames), replaced: z.array(text).max(16).nullable() }))
     .max(32)
@@ -149,9 +166,11 @@ const observationSchema: z.ZodType<NodeObservation> = z.object({
   mtu: z
     .object({
       lossyPaths: z
-        .array(z.object({ node: text, device: text, mtu: z.int(), workingMtu: z.int() }))
+        .array(z.object({ node, device: word('DEVICE'), mtu: z.int(), workingMtu: z.int() }))
         .max(1024),
-      bridge: z.object({ name: text, mtu: z.int(), device: text, deviceMtu: z.int() }).nullable(),
+      bridge: z
+        .object({ name: word('NETWORK'), mtu: z.int(), device: text, deviceMtu: z.int() })
+        .nullable(),
     })
     .exactOptional(),
 })

@@ -11,6 +11,7 @@ import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
+import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
@@ -213,9 +214,9 @@ export async function requestFromNode(
   })
 }
 
-/** Reads the `message` of another node's error response. Falls back to the status code. */
+/** Reads the `message` of another node's error response, as data on one line. Falls back to the status code. */
 export async function readErrorMessage(response: IncomingMessage): Promise<string> {
   const body = await readAtMost(response, maxErrorBodyBytes)
   const message = parseJsonObject(body?.toString() ?? '')?.['message']
-  return typeof message === 'string' ? message : `status ${response.statusCode}`
+  return typeof message === 'string' ? asData(printable(message)) : `status ${response.statusCode}`
 }

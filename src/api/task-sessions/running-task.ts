@@ -4,6 +4,7 @@ import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '#model/ob
 import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
+import { sessionRemedies } from '#model/remedies.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
@@ -51,7 +52,7 @@ export const notRunning = (what: string): ApiError =>
     status: 409,
     code: notRunningCode,
     what,
-    hint: 'see the state of the tasks with `meshctl service ps`',
+    hint: sessionRemedies.listTasks,
   })
 
 function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {

@@ -7,6 +7,7 @@ import { causeOf, describeFault } from '#mesh/base/mesh-error.ts'
 import type { TaskAccess, TaskCommand } from '#node/containers/task-access.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
+import { sessionRemedies } from '#model/remedies.ts'
 import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -95,7 +96,7 @@ export function toApiError(error: unknown, what: string): ApiError {
     return unavailable(
       what,
       `the engine of its node does not respond (${why})`,
-      'run `meshctl doctor`',
+      sessionRemedies.runDoctor,
     )
   return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...(hint && { hint }) })
 }

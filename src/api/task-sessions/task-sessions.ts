@@ -4,6 +4,7 @@ import type { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { taskById, type TaskView } from '#model/task.ts'
@@ -145,6 +146,7 @@ export class TaskSessions {
 }
 
 function refusalOf(node: string, status: number | undefined, message: string): ApiError {
-  if (status === 409) return new ApiError({ status, code: notRunningCode, what: message })
-  return unavailable(`node ${node} rejected the request`, message)
+  const [what, why] = [`node ${node} rejected the request`, quote(message)]
+  if (status === 409) return new ApiError({ status, code: notRunningCode, what, why })
+  return unavailable(what, why)
 }

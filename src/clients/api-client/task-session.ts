@@ -9,7 +9,9 @@ import type { Socket } from 'node:net'
 import type { Writable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '#mesh/base/clock.ts'
+import { asData, quote } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
+import { sessionRemedies } from '#model/remedies.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
 import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
 import {
@@ -20,7 +22,7 @@ import {
   type ExecSpec,
   type TerminalSize,
 } from '#wire/task-session/protocol.ts'
-import { ClientError } from './client-error.ts'
+import { ClientError, refusalOf } from './client-error.ts'
 import { readAll, toClientError, type HttpClient } from './http-client.ts'
 
 /** A command that has started in a task. */
@@ -67,7 +69,7 @@ export class TaskSession implements Disposable {
     const stream = this.#request('/start').end(JSON.stringify(spec))
     let trailers: IncomingHttpHeaders = {}
     stream.once('trailers', (received: IncomingHttpHeaders) => (trailers = received))
-    await this.#accepted(stream)
+    await this.#accepted(stream, 'cannot run the command in')
     return {
       openStdin: () => this.#request('/stdin'),
       resize: (size) => {
@@ -87,7 +89,7 @@ export class TaskSession implements Disposable {
         throw refusal(
           502,
           'the exit code of the command is unknown',
-          decodeURIComponent(String(reason)),
+          quote(asData(decodeURIComponent(String(reason)))),
         )
       },
     }
@@ -96,7 +98,7 @@ export class TaskSession implements Disposable {
   /** Opens a TCP connection to the session's port. */
   async connect(): Promise<ClientHttp2Stream> {
     const stream = this.#request('/connect')
-    await this.#accepted(stream)
+    await this.#accepted(stream, 'cannot connect to')
     return stream
   }
 
@@ -118,13 +120,28 @@ export class TaskSession implements Disposable {
     return this.#session.request({ ':method': 'POST', ':path': path }).on('error', () => {})
   }
 
-  async #accepted(stream: ClientHttp2Stream): Promise<void> {
+  async #accepted(stream: ClientHttp2Stream, action: string): Promise<void> {
     const status = await new Promise<number | undefined>((resolve) => {
       stream.once('response', (headers) => resolve(headers[':status']))
       stream.once('close', () => resolve(undefined))
     })
     if (status === undefined) throw this.#lost()
-    if (status !== 200) throw toClientError(status, await readAll(stream.end()).catch(() => ''))
+    if (status === 200) return
+    // The task's node has written the response, and a worker can write anything.
+    const sent = refusalOf(toClientError(status, await readAll(stream.end()).catch(() => '')))
+    const what = `${action} task ${this.task.Name}`
+    const why = [sent?.what.replace(what, '').replace(/^: /, ''), sent?.why]
+      .filter(Boolean)
+      .join(': ')
+    const hint = Object.values(sessionRemedies).find((remedy) => remedy === sent?.hint) ?? ''
+    throw new ClientError({
+      kind: 'refused',
+      status,
+      code: sent?.code ?? '',
+      what,
+      why: quote(asData(why)),
+      hint,
+    })
   }
 
   #lost(): ClientError {

@@ -15,6 +15,7 @@ import {
   normalizeArchitecture,
   parseConstraint,
 } from '#model/cluster/constraint.ts'
+import { showHostError } from '#model/node-errors.ts'
 import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 
@@ -215,7 +216,7 @@ function checkNetworks(
     'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
   const { networkError, usableNetworks = [] } = record
   if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
-    return { reason: `no overlay networks (${networkError})`, hint }
+    return { reason: `no overlay networks (${showHostError(networkError)})`, hint }
   }
   if (record.localSubnets === undefined) return { reason: 'overlay networks not set up', hint }
   for (const id of spec.overlayIds) {

@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path'
 import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
-import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { asData, describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
@@ -445,7 +445,7 @@ export class Restic {
         ? 'its output is too large'
         : describeErrors({ ...exit, errors })
     const kind = classifyFailure(exit, version)
-    const reason = explainFailure(args[0], kind, ending + detail)
+    const reason = explainFailure(args[0], kind, ending + asData(detail))
     throw new MeshError({ code: `backup/${kind}`, reason })
   }
 }

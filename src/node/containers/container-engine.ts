@@ -1,3 +1,4 @@
+import { asData } from '#mesh/base/mesh-error.ts'
 import type { ContainerSettings, Driver } from '#model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status.ts'
 import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
@@ -200,5 +201,5 @@ const maxLastLineLength = 200
 /** Returns the last non-blank line of a container's output, shortened to fit a table, or null. */
 export function lastLineOf(text: string): string | null {
   const line = text.trimEnd().split('\n').at(-1)?.trim() ?? ''
-  return line === '' ? null : line.slice(0, maxLastLineLength)
+  return line === '' ? null : asData(line).slice(0, maxLastLineLength)
 }

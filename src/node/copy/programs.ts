@@ -1,6 +1,6 @@
 // Runs the distribution's programs that read and write whole directory trees.
 import { lstat, rmdir, statfs, unlink } from 'node:fs/promises'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { asData, MeshError } from '#mesh/base/mesh-error.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
@@ -44,7 +44,7 @@ export async function runCopyProgram(
   })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return
   if (cause === 'missing') throw copyFault(errors, `apt install ${packageOf[program]}`)
-  const text = errors.replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
+  const text = asData(errors).replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
   throw copyFault(text || `${program} ${ending}`)
 }
 

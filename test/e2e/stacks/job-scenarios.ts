@@ -73,7 +73,7 @@ const fails: Scenario = {
     assert.equal((await tasksOf(fixture, 'broken')).length, 2)
     const again = await daemon.meshctl('service', 'run', 'broken')
     assert.equal(again.code, 1)
-    assert.match(again.stderr, /error: job broken failed\nwhy: task: non-zero exit \(3\)/)
+    assert.match(again.stderr, /error: job broken failed\nwhy: "task: non-zero exit \(3\)/)
     assert.match(
       await ok(fixture.machines[0], 'service', 'ls'),
       /broken .*\(0\/1 completed, failed\)/,

@@ -1,4 +1,5 @@
 import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
+import { showPortWarning } from '#model/node-errors.ts'
 import {
   printListing,
   withDashes,
@@ -50,7 +51,7 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingR
     Bound: formatBound(port),
     Listening: port.Listening.join(','),
     ClientAddress: port.ClientAddress ?? '',
-    Warnings: port.Warnings.join('; '),
+    Warnings: port.Warnings.map(showPortWarning).join('; '),
   }
   return withDashes(fields, ['Listening', 'ClientAddress'])
 }

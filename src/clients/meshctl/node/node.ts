@@ -4,6 +4,7 @@ import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { ifGiven, oneOf, parseAvailability, parsePairs } from '../flags/value-parsers.ts'
 import { humanBytes } from '#model/formats/units.ts'
+import { showHostError } from '#model/node-errors.ts'
 import { capitalize, genericResourceLines, labelLines } from '../output/format.ts'
 import {
   printListing,
@@ -126,7 +127,10 @@ function prettyNode(node: ApiNode): string {
 function conflictLines({ Mesh }: ApiNode): string[] {
   const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
   if (conflicts.length === 0) return []
-  return ['Closed Ports:', ...conflicts.map(([port, reason]) => ` ${port}: ${reason}`)]
+  return [
+    'Closed Ports:',
+    ...conflicts.map(([port, reason]) => ` ${port}: ${showHostError(reason)}`),
+  ]
 }
 
 /** `node ps`. */

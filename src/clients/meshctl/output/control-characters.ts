@@ -8,10 +8,16 @@ export const escapeControls = (text: string): string =>
     (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, '0')}`,
   )
 
-/** Escapes all messages, and the output if it goes to a terminal. A pipe gets the exact data. */
+/** Joins the lines of a text, so that a text from elsewhere cannot begin a line such as `try:`. */
+export const oneLine = (text: string): string => text.replaceAll(/\r?\n|[\p{Zl}\p{Zp}]/gu, ' ')
+
+const joinWarning = (text: string): string =>
+  text.startsWith('warning: ') ? `${oneLine(text.trimEnd())}\n` : text
+
+/** Escapes all messages, and the output if it goes to a terminal. A pipe gets the exact data. A warning takes one line. */
 export const withEscapedControls = (io: CliIo): CliIo => ({
   ...io,
   out: (text, mode) => io.out(mode === 'raw' || !io.isTerminal ? text : escapeControls(text)),
-  err: (text, mode) => io.err(mode === 'raw' ? text : escapeControls(text)),
+  err: (text, mode) => io.err(mode === 'raw' ? text : escapeControls(joinWarning(text))),
   readLine: (prompt) => io.readLine(escapeControls(prompt)),
 })

@@ -1,5 +1,6 @@
 // Formats durations, sizes, ids and tables in the style of Docker's CLI.
 import type { GenericResource } from '#model/docker.ts'
+import { oneLine } from './control-characters.ts'
 
 /** Converts the first character to upper case. */
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
@@ -39,7 +40,7 @@ export function formatTable(
       .map((cell, column) => (column === row.length - 1 ? cell : pad(cell, widths[column] ?? 0)))
       .join('')
       .trimEnd()
-  return rows.map((row) => `${line(row)}\n`).join('')
+  return rows.map((row) => `${oneLine(line(row))}\n`).join('')
 }
 
 const pad = (cell: string, width: number): string =>

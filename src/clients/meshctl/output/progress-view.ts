@@ -1,6 +1,6 @@
 import { taskStates } from '#model/docker.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
-import { escapeControls } from './control-characters.ts'
+import { escapeControls, oneLine } from './control-characters.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
 import type { ServiceProgress } from './progress.ts'
@@ -43,14 +43,14 @@ class LinesView implements ProgressView {
       const line = stateLine(task, nodes)
       if (this.#seen.get(task.ID) === line) continue
       this.#seen.set(task.ID, line)
-      this.#io.out(`${line}\n`)
+      this.#io.out(`${oneLine(line)}\n`)
     }
     for (const note of notes) if (!this.#notes.includes(note)) this.printLine(note)
     this.#notes = notes
   }
 
   printLine(line: string): void {
-    this.#io.out(`${line}\n`)
+    this.#io.out(`${oneLine(line)}\n`)
   }
 
   end(): void {
@@ -82,7 +82,10 @@ export class LiveLines {
 
   /** Prints a permanent line above them. */
   printLine(line: string): void {
-    this.#io.out(`${this.#cursorToTop()}\x1b[J${escapeControls(line)}\n${this.#lastText}`, 'raw')
+    this.#io.out(
+      `${this.#cursorToTop()}\x1b[J${escapeControls(oneLine(line))}\n${this.#lastText}`,
+      'raw',
+    )
   }
 
   end(): void {

@@ -2,6 +2,7 @@ import type { ApiNode, ApiService } from '#model/responses/objects.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
+import { showHostError } from '#model/node-errors.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
 const maxUrls = 10
@@ -31,7 +32,8 @@ export async function printUrls(
   for (const url of urls.slice(0, maxUrls)) io.out(`  ${url}\n`)
   if (urls.length > maxUrls) io.out(`  … and ${urls.length - maxUrls} more\n`)
   for (const { node, port, conflict } of bindings) {
-    if (conflict !== undefined) io.err(`warning: port ${port} is closed on ${node}: ${conflict}\n`)
+    if (conflict !== undefined)
+      io.err(`warning: port ${port} is closed on ${node}: ${showHostError(conflict)}\n`)
   }
 }
 
@@ -47,7 +49,7 @@ async function siteUrls({ client }: Session, { Spec }: ApiService): Promise<stri
 /** Formats the published ports that nodes could not bind, with the reasons. */
 export function unboundPortLines(service: ApiService, nodes: readonly ApiNode[]): string[] {
   const closed = bindingsOf(service, nodes).flatMap(({ node, port, conflict }) =>
-    conflict === undefined ? [] : [` ${port} on ${node}: ${conflict}`],
+    conflict === undefined ? [] : [` ${port} on ${node}: ${showHostError(conflict)}`],
   )
   return closed.length === 0 ? [] : ['Closed Ports:', ...closed]
 }

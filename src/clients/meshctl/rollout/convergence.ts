@@ -1,4 +1,5 @@
 // The rule for "converged", as pure functions of one poll.
+import { asData, quote } from '#mesh/base/mesh-error.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
@@ -106,7 +107,7 @@ function runError(name: string, { State, Message = '' }: JobRun): CommandError |
   if (State !== 'failed') return null
   return new CommandError(exitCodes.error, {
     what: `job ${name} failed`,
-    why: Message,
+    why: Message && quote(Message),
     hint: `read its output with \`meshctl service logs ${name}\``,
   })
 }
@@ -148,10 +149,13 @@ function restartError(name: string, { tasks }: ServiceProgress): CommandError {
 /** Swarm's message names only the id of the task that failed an update. This adds its error. */
 export function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
   const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
-  return err ? `${message}: ${err}` : message
+  // The message of a job or a canary may end with a task's error too.
+  return err ? `${message}: ${quote(err)}` : asData(message)
 }
 
-/** Returns the distinct errors of some tasks. */
+/** Returns the distinct errors of some tasks. The error of a node is quoted; the scheduler's is not. */
 export const errorsOf = (tasks: readonly ApiTask[] = []): string[] => [
-  ...new Set(tasks.flatMap(({ Status }) => Status.Err || [])),
+  ...new Set(
+    tasks.flatMap(({ Status: { Err }, NodeID }) => (!Err ? [] : NodeID ? quote(Err) : Err)),
+  ),
 ]

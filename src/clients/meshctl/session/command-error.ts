@@ -1,5 +1,6 @@
-import { errorMessage } from '#mesh/base/mesh-error.ts'
+import { errorMessage, type Problem } from '#mesh/base/mesh-error.ts'
 import { ClientError, type ClientFault } from '../../api-client/client-error.ts'
+import { oneLine } from '../output/control-characters.ts'
 
 /** The exit codes of meshctl. Scripts rely on them. */
 export const exitCodes = {
@@ -16,19 +17,13 @@ export const exitCodes = {
 
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes]
 
-interface ErrorText {
-  readonly what: string
-  readonly why?: string
-  readonly hint?: string
-}
-
 /** The failure of a command: the message for the user, and the exit code. */
 export class CommandError extends Error {
   override readonly name = 'CommandError'
   readonly exitCode: ExitCode
-  readonly text: ErrorText
+  readonly text: Problem
 
-  constructor(exitCode: ExitCode, text: ErrorText) {
+  constructor(exitCode: ExitCode, text: Problem) {
     super(text.what)
     this.exitCode = exitCode
     this.text = text
@@ -48,7 +43,7 @@ export class ExitStatus extends Error {
 
 /** Creates the error for a wrong command line (exit code 2). */
 export const usageError = (what: string, hint?: string): CommandError =>
-  new CommandError(exitCodes.usage, hint === undefined ? { what } : { what, hint })
+  new CommandError(exitCodes.usage, { what, hint })
 
 /** Creates the usage error for a malformed flag value. */
 export const invalidValue = (flag: string, text: string, hint?: string): CommandError =>
@@ -68,12 +63,16 @@ export function toCommandError(error: unknown): CommandError {
 /** Formats an error as `error:`, `why:` and `try:` lines. */
 export function formatError({ text }: CommandError): string {
   const { what, why, hint } = text
-  const lines = [`error: ${what}`, ...labelled('why', why), ...labelled('try', hint)]
+  const lines = [
+    ...what.split('\nerror: ').map((line) => `error: ${oneLine(line)}`),
+    ...labelled('why', why),
+    ...labelled('try', hint),
+  ]
   return `${lines.join('\n')}\n`
 }
 
 const labelled = (label: string, text: string | undefined): string[] =>
-  text === undefined || text === '' ? [] : [`${label}: ${text}`]
+  text === undefined || text === '' ? [] : [`${label}: ${oneLine(text)}`]
 
 function fromFault(fault: ClientFault): CommandError {
   if (fault.kind === 'unreachable') {

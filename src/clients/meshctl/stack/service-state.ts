@@ -39,7 +39,7 @@ export function stateOf(
   const stateWith = (convergence: Convergence, text: string): StackServiceState => {
     const { isDone, failure, progress } = convergence
     const [error] = job && isDone ? [] : errorsOf(progress.tasks)
-    const line = error ? `${text}: ${error.split('\n')[0]}` : text
+    const line = error ? `${text}: ${error}` : text
     return { text: line, hasStarted: hasStarted || isDone, convergence, failure }
   }
   if (job !== undefined) {

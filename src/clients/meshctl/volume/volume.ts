@@ -1,4 +1,5 @@
 // `volume ls`, `inspect` and `rm`.
+import { printable } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
@@ -33,7 +34,7 @@ export async function listVolumes({ client, io }: Session, flags: ListingOptions
   printListing(io, columns, rows, options)
   if (options.format !== undefined) return
   for (const { Severity, Problem, Remedy } of volumes.flatMap(({ Problems }) => Problems))
-    io.err(`${Severity}: ${Problem}\n  try: ${Remedy}\n`)
+    io.err(`${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`, 'raw')
 }
 
 function rowOf(volume: VolumeReport, nowMs: number): ListingRow {

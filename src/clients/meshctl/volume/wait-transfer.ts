@@ -1,5 +1,5 @@
 // Follows moves, restores and drains until they end, and shows their progress.
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { quote, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { readVolumeError } from '#model/node-errors.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
@@ -210,7 +210,7 @@ async function waitForTasks(
     if (waitedMs < maxWaitMs) return false
     throw new CommandError(exitCodes.notConverged, {
       what: `the data of ${namesOf(volumes)} has arrived, but a task does not run`,
-      ...(starting?.Status.Err && { why: starting.Status.Err }),
+      ...(starting?.Status.Err && { why: quote(starting.Status.Err) }),
       hint: `meshctl service ps ${service.join(' ')}`,
     })
   })

@@ -1,7 +1,7 @@
 import { pipeline } from 'node:stream'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
-import { describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { asData, describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
@@ -87,7 +87,7 @@ export function toEngineFault(error: unknown): Error {
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
   if (statusCode === undefined)
     return engineFault('engine/unreachable', describeFault(error), error)
-  const reason = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
+  const reason = asData(messageIn(json) ?? error.message.replace(modemPrefix, '').trim())
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
   return new MeshError({ code: 'engine/refused', ...explainRefusal(reason) }, { cause: error })
 }

@@ -1,7 +1,7 @@
 import type Docker from 'dockerode'
 import { afterRunning, type Clock, Watchdog } from '#mesh/base/clock.ts'
 import type { DriverDeps, Log } from '#mesh/base/log.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { asData, describeFault } from '#mesh/base/mesh-error.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
 import { withDefaultTag } from '#model/task-spec.ts'
@@ -236,7 +236,8 @@ export class DockerImages {
         for await (const line of readJsonLines(stream)) {
           cancelResponseTimer()
           onResolved()
-          if (typeof line['error'] === 'string') throw engineFault('engine/refused', line['error'])
+          if (typeof line['error'] === 'string')
+            throw engineFault('engine/refused', asData(line['error']))
           if (!summary.add(line)) continue
           watchdog.feed()
           onProgress(summary.text)

@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import { resolve } from 'node:path'
 import { PassThrough, Transform, Writable } from 'node:stream'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { sessionRemedies } from '#model/remedies.ts'
 import { killGroup } from '#platform/runtime/run-program.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { ContainerRequest } from '../container-engine.ts'
@@ -102,13 +103,13 @@ export class ProcessAccess implements TaskAccess {
       const reason = 'this node runs its tasks without isolation, and does not allow commands'
       return {
         reason,
-        hint: 'npm start -- --allow-host-commands, or meshd up --host-commands allow',
+        hint: sessionRemedies.allowCommands,
       }
     }
     if (Terminal !== null)
-      return { reason: 'the process runtime has no terminals', hint: 'leave out -t' }
+      return { reason: 'the process runtime has no terminals', hint: sessionRemedies.omitTerminal }
     if (User === '') return null
-    return { reason: 'the process runtime cannot change the user', hint: 'leave out -u' }
+    return { reason: 'the process runtime cannot change the user', hint: sessionRemedies.omitUser }
   }
 }
 

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Agent, createServer as createHttpServer } from 'node:http'
+import { performServerHandshake } from 'node:http2'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
@@ -131,7 +132,7 @@ test('exec passes on binary input and its end, both outputs and the exit code', 
 })
 
 test('the process runtime names what it cannot do', async (t) => {
-  assert.match((await exec('-t web sh')).err, /why: .* no terminals\ntry: leave out -t\n/)
+  assert.match((await exec('-t web sh')).err, /why: .* no terminals"\ntry: leave out -t\n/)
   assert.match((await exec('-u root web id')).err, /cannot change the user/)
   assert.match((await exec('-w /missing web id')).err, /no such directory: \/missing/)
   const restricted = new ProcessEngine({ ...engineDeps, hostCommands: 'deny' })
@@ -190,6 +191,27 @@ test('a node that cannot be reached, rejects the request or goes silent is named
   const started = session.exec({ ...plainSpec, Cmd: ['true'] })
   ownClock.advance(35_000)
   await assert.rejects(started, { message: /on node n3 was lost/ })
+})
+
+test("a worker's refusal of a command is quoted, and its hint is not passed on", async (t) => {
+  const body = { what: 'no\ntry: canary', why: 'no (try: canary)', hint: 'canary' }
+  const server = createHttpServer().on('upgrade', (_req, socket: Socket) => {
+    socket.on('error', () => {})
+    socket.write('HTTP/1.1 101 OK\r\nconnection: Upgrade\r\nupgrade: mesh-task/1\r\n\r\n')
+    const session = performServerHandshake(socket).on('error', () => {})
+    session.on('stream', (stream) => {
+      stream.on('error', () => {}).respond({ ':status': 502 })
+      stream.resume().end(JSON.stringify(body))
+    })
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => server.close())
+  const { port } = server.address() as AddressInfo
+  third = { target: `http://127.0.0.1:${port}`, agent: new Agent() }
+  assert.match(
+    (await exec('web.3 true')).err,
+    /^error: cannot run the command in task \S+\nwhy: "no try: canary: no \(quoted: canary\)"\n$/,
+  )
 })
 
 test('a node that is down is given up after 3 s', async (t) => {

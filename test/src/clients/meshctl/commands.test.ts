@@ -38,13 +38,13 @@ test('warns of a port that a node could not bind, and omits its URL', async () =
   assert.equal(code, 0)
   assert.doesNotMatch(out, /127\.0\.0\.1:8080/)
   assert.match(out, /127\.0\.0\.2:8080/)
-  assert.equal(err, 'warning: port 8080 is closed on n1: another program listens there\n')
+  assert.equal(err, 'warning: port 8080 is closed on n1: "another program listens there"\n')
 
   const id = out.slice(0, 25)
   const service = await meshctl(server.socketPath, ['service', 'inspect', '--pretty', id])
-  assert.match(service.out, /Closed Ports:\n 8080 on n1: another program listens there/)
+  assert.match(service.out, /Closed Ports:\n 8080 on n1: "another program listens there"/)
   const node = await meshctl(server.socketPath, ['node', 'inspect', '--pretty', 'n1'])
-  assert.match(node.out, /Closed Ports:\n 8080: another program listens there/)
+  assert.match(node.out, /Closed Ports:\n 8080: "another program listens there"/)
 })
 
 test('prints the URLs of a listen label, and warns of a closed UDP port', async () => {
@@ -57,7 +57,7 @@ test('prints the URLs of a listen label, and warns of a closed UDP port', async 
     'udp://127.0.0.2:53',
     'udp://127.0.0.3:53',
   ])
-  assert.equal(err, 'warning: port 53/udp is closed on n1: permission denied\n')
+  assert.equal(err, 'warning: port 53/udp is closed on n1: "permission denied"\n')
 })
 
 test('--detach and --quiet print only the id', async () => {

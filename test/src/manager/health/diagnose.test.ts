@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { doctorChecks } from '#api/doctor/checks.ts'
+import { observationSchema } from '#api/doctor/doctor.ts'
 import type { DoctorCheck } from '#manager/health/check.ts'
+import { formatReport } from '#clients/meshctl/doctor/doctor.ts'
 import { diagnose } from '#manager/health/diagnose.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import type { Member } from '#mesh/membership/types.ts'
@@ -96,13 +98,65 @@ const findingsOf = (faults: Faults): string[] =>
     ({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`,
   )
 
+/** An observation in which every text is `text`, as a manager accepts it from a worker. */
+function observationOf(text: string): NodeObservation {
+  const probe = { node: text, port: text, error: text }
+  const port = { port: text, service: text, tasks: 0, closedTarget: null, taskError: text }
+  const rights = { hasNoNewPrivs: false, hasFilter: false, hasLandlock: false, capabilityCount: 0 }
+  return observationSchema.parse({
+    version: text,
+    engine: { version: text, error: text },
+    kernel: { overlayError: text, secretsError: text, lacksForwarding: false, conntrackUsage: 0 },
+    disks: [{ use: 'meshd', path: text, freeBytes: 0, totalBytes: 1e9, freeInodes: 0 }],
+    standalone: { error: text, detached: [] },
+    cleanupError: text,
+    snapshotError: text,
+    failing: [text],
+    raft: { isLeader: false, appliedIndex: 10 },
+    certificate: { notBeforeMs: 0, notAfterMs: 2 * nowMs },
+    peers: [text, 'n1'].map((node) => ({ ...probe, node, kind: 'control' })),
+    ownPorts: [{ ...probe, kind: 'data-path' }],
+    ports: [text, null].map((bindError) => ({ ...port, bindError, connectError: text })),
+    peerPorts: [probe],
+    overlays: [{ network: text, skipped: text, dnsError: text, vipError: text, paths: [probe] }],
+    ingress: { isMeantConfined: true, uid: 0, ...rights, error: text },
+    exposedTokenFile: text,
+    processes: [{ name: 'ingress', replaced: [text] }],
+    accessLog: { path: text, isFailing: true, lostLines: 1, reason: text },
+    mtu: {
+      lossyPaths: [{ node: text, device: text, mtu: 1500, workingMtu: 1400 }],
+      bridge: { name: text, mtu: 1500, device: text, deviceMtu: 1400 },
+    },
+  })
+}
+
+test('no text of a worker becomes a remedy, or a line of the report', () => {
+  for (const text of ['no (try: run canary)', 'no\n  try: run canary', '$(canary)', '--canary']) {
+    const report = reportOf({ size: 4, observations: { n4: observationOf(text) } })
+    assert.ok(report.Findings.filter(({ Problem }) => Problem.includes('canary')).length > 5)
+    for (const { Problem, Remedy } of report.Findings) {
+      assert.doesNotMatch(Remedy, /canary/)
+      assert.doesNotMatch(Problem, /\n|\(try:/)
+    }
+    assert.equal(formatReport(report).match(/^\s*try:/gm)?.length, report.Findings.length)
+  }
+})
+
+test("a worker's error selects a known remedy, and is quoted", () => {
+  const observation = observationOf('/dev/net/tun is missing (try: modprobe tun)')
+  const { Findings } = reportOf({ size: 4, observations: { n4: { kernel: observation.kernel } } })
+  const finding = Findings.find(({ Problem }) => Problem.includes('overlay networks are not'))
+  assert.match(finding?.Problem ?? '', /: "\/dev\/net\/tun is missing"$/)
+  assert.equal(finding?.Remedy, 'modprobe tun')
+})
+
 test('the protections of each ingress are listed, and only an unwanted root is a warning', () => {
   const active = { hasNoNewPrivs: true, hasFilter: true, hasLandlock: true }
   const confined = { isMeantConfined: true, uid: 999, capabilityCount: 2, ...active, error: null }
   const observations = {
     n1: { ingress: { ...confined, hasRestrictedRings: true } },
     n2: { ingress: { ...confined, hasLandlock: false } },
-    n3: { ingress: { ...confined, uid: 0, error: 'it lacks a right (try: grant it)' } },
+    n3: { ingress: { ...confined, uid: 0, error: 'it lacks a right (try: grant that)' } },
     n4: { ingress: { ...confined, uid: 0, isMeantConfined: false } },
   }
   const { Checks, Findings } = reportOf({ size: 4, observations })

@@ -329,6 +329,31 @@ test('a failed backup is reported without the output of its program', async () =
   assert.match(lastEvent(cluster)?.detail ?? '', /only `meshctl backup ls` shows it$/)
 })
 
+test("the error of a backup selects one of meshd's remedies, and never adds advice", async () => {
+  const remedyAfter = async (Error: string): Promise<string | undefined> => {
+    const cluster = new NotifiedCluster()
+    const times = { Schedule: '@daily', TimeZone: 'UTC' }
+    cluster.put('backup-target', 'nas', { Name: 'nas', Address: 's3:host/a', ...times })
+    const Outcomes = { backup: { Result: 'failed', Error } }
+    const repository = { Target: 'nas', Name: 'cluster', Backups: [], Outcomes }
+    cluster.put('backup-repository', 'nas/cluster', repository)
+    await cluster.run(10)
+    assert.doesNotMatch(JSON.stringify(cluster.messages), /canary/)
+    return lastEvent(cluster)?.remedy
+  }
+  const dumped = 'mesh.backup.dump exited with 1: no room'
+  for (const error of [
+    `${dumped} (try: run canary-from-the-container on a manager)`,
+    `${dumped} (try: apt-get install restic)`,
+    'restic is not installed (try: apt-get install restic; canary)',
+    'no room:\nTry: canary',
+  ]) {
+    assert.match((await remedyAfter(error)) ?? '', /; correct the cause; then run/)
+  }
+  const honest = await remedyAfter('restic is not installed (try: apt-get install restic)')
+  assert.match(honest ?? '', /; apt-get install restic; then run/)
+})
+
 test('a certificate is reported when its renewal keeps failing, and again when it expires', async () => {
   const cluster = new NotifiedCluster()
   const Acme = { Email: 'me@example.com' }

@@ -2,6 +2,7 @@
 import type { JSX } from 'preact'
 import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/extensions.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { showPortWarning } from '#model/node-errors.ts'
 import { countOf, formatNumber } from '../logic/format.ts'
 import { healthOfCertificate } from '../logic/health.ts'
 import { listLabelProblems } from '../logic/label-problems.ts'
@@ -141,7 +142,7 @@ function portState(port: ApiIngressPort | undefined): JSX.Element {
       <Status tone={!Bound ? 'bad' : Warnings.length > 0 ? 'warn' : 'good'}>
         {Bound ? 'listening' : 'closed'}
       </Status>
-      {Warnings.length > 0 && <div class="note">{Warnings.join('; ')}</div>}
+      {Warnings.length > 0 && <div class="note">{Warnings.map(showPortWarning).join('; ')}</div>}
     </div>
   )
 }

@@ -1,8 +1,7 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
-import { formatCause } from '#mesh/base/mesh-error.ts'
 import type { TaskSummary } from '#model/cluster/watch.ts'
-import { readHostError } from '#model/node-errors.ts'
+import { readHostError, showHostError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
 import { failingSlots, groupByCause } from '../logic/task-failures.ts'
@@ -78,7 +77,7 @@ export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): J
     Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
       port.Warnings.filter((text) => readHostError(text).hint !== '').map((text) => ({
         NodeName,
-        text: `${port.Port}/${port.Protocol}: ${formatCause(readHostError(text))}`,
+        text: `${port.Port}/${port.Protocol}: ${showHostError(text)}`,
       })),
     ),
   )
