@@ -2,7 +2,6 @@
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { obstacleOf, withRequest } from '#manager/backup/planning/plan.ts'
 import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
-import { splitRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   backupSubjectsOf,
@@ -140,6 +139,7 @@ function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
     subject.volume
       ? `volume ${subject.body.Volume?.Name} cannot be read now`
       : 'no run can start now',
-    ...splitRemedy(obstacle, 'see `meshctl volume ls`'),
+    obstacle.what,
+    obstacle.hint ?? 'see `meshctl volume ls`',
   )
 }

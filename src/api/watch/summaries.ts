@@ -139,7 +139,7 @@ function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSumm
   return {
     State,
     ...(NextExecution && { NextExecution }),
-    ...(failed && { Failed: withCause(failed.what, failed.cause) }),
+    ...(failed && { Failed: withCause(failed.what, failed.why ?? '') }),
     ...(skipped && { Skipped: skipped.what }),
   }
 }

@@ -1,7 +1,8 @@
 // The rules for jobs.
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import { nodesOfServices, type Examination } from '#model/diagnosis/observations.ts'
 import { countOf } from '#model/diagnosis/report.ts'
-import { problemsOfJob, type JobProblem, type JobProblems } from '#model/jobs/job-problems.ts'
+import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
 import { isRunning, runsOf } from '#model/jobs/job.ts'
 import { hasProcess } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
@@ -53,7 +54,7 @@ function checkJob(
   { id, name }: ServiceView,
   { failed, overdue, skipped }: JobProblems,
 ): Record<keyof JobProblems, Condition | null> {
-  const about = ({ what, cause: why }: JobProblem) =>
+  const about = ({ what, why }: Problem) =>
     ({
       kind: 'job-overdue',
       id,
@@ -67,7 +68,7 @@ function checkJob(
     failed: failed && {
       ...about(failed),
       kind: 'job-failed',
-      detail: detailOfError(failed.cause, '`meshctl doctor`'),
+      detail: detailOfError(failed.why ?? '', '`meshctl doctor`'),
       hint: `read \`meshctl service logs ${name}\`, then run \`meshctl service run ${name}\``,
     },
     overdue: overdue && {
@@ -77,7 +78,7 @@ function checkJob(
     skipped: skipped && {
       ...about(skipped),
       severity: 'warning',
-      hint: `see ${ps}${skipped.cause ? '' : '; the label mesh.job.timeout ends a run that hangs'}`,
+      hint: `see ${ps}${skipped.why ? '' : '; the label mesh.job.timeout ends a run that hangs'}`,
       // One run that takes longer than its interval makes a job skip the next.
       holdMs: maintenanceMs,
     },

@@ -1,5 +1,5 @@
 // What becomes of a `node:` target when its node is removed from the cluster.
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { nodeById, nodesOf } from '../node.ts'
@@ -11,11 +11,11 @@ const storeNameOf = ({ Address }: BackupTarget): string => Address.replace(/^nod
 const remedyOf = (target: BackupTarget): string =>
   `join a machine named ${storeNameOf(target)}, or run \`meshctl backup target update ${target.Name} --address node:NAME\``
 
-/** Returns a text of `withRemedy` if the node of a target was removed, or else null. */
-export function explainRemovedStore(catalog: CatalogReader, target: BackupTarget): string | null {
+/** Returns the problem if the node of a target was removed, or else null. */
+export function explainRemovedStore(catalog: CatalogReader, target: BackupTarget): Problem | null {
   if (target.StoreNode === undefined || nodeById(catalog, target.StoreNode)) return null
-  const reason = `node ${storeNameOf(target)}, which held the backups of target ${target.Name}, was removed from the cluster`
-  return withRemedy(reason, remedyOf(target))
+  const what = `node ${storeNameOf(target)}, which held the backups of target ${target.Name}, was removed from the cluster`
+  return { what, hint: remedyOf(target) }
 }
 
 const maxFormerStores = 8

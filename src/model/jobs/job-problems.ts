@@ -1,4 +1,5 @@
 // What is wrong with a job, for `doctor`, the metrics and the dashboard.
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import type { JobStatus } from '../docker.ts'
@@ -7,22 +8,17 @@ import { tasksOfService } from '../task.ts'
 import { isRunning, runsOf } from './job.ts'
 import { missedAfterMs } from '../labels/schedule-labels.ts'
 
-/** One problem of a job. */
-export interface JobProblem {
-  /** It completes a sentence that begins with the name of the job. */
-  readonly what: string
-  /** It may be empty. That of a failure may quote the output of a task. */
-  readonly cause: string
-}
-
-/** Each field is null unless the job has that problem. */
+/**
+ * Each field is null unless the job has that problem. `what` completes a sentence that begins with the
+ * name of the job. The `why` of a failure may hold the output of a task.
+ */
 export interface JobProblems {
   /** The latest run that has ended did not complete, or the tasks of a run keep failing. */
-  readonly failed: JobProblem | null
+  readonly failed: Problem | null
   /** The run that is due has not begun. */
-  readonly overdue: JobProblem | null
+  readonly overdue: Problem | null
   /** The latest time of the schedule started no run. */
-  readonly skipped: JobProblem | null
+  readonly skipped: Problem | null
 }
 
 /** Returns null for a service that is not a job, or is stopped. */
@@ -41,31 +37,29 @@ export function problemsOfJob(
   }
 }
 
-function describeFailedRun(status: JobStatus): JobProblem | null {
+function describeFailedRun(status: JobStatus): Problem | null {
   const [last, before] = runsOf(status).filter((run) => !isRunning(run))
   if (last?.State === 'failed')
-    return { what: `failed in run ${last.JobIteration.Index}`, cause: last.Message ?? '' }
+    return { what: `failed in run ${last.JobIteration.Index}`, why: last.Message ?? '' }
   const isNeverDone =
     status.NextExecution !== undefined &&
     last?.State === 'replaced' &&
     before?.State !== 'completed' &&
     before !== undefined
-  return isNeverDone
-    ? { what: 'does not complete before its next run replaces it', cause: '' }
-    : null
+  return isNeverDone ? { what: 'does not complete before its next run replaces it' } : null
 }
 
 /** The default restart policy retries without end, so such a run never counts as failed. */
 const maxQuietRetries = 3
 
-function describeRetries(catalog: CatalogReader, { id }: ServiceView): JobProblem | null {
+function describeRetries(catalog: CatalogReader, { id }: ServiceView): Problem | null {
   const { Restarts, PreviousErr = 'no error' } =
     tasksOfService(catalog, id).find(
       ({ isRunnable, body }) => isRunnable && (body.Restarts ?? 0) >= maxQuietRetries,
     )?.body ?? {}
   return Restarts === undefined
     ? null
-    : { what: `has failed ${Restarts} times in a row`, cause: PreviousErr }
+    : { what: `has failed ${Restarts} times in a row`, why: PreviousErr }
 }
 
 /** Returns why the scheduler has placed none of the tasks that should run now, or null if it has. */
@@ -79,24 +73,24 @@ function describeOverdue(
   service: ServiceView,
   wait: string | null,
   nowMs: number,
-): JobProblem | null {
+): Problem | null {
   const { NextExecution, State, LastExecution, JobIteration } = service.body.JobStatus ?? {}
   const what = 'is overdue'
   const isLate = (time = ''): boolean => nowMs > (parseRfc3339(time) ?? Infinity) + missedAfterMs
-  if (isLate(NextExecution)) return { what, cause: `its run of ${NextExecution} has not started` }
+  if (isLate(NextExecution)) return { what, why: `its run of ${NextExecution} has not started` }
   if (State !== 'running' || !isLate(LastExecution)) return null
-  const cause = `its run of ${LastExecution} waits for a node`
-  if (wait !== null) return { what, cause: `${cause}: ${wait}` }
+  const why = `its run of ${LastExecution} waits for a node`
+  if (wait !== null) return { what, why: `${why}: ${wait}` }
   const hasNode = tasksOfService(catalog, service.id).some(
     ({ node, body }) => node !== null && body.JobIteration?.Index === JobIteration?.Index,
   )
-  return hasNode ? null : { what, cause }
+  return hasNode ? null : { what, why }
 }
 
 /** Returns null if a run has started since the last skipped one. */
-function describeSkip(status: JobStatus, wait: string | null): JobProblem | null {
+function describeSkip(status: JobStatus, wait: string | null): Problem | null {
   const { Skipped } = status
   if (Skipped?.AfterRun !== (runsOf(status)[0]?.JobIteration.Index ?? -1)) return null
-  const cause = wait === null ? '' : `a run waits for a node: ${wait}`
-  return { what: `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`, cause }
+  const why = wait === null ? '' : `a run waits for a node: ${wait}`
+  return { what: `skipped its run of ${Skipped.At}, because ${Skipped.Reason}`, why }
 }

@@ -1,5 +1,5 @@
 // The responses that meshd and the node's engine produce together, and the body of an error.
-import type { FaultCode } from '#mesh/base/mesh-error.ts'
+import type { FaultCode, Problem } from '#mesh/base/mesh-error.ts'
 import type { ApiCluster } from './objects.ts'
 
 /** The response of `GET /version`. `Components` has `meshd`, and those of the engine. */
@@ -60,14 +60,9 @@ export interface ApiEvent {
 }
 
 /** The parts of an error. Clients may rely on `code`, but the texts can change. */
-export interface ErrorParts {
+export interface ErrorParts extends Problem {
   /** Empty for an error of the engine. A newer daemon may send other codes. */
   readonly code: FaultCode | `dashboard/${string}` | ''
-  /** What went wrong. */
-  readonly what: string
-  readonly why?: string | undefined
-  /** What the user can try. */
-  readonly hint?: string | undefined
 }
 
 /** The body of an error. Docker's clients read `message`, which is Swarm's if Swarm has the error. */

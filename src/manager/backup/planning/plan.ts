@@ -1,7 +1,7 @@
 // The leader's decisions about backups: when a run starts, on which node, and what its end changes.
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
+import { splitRemedy, withRemedy, type Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import {
   backupScheduleOf,
@@ -100,20 +100,22 @@ export const withRequest = (body: BackupRepository, action: BackupAction): Backu
 export function obstacleOf(
   { volume, target }: BackupSubject,
   catalog: CatalogReader,
-): string | null {
+): Problem | null {
   if (target.IsReadOnly) {
-    return withRemedy(
-      `target ${target.Name} is read-only, because it came from another cluster`,
-      `meshctl cluster recover ${target.Address}, if that cluster is gone`,
-    )
+    return {
+      what: `target ${target.Name} is read-only, because it came from another cluster`,
+      hint: `meshctl cluster recover ${target.Address}, if that cluster is gone`,
+    }
   }
   const noStore = explainRemovedStore(catalog, target)
   if (volume === null || noStore !== null) return noStore
   const home = nodeById(catalog, volume.home ?? '')
-  if (home === undefined) return 'its home was removed from the cluster'
-  if (home.state === 'down') return `its home ${home.name} is down`
-  if (volume.body.Transfer !== undefined) return 'it is being moved or restored'
-  return volume.body.Setup === undefined ? null : `its home ${home.name} has not set it up yet`
+  if (home === undefined) return { what: 'its home was removed from the cluster' }
+  if (home.state === 'down') return { what: `its home ${home.name} is down` }
+  if (volume.body.Transfer !== undefined) return { what: 'it is being moved or restored' }
+  return volume.body.Setup === undefined
+    ? null
+    : { what: `its home ${home.name} has not set it up yet` }
 }
 
 const recordOfRun = (

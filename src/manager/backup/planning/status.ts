@@ -1,5 +1,5 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { formatProblem, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   backupSubjectsOf,
@@ -121,15 +121,15 @@ function statusOf(
   }
   if (!subject.isCovered) return { Status: 'off' }
   const noStore = explainRemovedStore(catalog, subject.target)
-  if (noStore !== null) return { Status: 'failed', Problem: noStore }
+  if (noStore !== null) return { Status: 'failed', Problem: formatProblem(noStore) }
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
   if (backup?.Error !== undefined) {
     return { Status: backup.Result === 'empty' ? 'empty' : 'failed', Problem: backup.Error }
   }
   if (isOverdue(subject, catalog, nowMs)) {
-    const Problem = obstacleOf(subject, catalog) ?? 'no run has ended since it was due'
-    return { Status: 'overdue', Problem }
+    const obstacle = obstacleOf(subject, catalog) ?? { what: 'no run has ended since it was due' }
+    return { Status: 'overdue', Problem: formatProblem(obstacle) }
   }
   const shrinkage = explainShrinkage(subject.body)
   if (shrinkage !== undefined) return { Status: 'shrunken', Problem: shrinkage }

@@ -129,7 +129,7 @@ test("neither a drill nor another cluster's snapshot starts backups, until a rec
   const obstacle = () => {
     const [state] = backupSubjectsOf(cluster.catalog())
     assert.ok(state)
-    return obstacleOf(state, cluster.catalog())
+    return obstacleOf(state, cluster.catalog())?.what ?? null
   }
   await cluster.api.call('POST', '/mesh/snapshot?force=1', cluster.content)
   assert.match(obstacle() ?? '', /read-only/)
