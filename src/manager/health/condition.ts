@@ -1,5 +1,6 @@
 // The findings that are also alerts, and what the rules for alerts read.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import type { Examination, NodeObservation } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
@@ -65,5 +66,8 @@ export const liveRecordOf = ({ observed }: ClusterView, id: NodeId): NodeRecord 
  *
  * @param command - The command that shows the whole error.
  */
-export const detailOfError = (error: string, command: string): string =>
-  error && (summarizeError(error) || `its error may quote a secret, so only ${command} shows it`)
+export function detailOfError(error: string, command: string): string {
+  const summary = summarizeError(error)
+  if (summary !== '') return quote(summary)
+  return error && `its error may quote a secret, so only ${command} shows it`
+}

@@ -1,5 +1,5 @@
 // The rules for jobs.
-import type { Problem } from '#mesh/base/mesh-error.ts'
+import { asData, quote, type Problem } from '#mesh/base/mesh-error.ts'
 import { nodesOfServices, type Examination } from '#model/diagnosis/observations.ts'
 import { countOf } from '#model/diagnosis/report.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
@@ -68,6 +68,7 @@ function checkJob(
     failed: failed && {
       ...about(failed),
       kind: 'job-failed',
+      why: failed.why && quote(asData(failed.why)),
       detail: detailOfError(failed.why ?? '', '`meshctl doctor`'),
       hint: `read \`meshctl service logs ${name}\`, then run \`meshctl service run ${name}\``,
     },

@@ -138,7 +138,7 @@ test('a service that keeps crashing is reported once, however short its history'
     })
     await cluster.run(200)
     await expectEvents(cluster, 'Service web keeps crashing')
-    assert.equal(lastEvent(cluster)?.detail, 'non-zero exit (1)')
+    assert.equal(lastEvent(cluster)?.detail, '"non-zero exit (1)"')
     cluster.failingImages.clear()
     await cluster.run(60)
     await expectEvents(cluster, 'Resolved: Service web keeps crashing')
@@ -161,7 +161,7 @@ test('crashes every few minutes are one alert, which quotes no output', async ()
     endTasks(cluster, 'failed', 'task: non-zero exit (137): unhealthy container: password=MARKER')
   }
   await expectEvents(cluster, 'Service web keeps crashing')
-  assert.equal(lastEvent(cluster)?.detail, 'non-zero exit (137), unhealthy')
+  assert.equal(lastEvent(cluster)?.detail, '"non-zero exit (137), unhealthy"')
   await cluster.jump(600)
   await expectEvents(cluster, 'Resolved: Service web keeps crashing')
 })
@@ -286,7 +286,7 @@ test('a task that reports an error instead of starting is reported late', async 
   await cluster.run(100)
   assert.deepEqual(cluster.take(), [])
   await expectEvents(cluster, 'Service web has a task that does not start')
-  assert.equal(lastEvent(cluster)?.detail, 'the registry does not respond')
+  assert.equal(lastEvent(cluster)?.detail, '"the registry does not respond"')
 })
 
 test('a move that keeps its tasks stopped is reported', async () => {
@@ -321,7 +321,7 @@ test('a failed backup is reported without the output of its program', async () =
   end({ Result: 'failed', Error: 'Fatal: open s3://id:MARKER@host: connection refused' })
   const title = "The backup of the cluster's state on target nas failed"
   await expectEvents(cluster, title)
-  assert.equal(lastEvent(cluster)?.detail, 'connection refused')
+  assert.equal(lastEvent(cluster)?.detail, '"connection refused"')
   end({ Result: 'succeeded' })
   await expectEvents(cluster, `Resolved: ${title}`)
   end({ Result: 'failed', Error: '[MARKER]' })
