@@ -155,6 +155,9 @@ export function selectRemedy(text: string, known: readonly string[]): Cause {
 /** Changes a text from outside meshd so that no part of it has the form of a remedy. */
 export const asData = (text: string): string => text.replaceAll(/\(try:/gi, '(quoted:')
 
+/** Joins the lines of a text, so that a text from elsewhere cannot begin a line such as `try:`. */
+export const oneLine = (text: string): string => text.replaceAll(/\r?\n|[\p{Zl}\p{Zp}]/gu, ' ')
+
 /** Replaces control characters, line separators and changes of the writing direction by spaces. */
 export const printable = (text: string): string =>
   text.replaceAll(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu, ' ')

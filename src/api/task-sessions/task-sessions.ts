@@ -146,7 +146,8 @@ export class TaskSessions {
 }
 
 function refusalOf(node: string, status: number | undefined, message: string): ApiError {
-  const [what, why] = [`node ${node} rejected the request`, quote(message)]
+  const what = `node ${node} rejected the request`
+  const why = quote(message)
   if (status === 409) return new ApiError({ status, code: notRunningCode, what, why })
   return unavailable(what, why)
 }

@@ -5,7 +5,7 @@ import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/back
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
-import { readBackupProblem } from '#model/backup/backup-problem.ts'
+import { readBackupProblem, readRunError } from '#model/backup/backup-problem.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
@@ -86,7 +86,7 @@ export async function listBackups(
 }
 
 function summaryRow(report: BackupReport, nowMs: number): ListingRow {
-  const { Target, Name, Status, Running, NextAtMs, Backups, Problem = '' } = report
+  const { Target, Name, Status, Running, NextAtMs, Backups } = report
   const age = (backup?: Backup): string =>
     backup ? `${humanDuration(nowMs - backup.AtMs)} ago` : 'never'
   const dueText = (dueMs: number): string =>
@@ -104,7 +104,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
     Size: sizeOf(Backups[0]),
     Next: runText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
     Repository: folderOf(report, Backups[0]),
-    Error: Problem,
+    Error: formatCause(readBackupProblem(report)),
   }
   return { fields }
 }
@@ -194,7 +194,7 @@ function printSuccess(
     if (!isVerified) io.err(`warning: the backup was not checked, because ${why}\n`)
   }
   const warning = Outcomes[action]?.Error
-  if (warning !== undefined) io.err(`warning: ${warning}\n`)
+  if (warning !== undefined) io.err(`warning: ${formatCause(readRunError(warning, report))}\n`)
 }
 
 /** Waits for the end of a run that began after the request. There is no outcome if it was cancelled. */

@@ -1,4 +1,5 @@
 // Keeps control characters in files, labels and the errors of tasks away from the terminal.
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import type { CliIo } from '../session/session.ts'
 
 /** Replaces each control character, except tab and the ends of lines, by an escape such as `\x1b`. */
@@ -7,9 +8,6 @@ export const escapeControls = (text: string): string =>
     /(?!\t|\r?\n)\p{Cc}/gu,
     (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, '0')}`,
   )
-
-/** Joins the lines of a text, so that a text from elsewhere cannot begin a line such as `try:`. */
-export const oneLine = (text: string): string => text.replaceAll(/\r?\n|[\p{Zl}\p{Zp}]/gu, ' ')
 
 const joinWarning = (text: string): string =>
   text.startsWith('warning: ') ? `${oneLine(text.trimEnd())}\n` : text

@@ -1,6 +1,6 @@
 // Formats durations, sizes, ids and tables in the style of Docker's CLI.
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import type { GenericResource } from '#model/docker.ts'
-import { oneLine } from './control-characters.ts'
 
 /** Converts the first character to upper case. */
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)

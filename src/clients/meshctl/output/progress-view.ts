@@ -1,6 +1,7 @@
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import { taskStates } from '#model/docker.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
-import { escapeControls, oneLine } from './control-characters.ts'
+import { escapeControls } from './control-characters.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
 import type { ServiceProgress } from './progress.ts'

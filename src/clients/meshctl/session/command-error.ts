@@ -1,6 +1,5 @@
-import { errorMessage, type Problem } from '#mesh/base/mesh-error.ts'
+import { errorMessage, oneLine, type Problem } from '#mesh/base/mesh-error.ts'
 import { ClientError, type ClientFault } from '../../api-client/client-error.ts'
-import { oneLine } from '../output/control-characters.ts'
 
 /** The exit codes of meshctl. Scripts rely on them. */
 export const exitCodes = {

@@ -1,5 +1,5 @@
 // Follows moves, restores and drains until they end, and shows their progress.
-import { quote, withRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, quote, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { readVolumeError } from '#model/node-errors.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
@@ -145,7 +145,7 @@ export async function waitForDrain(session: Session, nodeId: string): Promise<vo
         `${Services.join(', ')} waits for it`,
         `meshctl volume move ${Name} NODE`,
       )
-      io.err(`warning: volume ${Name} stays on ${Home}: ${NotMoved}; ${effect}\n`)
+      io.err(`warning: volume ${Name} stays on ${Home}: ${asData(NotMoved)}; ${effect}\n`)
     }
   }
   const moved = ofNode(all).filter((volume) => !isHere(volume))

@@ -11,6 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { silentLog } from '#mesh/base/log.ts'
 import type { NodeEndpoint } from '#api/server/api-dialer.ts'
 import { toApiError } from '#api/task-sessions/session-server.ts'
+import { refusalOf } from '#clients/api-client/client-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { TaskSession } from '#clients/api-client/task-session.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
@@ -244,6 +245,8 @@ test('the session of a client that goes silent is ended', async () => {
   })
 })
 
+const isNotAllowed = (error: unknown): boolean => /does not allow/.test(refusalOf(error)?.why ?? '')
+
 test('a session reaches only what the audit log names, and their number is limited', async () => {
   using client = openClient()
   const upgrade = (path: string) => client.http.upgrade(path, 'mesh-task/1')
@@ -251,11 +254,11 @@ test('a session reaches only what the audit log names, and their number is limit
   await assert.rejects(upgrade(`/tasks/web.2.${taskIn(2).id}/ports/65536`), /invalid port/)
   const task = await client.call('GET /mesh/running-task/{}', 'web.1')
   using forPort = await TaskSession.open(client.http, task, 80, clock)
-  await assert.rejects(forPort.exec({ ...plainSpec, Cmd: ['true'] }), /does not allow/)
+  await assert.rejects(forPort.exec({ ...plainSpec, Cmd: ['true'] }), isNotAllowed)
   using forExec = await TaskSession.open(client.http, task, null, clock)
-  await assert.rejects(forExec.connect(), /does not allow/)
+  await assert.rejects(forExec.connect(), isNotAllowed)
   await forExec.exec({ ...plainSpec, Cmd: ['true'] })
-  await assert.rejects(forExec.exec({ ...plainSpec, Cmd: ['true'] }), /does not allow/)
+  await assert.rejects(forExec.exec({ ...plainSpec, Cmd: ['true'] }), isNotAllowed)
   const sockets: Socket[] = []
   await assert.rejects(async () => {
     while (sockets.length < 128) sockets.push(await upgrade(`/tasks/${task.Name}/exec`))

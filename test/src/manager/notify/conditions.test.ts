@@ -329,18 +329,20 @@ test('a failed backup is reported without the output of its program', async () =
   assert.match(lastEvent(cluster)?.detail ?? '', /only `meshctl backup ls` shows it$/)
 })
 
+/** Returns the remedy of the message about a backup that has failed with `Error`. */
+async function remedyAfter(Error: string): Promise<string | undefined> {
+  const cluster = new NotifiedCluster()
+  const times = { Schedule: '@daily', TimeZone: 'UTC' }
+  cluster.put('backup-target', 'nas', { Name: 'nas', Address: 's3:host/a', ...times })
+  const Outcomes = { backup: { Result: 'failed', Error } }
+  const repository = { Target: 'nas', Name: 'cluster', Backups: [], Outcomes }
+  cluster.put('backup-repository', 'nas/cluster', repository)
+  await cluster.run(10)
+  assert.doesNotMatch(JSON.stringify(cluster.messages), /canary/)
+  return lastEvent(cluster)?.remedy
+}
+
 test("the error of a backup selects one of meshd's remedies, and never adds advice", async () => {
-  const remedyAfter = async (Error: string): Promise<string | undefined> => {
-    const cluster = new NotifiedCluster()
-    const times = { Schedule: '@daily', TimeZone: 'UTC' }
-    cluster.put('backup-target', 'nas', { Name: 'nas', Address: 's3:host/a', ...times })
-    const Outcomes = { backup: { Result: 'failed', Error } }
-    const repository = { Target: 'nas', Name: 'cluster', Backups: [], Outcomes }
-    cluster.put('backup-repository', 'nas/cluster', repository)
-    await cluster.run(10)
-    assert.doesNotMatch(JSON.stringify(cluster.messages), /canary/)
-    return lastEvent(cluster)?.remedy
-  }
   const dumped = 'mesh.backup.dump exited with 1: no room'
   for (const error of [
     `${dumped} (try: run canary-from-the-container on a manager)`,
