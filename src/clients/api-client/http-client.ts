@@ -13,6 +13,7 @@ import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
 const idleTimeoutMs = 30_000
 /** Longer than an overloaded manager waits for a read and then for a commit, so that it gives the cause. */
 const writeTimeoutMs = 120_000
+const keepAliveDelayMs = 10_000
 const maxResponseBytes = 256 * 1024 * 1024
 
 /** One API request. `path` has no version prefix, and `body` is sent as JSON unless it is bytes. */
@@ -176,6 +177,8 @@ export class HttpClient implements Disposable {
       readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
     })
     req.on('error', fail)
+    // A long wait would otherwise not notice that the daemon's machine has lost power.
+    req.on('socket', (socket) => socket.setKeepAlive?.(true, keepAliveDelayMs))
     req.on('timeout', () => req.destroy(timeoutError(timeoutMs, isRead)))
     if (call.upload === undefined) {
       req.end(body)

@@ -7,8 +7,10 @@ import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory } from '#model/images/report.ts'
+import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import type { NodeView } from '#model/node.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
@@ -18,7 +20,10 @@ import { blobName, parseBlobName } from './blob-store.ts'
 
 /** The names of the stream services. The parameter `blobs` has names with a dot between them. */
 export const blobServices = {
-  /** Sends the compressed blob. */
+  /**
+   * Sends the compressed blob. With `offset` alone, a `sizeLine` comes first, except from version 0.7. With
+   * that `size` too, it sends the rest.
+   */
   read: 'image-blob',
   /** Sends a JSON document of `inventorySchema`. Only for managers. */
   inventory: 'image-inventory',
@@ -31,6 +36,9 @@ export const blobServices = {
 /** The refusal of a node that lacks the blob. Any other may end by itself. */
 export const blobAbsent = 'it does not have the blob'
 
+/** States the size of a compressed blob. A Zstandard frame never begins with a digit. */
+export const sizeLine = (bytes: number): string => `${String(bytes).padStart(15, '0')}\n`
+
 const inventorySchema = z.object({ blobs: z.array(z.string()), error: z.string().nullable() })
 
 /** A `BlobInventory` between nodes. */
@@ -40,6 +48,8 @@ const maxInventoryBytes = 16 * 1024 * 1024
 const responseTimeoutMs = 4000
 /** Less than the time for which an engine waits for the head of a response. */
 const busyTimeoutMs = 20_000
+/** A transfer that has begun waits this long for a manager that can continue it. */
+const resumeTimeoutMs = 120_000
 
 interface BlobPeersDeps {
   readonly streams: Pick<NodeStreams, 'open'>
@@ -58,8 +68,8 @@ export class BlobPeers {
   }
 
   /**
-   * Passes the compressed blob from one of `sources` to `consume`. It waits for busy nodes, but does
-   * not try another one once `consume` was called.
+   * Passes the compressed blob from one of `sources` to `consume`. It waits for busy and silent
+   * nodes. A transfer that breaks continues where it stopped, from any of `sources`.
    *
    * @throws MeshError `image/unavailable` with the reason of each node, or the error of `consume`.
    */
@@ -69,9 +79,20 @@ export class BlobPeers {
     signal: AbortSignal,
     consume: (stored: AsyncIterable<Buffer>) => Promise<T>,
   ): Promise<T> {
-    const { source, stream } = await this.#openAny(blob, sources, signal)
+    const { clock } = this.#deps
+    using scope = new DisposableStack()
+    const ended = scope.adopt(new AbortController(), (it) => it.abort())
+    const bounded = AbortSignal.any([signal, ended.signal])
+    let { source, stream } = await this.#openAny(blob, sources, bounded, { offset: '0' })
+    const resume = async (offset: number, size: number): Promise<void> => {
+      stream.destroy()
+      this.#failedAtMs.set(source.id, clock.monotonicMs())
+      const range = { offset: String(offset), size: String(size) }
+      ;({ source, stream } = await this.#openAny(blob, sources.filter(canResume), bounded, range))
+    }
+    const current = () => failOnStall(stream[Symbol.asyncIterator](), clock)
     try {
-      return await consume(failOnStall(stream[Symbol.asyncIterator](), this.#deps.clock))
+      return await consume(joinParts(current, resume))
     } catch (error) {
       if (signal.aborted || isFault(error, 'image/no-space')) throw error
       this.#failedAtMs.set(source.id, this.#deps.clock.monotonicMs())
@@ -118,9 +139,10 @@ export class BlobPeers {
     blob: ImageBlob,
     sources: readonly NodeView[],
     signal: AbortSignal,
+    range: { readonly offset: string; readonly size?: string },
   ): Promise<{ readonly source: NodeView; readonly stream: Duplex }> {
     const { clock, random } = this.#deps
-    const deadlineMs = clock.monotonicMs() + busyTimeoutMs
+    const deadlineMs = clock.monotonicMs() + (range.size ? resumeTimeoutMs : busyTimeoutMs)
     const rankOf = ({ id }: NodeView): number => this.#failedAtMs.get(id) ?? 0
     const remaining = new Set(shuffled(sources, random).sort((a, b) => rankOf(a) - rankOf(b)))
     const reasons = new Map<string, string>()
@@ -128,14 +150,14 @@ export class BlobPeers {
       if (round > 0) await sleep(clock, jitterMs(backoffMs(round, 50, 2000), random), signal)
       for (const source of remaining) {
         try {
-          const params = { blobs: blobName(blob) }
+          const params = { blobs: blobName(blob), ...range }
           return { source, stream: await this.#open(source.id, blobServices.read, params, signal) }
         } catch (error) {
           signal.throwIfAborted()
           reasons.set(source.name, describeFault(error))
           const isRefused = error instanceof StreamRefusedError
           if (!isRefused) this.#failedAtMs.set(source.id, clock.monotonicMs())
-          if (!isRefused || error.message === blobAbsent) remaining.delete(source)
+          if (isRefused && error.message === blobAbsent) remaining.delete(source)
         }
       }
     }
@@ -154,5 +176,50 @@ export class BlobPeers {
     const { streams, clock } = this.#deps
     const open = (bounded: AbortSignal) => streams.open(node, service, params, bounded)
     return withDeadline(clock, responseTimeoutMs, open, signal)
+  }
+}
+
+/** Version 0.7 ignores `offset`. */
+const canResume = ({ body }: NodeView): boolean => !isOlderRelease(meshVersionOf(body), '0.8')
+
+/** The most streams in a row that may bring no data. */
+const maxEmptyParts = 3
+
+/**
+ * Yields a compressed blob from one or more streams. The reader checks the whole against its digest.
+ *
+ * @param current - Reads the stream that was opened last.
+ * @param resume - Opens a stream with the rest.
+ */
+async function* joinParts(
+  current: () => AsyncIterable<Buffer>,
+  resume: (offset: number, size: number) => Promise<void>,
+): AsyncGenerator<Buffer> {
+  const lineBytes = sizeLine(0).length
+  let head = Buffer.alloc(0)
+  let offset = 0
+  /** Zero if the sender has not stated it. */
+  let size = 0
+  for (let emptyParts = 0; emptyParts < maxEmptyParts; emptyParts++) {
+    try {
+      for await (let chunk of current()) {
+        if (head.length < lineBytes) {
+          head = Buffer.concat([head, chunk])
+          if (head.length < lineBytes) continue
+          size = Number(/^(\d{15})\n/.exec(head.toString('latin1', 0, lineBytes))?.[1] ?? 0)
+          chunk = head.subarray(size > 0 ? lineBytes : 0)
+        }
+        if (chunk.length === 0) continue
+        offset += chunk.length
+        emptyParts = 0
+        yield chunk
+      }
+    } catch (error) {
+      if (size === 0) throw error
+    }
+    // A whole blob of 0.7 may be shorter than the line.
+    if (head.length < lineBytes) yield head
+    if (offset >= size) return
+    await resume(offset, size)
   }
 }

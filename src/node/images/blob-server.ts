@@ -16,7 +16,7 @@ import type {
   StreamRequest,
   StreamService,
 } from '../streams/node-streams.ts'
-import { blobAbsent, blobServices, type InventoryMessage } from './blob-peers.ts'
+import { blobAbsent, blobServices, sizeLine, type InventoryMessage } from './blob-peers.ts'
 import { blobName, parseBlobName, type BlobStore } from './blob-store.ts'
 
 interface BlobServerDeps {
@@ -65,7 +65,11 @@ export class BlobServer implements Disposable {
     const blob = parseBlobName(params['blobs'] ?? '')
     if (blob === null || !(this.#isManager(peer) || this.#isGranted(peer, blob)))
       throw new Error('no task of the calling node has this image')
-    if ((await store.checkedAtMs(blob)) === null) throw new Error(blobAbsent)
+    const { offset, size } = params
+    const storedBytes = await store.storedBytes(blob)
+    // A copy that was compressed in another way cannot continue a transfer.
+    if (storedBytes === null || storedBytes !== Number(size ?? storedBytes))
+      throw new Error(blobAbsent)
     const ownReads = [...this.#reads].filter((read) => read.peer === peer).length
     if (this.#reads.size >= maxReads || ownReads >= maxReadsPerPeer)
       throw new Error('it is sending too many blobs')
@@ -78,7 +82,14 @@ export class BlobServer implements Disposable {
         withTimeout(clock, writeTimeoutMs, write(chunk), () => {
           throw new Error('the peer does not read')
         })
-      store.send(blob, writeInTime).then(
+      let skipBytes = Number(offset) || 0
+      const writeRest = async (chunk: Buffer): Promise<void> => {
+        const rest = chunk.subarray(Math.max(0, skipBytes))
+        skipBytes -= chunk.length
+        if (rest.length > 0) await writeInTime(rest)
+      }
+      if (offset !== undefined && size === undefined) stream.write(sizeLine(storedBytes))
+      store.send(blob, writeRest).then(
         () => finish(stream),
         () => stream.destroy(),
       )

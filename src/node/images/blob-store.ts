@@ -76,6 +76,11 @@ export class BlobStore {
     return new Map(blobs.map(({ Digest, Size }) => [Digest, Size]))
   }
 
+  /** The size of the compressed file. Null if the store lacks the blob. */
+  async storedBytes(blob: ImageBlob): Promise<number | null> {
+    return (await stat(this.#pathOf(blob)).catch(() => null))?.size ?? null
+  }
+
   /** When the blob was written or last passed `verify`. Null if the store lacks it. */
   async checkedAtMs(blob: ImageBlob): Promise<number | null> {
     return (await stat(this.#pathOf(blob)).catch(() => null))?.mtimeMs ?? null

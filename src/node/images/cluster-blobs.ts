@@ -148,7 +148,9 @@ export class ClusterBlobs implements Disposable {
   ): Promise<T> {
     if ((await this.store.checkedAtMs(blob)) !== null) return consume(this.store.read(blob))
     const present = this.otherManagers.filter(({ id }) => !this.#isDown(id))
-    return this.peers.read(blob, present, signal, (stored) => consume(decodeBlob(stored, blob)))
+    // A node that is cut off for a moment takes all managers for dead.
+    const sources = present.length > 0 ? present : this.otherManagers
+    return this.peers.read(blob, sources, signal, (stored) => consume(decodeBlob(stored, blob)))
   }
 
   /** Returns what each manager has. Only a manager may call it. */

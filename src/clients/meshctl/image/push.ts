@@ -22,9 +22,13 @@ export interface PinnedImage {
 }
 
 const chunkBytes = 256 * 1024
+const retryDelayMs = 2000
+/** A push fails if no further layer arrives for this long after an interruption. That is enough for a reboot. */
+const maxOutageMs = 300_000
 
 /**
- * Uploads the blobs that the cluster lacks, and gives the image its name there.
+ * Uploads the blobs that the cluster lacks, and gives the image its name there. After an interruption it goes on
+ * with the blobs that are still missing, also through another manager.
  *
  * @throws CommandError or ClientError. The cluster then shows nothing of the push.
  */
@@ -37,10 +41,11 @@ export async function pushImage(
   const progress = new LayerProgress(isQuiet ? null : session.io)
   try {
     const local = await inspectLocalImage(session.io, reference)
-    const config = await new BlobUpload(session, name, local, progress).run()
-    progress.showWait('copying to the other managers')
-    const result = await session.client.call('POST /mesh/images/{*}/push', name, {
-      body: { Config: config },
+    await using upload = new BlobUpload(session, name, local, progress)
+    const result = await repeatInterrupted(session, upload, async () => {
+      const body = { Config: await upload.run() }
+      progress.showWait('copying to the other managers')
+      return session.client.call('POST /mesh/images/{*}/push', name, { body })
     })
     progress.print(`${name}: ${result.IsChanged ? 'pushed' : 'unchanged'}, ${result.Digest}`)
     printWarnings(session, result)
@@ -50,7 +55,39 @@ export async function pushImage(
   }
 }
 
-class BlobUpload {
+/** Repeats `work` while the cluster is unavailable. A cluster that has never answered is an error at once. */
+async function repeatInterrupted<T>(
+  { io }: Session,
+  upload: BlobUpload,
+  work: () => Promise<T>,
+): Promise<T> {
+  let deadlineMs = 0
+  for (let steps = 0; ; await io.sleep(retryDelayMs)) {
+    try {
+      return await work()
+    } catch (error) {
+      const { exitCode, text } = toCommandError(error)
+      // A manager that was lost may have had the only copy of a blob. Free space does not return by itself.
+      const isTransient =
+        exitCode === exitCodes.unreachable
+          ? !/too little space/.test(text.why ?? '')
+          : text.what.startsWith('the cluster lacks')
+      const hasProgressed = upload.steps.size > steps
+      if (hasProgressed) deadlineMs = io.nowMs() + maxOutageMs
+      if (!isTransient || io.nowMs() >= deadlineMs) throw error
+      if (hasProgressed) io.err(`warning: ${text.what}; the push goes on when that ends\n`)
+      steps = upload.steps.size
+    }
+  }
+}
+
+type ExportedImage = NonNullable<Awaited<ReturnType<typeof findArchivedImage>>>
+
+class BlobUpload implements AsyncDisposable {
+  /** What has succeeded at least once: the offer, and the digest of each upload. */
+  readonly steps = new Set<string>()
+  readonly #folders = new AsyncDisposableStack()
+  #exported: ExportedImage | null = null
   readonly #session: Session
   readonly #name: string
   readonly #local: LocalImage
@@ -65,17 +102,26 @@ class BlobUpload {
     this.#progress = progress
   }
 
-  /** Returns the digest of the config. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#folders.disposeAsync()
+  }
+
+  /** Returns the digest of the config. A further call uploads what the cluster lacks then. */
   async run(): Promise<string> {
     const { Id } = this.#local
     const missing = await this.#missingOf([Id, ...this.#layers])
     const present = new Set(this.#layers).difference(missing)
-    for (const layer of present) this.#progress.print(`${labelOf(layer)}: already in the cluster`)
+    for (const layer of this.steps.size === 0 ? present : [])
+      this.#progress.print(`${labelOf(layer)}: already in the cluster`)
+    this.steps.add('offer')
     if (missing.size === 0) return Id
 
-    await using folder = await temporaryFolder()
-    const { configDigest, files } = await this.#export(folder.path, present)
     const layers = [...new Set(this.#layers).difference(present)]
+    if (this.#exported === null || !layers.every((layer) => this.#exported?.files.has(layer))) {
+      const folder = this.#folders.use(await temporaryFolder())
+      this.#exported = await this.#export(folder.path, present)
+    }
+    const { configDigest, files } = this.#exported
     const uploads = layers.map((layer) => [layer, files.get(layer) ?? this.#lacks(layer)] as const)
     for (const [layer, file] of uploads) {
       const sentBytes = await this.#upload(layer, file)
@@ -120,6 +166,7 @@ class BlobUpload {
     compressed.on('data', (chunk: Buffer) => (sentBytes += chunk.length)).pause()
     try {
       await this.#session.client.uploadBlob(digest, compressed)
+      this.steps.add(digest)
       return sentBytes
     } finally {
       compressed.destroy()

@@ -1,59 +1,12 @@
 // `image push` and `stack deploy --build`, with a script in place of `docker`.
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { gzipSync } from 'node:zlib'
-import { pack } from 'tar-stream'
+import { holdImage } from '#test/support/images/docker-script.ts'
 import { startImageCluster, type ImageCluster } from '#test/support/images/image-cluster.ts'
-import { blobOf, testImage, type TestImage } from '#test/support/images/test-image.ts'
+import { testImage } from '#test/support/images/test-image.ts'
 import { succeeded } from '#test/support/meshctl.ts'
-
-const script = `#!/bin/sh
-cd "$(dirname "$0")"
-case "$1 $DOCKER_CONTEXT" in
-  context*) echo "$DOCKER_CONTEXT"; exit ;;
-  'version cluster') echo meshd; exit ;;
-  'version stopped') exit 1 ;;
-  version*) echo 'Docker Engine'; exit ;;
-esac
-echo "$DOCKER_CONTEXT $1 $2" >>calls
-case "$*" in
-  *absent) echo 'No such image' >&2; exit 1 ;;
-  'image inspect '*) cat inspect.json ;;
-  'image save '*) cat image.tar ;;
-  *broken*) exit 1 ;;
-esac
-`
-
-type Layout = 'legacy' | 'classic' | 'containerd'
-
-/** Makes the engine hold `image`. Its archive lacks the layer at the index `omitted`. */
-async function hold({ root }: ImageCluster, image: TestImage, layout: Layout, omitted = -1) {
-  const bin = join(root, 'bin')
-  mkdirSync(bin, { recursive: true })
-  writeFileSync(join(bin, 'docker'), script, { mode: 0o755 })
-  writeFileSync(join(bin, 'calls'), '')
-  const archive = pack()
-  const names = [image.config, ...image.layers].map((content, at, all) => {
-    const stored = layout === 'containerd' && at > 0 ? gzipSync(content) : content
-    const hex = blobOf(stored).Digest.slice(7)
-    const name = layout === 'legacy' ? `${at}/layer.tar` : `blobs/sha256/${hex}`
-    const firstAt = all.findIndex((other) => other.equals(content))
-    if (firstAt < at) archive.entry({ name, type: 'symlink', linkname: `../${firstAt}/layer.tar` })
-    else if (at === 0 || at !== omitted + 1) archive.entry({ name }, stored)
-    return name
-  })
-  const manifest = [{ Config: names[0], Layers: names.slice(1) }]
-  archive.entry({ name: 'manifest.json' }, JSON.stringify(manifest))
-  archive.finalize()
-  writeFileSync(join(bin, 'image.tar'), await buffer(archive))
-  const Id = blobOf(layout === 'containerd' ? Buffer.from('index') : image.config).Digest
-  const RootFS = { Layers: image.layers.map((layer) => blobOf(layer).Digest) }
-  const inspected = { Id, Os: 'linux', Architecture: 'amd64', RootFS }
-  writeFileSync(join(bin, 'inspect.json'), JSON.stringify(inspected))
-}
 
 const run = (cluster: ImageCluster, ...args: string[]) =>
   cluster.meshctl(args, {
@@ -70,7 +23,7 @@ test('every layout of an archive gives the same digest', async () => {
   const digests = new Set<string>()
   for (const layout of ['legacy', 'classic', 'containerd'] as const) {
     await using cluster = await startImageCluster()
-    await hold(cluster, testImage(['base', 'top']), layout)
+    await holdImage(cluster, testImage(['base', 'top']), layout)
     digests.add((await succeeded(run(cluster, 'image', 'push', '-q', 'app'))).out)
   }
   assert.match([...digests].join(''), /^app:latest@sha256:\w{64}\n$/)
@@ -79,9 +32,9 @@ test('every layout of an archive gives the same digest', async () => {
 test('a push sends only new layers, and does not export an image that the cluster has', async () => {
   await using cluster = await startImageCluster()
   const push = async () => (await succeeded(run(cluster, 'image', 'push', 'app'))).out
-  await hold(cluster, testImage(['base', 'top', 'base']), 'legacy')
+  await holdImage(cluster, testImage(['base', 'top', 'base']), 'legacy')
   assert.deepEqual(outcomesOf(await push()), ['sent', 'sent'])
-  await hold(cluster, testImage(['base', 'new']), 'classic')
+  await holdImage(cluster, testImage(['base', 'new']), 'classic')
   assert.deepEqual(outcomesOf(await push()), ['already', 'sent'])
   assert.match(await push(), /app:latest: unchanged/)
   assert.deepEqual(callsOf(cluster), [
@@ -94,7 +47,7 @@ test('a push sends only new layers, and does not export an image that the cluste
 test("a push uses Docker's current context if that is not a cluster, also one that does not respond", async () => {
   await using cluster = await startImageCluster()
   for (const DOCKER_CONTEXT of ['colima', 'stopped']) {
-    await hold(cluster, testImage([DOCKER_CONTEXT]), 'classic')
+    await holdImage(cluster, testImage([DOCKER_CONTEXT]), 'classic')
     const env = { PATH: `${cluster.root}/bin:${process.env['PATH']}`, DOCKER_CONTEXT }
     await succeeded(cluster.meshctl(['image', 'push', 'app'], { env }))
     assert.deepEqual(callsOf(cluster), [
@@ -106,15 +59,15 @@ test("a push uses Docker's current context if that is not a cluster, also one th
 
 test('a layer that the archive lacks is an error, unless the cluster has it', async () => {
   await using cluster = await startImageCluster()
-  await hold(cluster, testImage(['base', 'top']), 'containerd', 0)
+  await holdImage(cluster, testImage(['base', 'top']), 'containerd', 0)
   const { code, err } = await run(cluster, 'image', 'push', 'app', 'absent')
   assert.equal(code, 1)
   assert.match(err, /layer \w{12} of app:latest is missing\nwhy: .*`docker save` has left it out/)
   assert.match(err, /cannot read the image absent\nwhy: No such image\ntry: .* context default;/)
   assert.deepEqual(cluster.nodes[0].files(), [])
-  await hold(cluster, testImage(['base']), 'classic')
+  await holdImage(cluster, testImage(['base']), 'classic')
   await succeeded(run(cluster, 'image', 'push', 'base'))
-  await hold(cluster, testImage(['base', 'top']), 'containerd', 0)
+  await holdImage(cluster, testImage(['base', 'top']), 'containerd', 0)
   await succeeded(run(cluster, 'image', 'push', 'app'))
 })
 
@@ -125,7 +78,7 @@ test('--build pins what it has built, and an unchanged or failed build updates n
   const versionOf = async () =>
     (await cluster.client.call('GET /services/{}', 's_web')).Version.Index
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}}')
-  await hold(cluster, testImage(['base']), 'classic')
+  await holdImage(cluster, testImage(['base']), 'classic')
   await succeeded(deploy('--build', '--dry-run'))
   assert.deepEqual(callsOf(cluster), [''])
   const notice = /^warning: s_web: image shop\/web:latest was pushed to the cluster .* ago/gm
@@ -139,7 +92,7 @@ test('--build pins what it has built, and an unchanged or failed build updates n
     const { err } = await succeeded(deploy(...flags))
     assert.equal(err.match(notice)?.length, 1, err)
   }
-  await hold(cluster, testImage(['other']), 'classic')
+  await holdImage(cluster, testImage(['other']), 'classic')
   writeFileSync(file, 'services: {web: {image: shop/web, build: .}, x: {build: {target: broken}}}')
   assert.match((await deploy('--build')).err, /the build of s-x has failed/)
   assert.deepEqual(
