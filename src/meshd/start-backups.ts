@@ -14,10 +14,12 @@ import { probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, throughManagers, toRepository } from '#node/backup/repository.ts'
 import type { Repository } from '#node/backup/repository.ts'
+import { interruption } from '#node/backup/restic-errors.ts'
+import { RepositoryLocks } from '#node/backup/restic-locks.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
-import { runFault } from '#node/backup/run/run-context.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
+import { removeLocks } from '#node/backup/target-session.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
@@ -54,13 +56,14 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
   const shared = { node, catalog, clock, log: options.log.child('backup') }
+  const scope = new AsyncDisposableStack()
+  const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))
   const open = (repository: Repository, signal: AbortSignal): Restic =>
-    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal })
+    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal, locks })
   const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
     open(reachFolder(options, target, folder), signal)
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
-  const scope = new AsyncDisposableStack()
-  scope.use(serveBackupProxy({ ...shared, streams }))
+  scope.use(serveBackupProxy({ ...shared, streams, locks }))
   const runner = new BackupRunner({
     ...shared,
     self,
@@ -101,7 +104,8 @@ function reachFolder(
   const known = backupTargetByName(catalog, target)
   if (known) return toRepository(accessTo(catalog, known, folder, repositoryPassword), streams)
   const password = grantedPassword(catalog, target, folder, node.self)
-  if (password === undefined) throw runFault(`this node has no access to ${folder} on ${target}`)
+  if (password === undefined)
+    throw interruption(`this node has no access to ${folder} on ${target}`)
   // Followers come first, so that the data does not slow the leader.
   const rank = (id: NodeId): number =>
     isPresent(presenceOf(observed, id)) ? Number(id === node.leader().leader) : 2

@@ -30,6 +30,7 @@ export const runRecordSchema: z.ZodType<RunRecord> = z.union([
     Result: z.enum(['succeeded', 'failed', 'empty']),
     Error: error,
     Upload: z.enum(['full', 'failed']).exactOptional(),
+    IsInterrupted: z.literal(true).exactOptional(),
     IsVerified: z.literal(true).exactOptional(),
     Removed: z.array(id).max(maxRemovedBackups).exactOptional(),
     Missing: z.array(id).max(maxMissingBackups).exactOptional(),

@@ -11,7 +11,7 @@ import which from 'which'
  */
 export const basicPrograms: readonly string[] = [
   ...['cat', 'cp', 'dirname', 'du', 'echo', 'env', 'mv', 'printenv', 'printf', 'readlink'],
-  ...['sha256sum', 'sleep', 'true', 'cmp', 'prlimit', 'sh', 'tar'],
+  ...['head', 'sha256sum', 'sleep', 'timeout', 'true', 'cmp', 'prlimit', 'sh', 'tar'],
 ]
 
 let folder: string | null = null

@@ -3,6 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { relevantProblems } from '#model/backup/programs.ts'
+import { cleanupErrorOf } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
@@ -55,6 +56,7 @@ function checkBackups({
   return [
     ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
+    ...reports.flatMap(checkUnfinished),
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
       warning([Mount], `no backup holds ${Mount} of service ${Service}: ${Reason}`, Remedy),
@@ -78,6 +80,23 @@ function checkBackups({
       `the only backups of ${listOf(storedAtHome)} are on the same node as the data`,
       `add a target elsewhere with ${addTarget}`,
     ),
+  ]
+}
+
+/** Reports a pruning or a trial restore that could not end. Neither says that a backup is bad. */
+function checkUnfinished(report: BackupReport): Finding[] {
+  const { Volume, Name, Target, Status, Interruptions: { verify } = {} } = report
+  if (Status === 'off' || Status === 'removed') return []
+  const name = Volume?.Name ?? Name
+  const warn = (what: string, error: string | undefined, command: string): Finding[] => {
+    const hint = `correct the cause; then run \`meshctl backup ${command} ${name}\``
+    return error === undefined ? [] : warning([name], `${what}: ${readDataError(error).why}`, hint)
+  }
+  const of = `of ${name} on target ${Target}`
+  const trialError = verify?.Count === 0 ? verify.Error : undefined
+  return [
+    ...warn(`the last backup ${of} is good, but its cleanup failed`, cleanupErrorOf(report), 'run'),
+    ...warn(`the trial restore ${of} was interrupted`, trialError, 'verify'),
   ]
 }
 

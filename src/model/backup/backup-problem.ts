@@ -4,7 +4,10 @@ import { readDataError } from '../node-errors.ts'
 import { unreadableRemedy, volumeRemedies } from '../remedies.ts'
 import { folderOf, type BackupRepository } from './repository.ts'
 
-type Repository = Pick<BackupRepository, 'Name' | 'Volume' | 'Backups' | 'Outcomes'>
+type Repository = Pick<
+  BackupRepository,
+  'Name' | 'Volume' | 'Backups' | 'Outcomes' | 'Interruptions'
+>
 
 /** Reads the error of a run. The names in its remedy come from the repository in the catalog. */
 export function readRunError(
@@ -25,8 +28,9 @@ export function readBackupProblem(
   report: Repository & { readonly Problem?: string },
   fallback = '',
 ): Required<Cause> {
-  const { Problem = '', Outcomes } = report
-  const isOfRun = Object.values(Outcomes).some(({ Error }) => Error === Problem)
+  const { Problem = '', Outcomes, Interruptions = {} } = report
+  const runs = [...Object.values(Outcomes), ...Object.values(Interruptions)]
+  const isOfRun = runs.some(({ Error }) => Error === Problem)
   if (isOfRun) return readRunError(Problem, report, fallback)
   const [why, hint] = splitRemedy(Problem, fallback)
   return { why, hint }

@@ -116,6 +116,8 @@ export interface BackupRun {
     readonly Upload?: UploadFailure
     /** A restore reads the repository, so the step only confirms. */
     readonly IsReadOnly?: true
+    /** An earlier attempt may have removed backups without reporting that. */
+    readonly IsRepeated?: boolean
   }
   /** A backup stores the output of this command, which runs in a task of that service. */
   readonly Dump?: {
@@ -173,6 +175,15 @@ export interface BackupOutcome {
   readonly Failures: number
 }
 
+/** The last run of an action was interrupted. It has no outcome, and the leader repeats it. */
+export interface RunInterruption {
+  readonly RunID: string
+  readonly AtMs: number
+  /** The number of such runs in a row. It is 0 once the leader has stopped repeating a trial restore. */
+  readonly Count: number
+  readonly Error: string
+}
+
 /** The body of a `backup-repository` object. It outlives its volume, but not its target. */
 export interface BackupRepository {
   readonly Target: string
@@ -194,6 +205,7 @@ export interface BackupRepository {
   /** It is apart from `Run`, because the node that had the mount may be gone. */
   readonly Restore?: MountRestore
   readonly Outcomes: { readonly [Action in BackupRun['Action']]?: BackupOutcome }
+  readonly Interruptions?: { readonly [Action in BackupRun['Action']]?: RunInterruption }
 }
 
 const bodiesOf = memoize((objects: readonly StoredObject[]): readonly BackupRepository[] =>
@@ -237,6 +249,15 @@ export const unrestorableOf = ({
   Outcomes: { verify },
 }: Pick<BackupRepository, 'Backups' | 'Outcomes'>): Backup | undefined =>
   verify?.Result === 'failed' ? Backups.find(({ AtMs }) => AtMs <= verify.EndedAtMs) : undefined
+
+/** Why old backups were not removed, if nothing else is wrong with the last backup. */
+export const cleanupErrorOf = ({
+  Backups,
+  Outcomes: { backup },
+}: Pick<BackupRepository, 'Backups' | 'Outcomes'>): string | undefined =>
+  backup?.Result === 'succeeded' && Backups.every((it) => it.MissingSinceMs === undefined)
+    ? backup.Error
+    : undefined
 
 const newest = (backups: readonly Backup[]): Backup | undefined =>
   backups.toSorted((left, right) => right.AtMs - left.AtMs)[0]

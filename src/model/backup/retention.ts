@@ -124,7 +124,8 @@ export function planPruning(
   // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
   const isDropped = (it: Backup): boolean =>
     it.MissingSinceMs === undefined
-      ? due.includes(it) && usedFolders.has(folderOf(repository, it))
+      ? due.includes(it) &&
+        (Run.Pruning?.IsRepeated === true || usedFolders.has(folderOf(repository, it)))
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   return {
     isConfirmed: true,

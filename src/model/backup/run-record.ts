@@ -41,6 +41,8 @@ export function runRecordKey(
 export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
   /** Of a trial restore: the newest backup has passed all its checks. */
   readonly IsVerified?: true
+  /** The failure says nothing about the data, and the run may be repeated. */
+  readonly IsInterrupted?: true
   /** Of a backup: its data was ready, and the target has not taken it. */
   readonly Upload?: UploadFailure
   /** Only from the manager that prunes: the ids of the backups that leave the list. */

@@ -15,6 +15,8 @@ import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
 import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
 import { proxyService, proxyTimeoutMs, repairTimeoutMs, repositoryPassword } from './repository.ts'
 import { toRepository } from './repository.ts'
+import { interruption } from './restic-errors.ts'
+import type { RepositoryLocks } from './restic-locks.ts'
 import { Restic } from './restic.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
@@ -24,6 +26,7 @@ export interface BackupProxyDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'barrier' | 'leader'>
   readonly streams: Pick<NodeStreams, 'serve' | 'open'>
   readonly catalog: () => CatalogReader
+  readonly locks: Pick<RepositoryLocks, 'lease' | 'clear'>
 }
 
 const checkIntervalMs = 1000
@@ -61,7 +64,9 @@ async function admit(
   const { node, streams, catalog, clock } = deps
   const { target = '', folder = '', use } = params
   // The worker may have heard of its run before this manager.
-  await node.barrier()
+  await node.barrier().catch(() => {
+    throw interruption('the manager is cut off from the cluster')
+  })
   const currentUse = (): FolderUse | null => allowedUse(catalog(), target, folder, peer)
   const allowed = currentUse()
   const run = use === 'add' ? allowed?.appendsTo?.Run?.ID : undefined
@@ -78,7 +83,7 @@ async function admit(
     if (access.IsReadOnly) throw new Error('the target is read-only')
     if (preparing.has(key)) throw new Error('the repository is being prepared already')
     preparing.add(key)
-    const restic = new Restic(repository, { signal: limit.signal })
+    const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks })
     await restic[action]().finally(() => preparing.delete(key))
   }
   if (use === 'repair') await runRestic('repairIndex')
@@ -94,9 +99,12 @@ async function admit(
   if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
     await runRestic('prepare')
   }
+  const lease = run ? scope.use(await deps.locks.lease(repository)) : null
   const isAllowed = (): boolean =>
-    run
-      ? currentUse()?.appendsTo?.Run?.ID === run && !filled.has(`${run}/${target}`)
+    lease
+      ? currentUse()?.appendsTo?.Run?.ID === run &&
+        !filled.has(`${run}/${target}`) &&
+        !lease.signal.aborted
       : !!currentUse()
   const mayAdd = (type: AddedFileType, name: string): boolean => {
     const key = `${run}/${folder}/${type}`
@@ -111,7 +119,7 @@ async function admit(
   const session = new ProxySession(
     upstream,
     (signal) => openTargetSession(repository, 'read', signal),
-    { isAllowed, mayAdd: run ? mayAdd : () => false },
+    { isAllowed, mayAdd: run ? mayAdd : () => false, lease },
     deps,
   )
   return (stream) => session.serve(stream)
@@ -122,6 +130,8 @@ interface ProxyPermit {
   readonly isAllowed: () => boolean
   /** Also counts the file. */
   readonly mayAdd: (type: AddedFileType, name: string) => boolean
+  /** Null for a session that only reads. The session releases it. */
+  readonly lease: Disposable | null
 }
 
 /** One stream of a worker. It owns the session with the target. */
@@ -196,6 +206,7 @@ class ProxySession {
 
   /** Removes the locks that the worker has left, because they would stop the pruning or a later backup. */
   async #close(): Promise<void> {
+    using _ = this.#permit.lease
     await withDeadline(this.#deps.clock, unlockTimeoutMs, async (signal) => {
       for (const name of this.#locks) {
         if ((await this.#upstream.statusOf('DELETE', `/locks/${name}`)) !== 0)

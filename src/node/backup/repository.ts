@@ -27,6 +27,7 @@ import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
 import { requireOpenSsh } from './program.ts'
 import { SftpFolder } from './sftp-folder.ts'
+import { interruption, soundsInterrupted } from './restic-errors.ts'
 
 /** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
 export type RepositoryUse = 'read' | 'add' | 'repair'
@@ -47,7 +48,7 @@ export interface Repository {
   /**
    * Opens a stream to the store of a `node:` target, or to a manager's proxy. `signal` also ends it.
    *
-   * @throws MeshError `backup/failed`.
+   * @throws MeshError `backup/failed` or `backup/interrupted`.
    */
   readonly connect?: (use: RepositoryUse, signal: AbortSignal) => Promise<Duplex>
 }
@@ -77,7 +78,9 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
     const opening = streams.open(StoreNode, storeService, params, signal)
     return within(storeTimeoutMs, opening).catch((error: unknown) => {
-      throw failure(`the target ${address} is not usable: ${describeFault(error)}`)
+      const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
+      const reason = `the target ${address} ${state}: ${describeFault(error)}`
+      throw soundsInterrupted(reason) ? interruption(reason) : failure(reason)
     })
   }
   return { ...repository, connect }
@@ -120,7 +123,8 @@ export function throughManagers(
       }
     }
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
-    throw new MeshError({ code: 'backup/failed', reason, hint: hint || dataRemedies.seeDoctor })
+    const code = refusals.every(soundsInterrupted) ? 'backup/interrupted' : 'backup/failed'
+    throw new MeshError({ code, reason, hint: hint || dataRemedies.seeDoctor })
   }
   return { address: null, name: folder, password, secret: null, connect }
 }
@@ -164,6 +168,8 @@ export interface ResticSettings extends AsyncDisposable {
   readonly sshLog: string | null
   /** What restic needs to reach the repository. */
   readonly job: Omit<ProgramJob, 'access'>
+  /** Only if a stream leads to the repository. It aborts if that stream ends before restic does. */
+  readonly cut: AbortSignal | null
 }
 
 const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
@@ -185,6 +191,7 @@ export async function prepareRestic(
   await using files = new AsyncDisposableStack()
   const args: string[] = []
   let sshLog: string | null = null
+  let cut: AbortSignal | null = null
   let job: ResticSettings['job'] = { hasNetwork: true }
   const env = {
     RESTIC_PASSWORD: repository.password,
@@ -213,9 +220,10 @@ export async function prepareRestic(
     const pipe = files.use(await openPipe(() => Promise.resolve(stream)))
     args.push(...commandOption('rclone.program', pipe.command))
     job = pipe.job
+    cut = pipe.cut
   }
   const kept = files.move()
-  return { args, env, sshLog, job, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  return { args, env, sshLog, job, cut, [Symbol.asyncDispose]: () => kept.disposeAsync() }
 }
 
 /**

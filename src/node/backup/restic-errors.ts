@@ -1,7 +1,7 @@
 // Reads why restic has failed. Only a missing repository may be created, and only that means "no backup", so
 // whatever is not recognized exactly is an unknown failure.
 import * as z from 'zod'
-import { orNull } from '#mesh/base/mesh-error.ts'
+import { MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
@@ -43,6 +43,25 @@ export function classifyFailure(
   return known?.kind ?? 'failed'
 }
 
+/** Creates the error of an operation that was interrupted, and that may be repeated. */
+export const interruption = (reason: string): MeshError =>
+  new MeshError({ code: 'backup/interrupted', reason })
+
+const interruptionSigns = [
+  // Go's network library, ssh, and the status of a proxy that has lost its target.
+  /connection (?:reset|lost|timed out)|broken pipe|i\/o timeout|no route to host|network is unreachable|502 Bad Gateway/i,
+  // The refusals of another node, which reach this node only as text.
+  /does not respond|is cut off|was cut|the connection ended|has locked the repository|being prepared|too many streams|does not serve this kind/,
+]
+
+/** Whether an error's text shows an interruption. A wrong guess costs some repeats, and hides no failure. */
+export const soundsInterrupted = (text: string): boolean =>
+  interruptionSigns.some((sign) => sign.test(text))
+
+/** Whether an error's text shows that a server is down, or cannot be found. */
+export const soundsUnreachable = (text: string): boolean =>
+  /connection refused|no such host|Could not resolve hostname/i.test(text)
+
 const configRetry = /^(?:Stat|Load)\(<config\/.*\) returned error, retrying after \S+ (.*)\n/gm
 
 /**
@@ -72,7 +91,7 @@ const errorLine = z.union([
 ])
 
 const noise =
-  /^(?:\t|github\.com\/|main\.|runtime\.|golang\.org\/|Is there a repository|(?:s3|sftp|rclone):\S+$)/
+  /^(?:\t|github\.com\/|main\.|runtime\.|golang\.org\/|Is there a repository|the `unlock` command|(?:s3|sftp|rclone):\S+$)/
 
 /** Returns the last lines of the error output, without the stack trace that 0.14 prints after some errors. */
 export function describeErrors({ errors, code }: Ending): string {
@@ -99,6 +118,7 @@ const actions: Readonly<Record<string, string>> = {
   dump: 'read the backup',
   forget: 'remove old backups',
   init: 'create the repository',
+  list: 'open the repository',
   ls: "list the backup's files",
   prune: 'remove unused data',
   'rebuild-index': "repair the repository's index",
@@ -107,6 +127,10 @@ const actions: Readonly<Record<string, string>> = {
   stats: 'measure the backup',
   unlock: 'remove stale locks',
 }
+
+/** Returns `cannot ACTION` for a command of restic. */
+export const explainAction = (command = ''): string =>
+  `cannot ${actions[command] ?? 'use the repository'}`
 
 const causeByKind = {
   'no-repository': 'the target does not have the repository',
@@ -140,6 +164,5 @@ export function explainFailure(
 ): string {
   const cause =
     kind === 'failed' ? causeBySign.find(([sign]) => sign.test(detail))?.[1] : causeByKind[kind]
-  const action = actions[command ?? ''] ?? 'use the repository'
-  return `cannot ${action}${cause === undefined ? '' : ` because ${cause}`}; restic: ${detail}`
+  return `${explainAction(command)}${cause === undefined ? '' : ` because ${cause}`}; restic: ${detail}`
 }

@@ -1,43 +1,192 @@
-// Keeps `restic unlock` from removing the lock of a run that goes on. restic takes a lock of its own host for
-// stale unless it can signal that process, and a confined one can signal none. Without its lock, a prune
-// could run beside a repair of the index, which would then list deleted data.
+// Decides when a lock in a repository has lost its owner. Without its lock, a prune could delete data that a
+// backup beside it uses, so a lock is removed only once its owner can no longer write.
+//
+// Only managers write to a target: a worker's restic goes through a proxy. Each writer holds a lease, which
+// its manager renews while a linearizable read shows that the cluster does not count it as down. So a manager
+// has no writer if it says so, or if it has been down for longer than a lease.
+import { hostname } from 'node:os'
+import QuickLRU from 'quick-lru'
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { meshVersionOf } from '#model/cluster/node-versions.ts'
+import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { withDeadline } from '#platform/runtime/deadline.ts'
+import type { NodeStreams } from '../streams/node-streams.ts'
 import type { Repository } from './repository.ts'
+import { interruption } from './restic-errors.ts'
 
-interface LockUsers {
-  holders: number
-  readonly unlocks: Set<Promise<unknown>>
+/** A lock as restic describes it. A worker can write any values into its own locks. */
+export interface ResticLock {
+  /** 64 hexadecimal digits. */
+  readonly name: string
+  readonly hostname: string
+  readonly timeMs: number
+  readonly isExclusive: boolean
 }
 
-/** The commands that lock a repository. */
-const lockingCommands = new Set(['backup', 'check', 'forget', 'prune', 'rebuild-index'])
+/** The locks of one repository, as restic reaches them. */
+export interface LockFiles {
+  readonly list: () => Promise<readonly ResticLock[]>
+  /** Runs `restic unlock`, which takes every lock with this host's name for stale. */
+  readonly unlock: () => Promise<unknown>
+}
 
-/** By repository, while this daemon runs such a command or `unlock` on it. */
-const users = new Map<string, LockUsers>()
+/** The permission to write to a repository. Dispose of it only when the writer has ended. */
+export interface WriteLease extends Disposable {
+  /** Aborts when the writer must end. */
+  readonly signal: AbortSignal
+}
 
-/**
- * Runs one command of restic. One that takes a lock waits for each `unlock` that has begun.
- *
- * @returns Null for an `unlock` that was left out, because another run has or takes a lock.
- */
-export async function guardLocks<T>(
-  { address, name }: Repository,
-  command: string,
-  run: () => Promise<T>,
-): Promise<T | null> {
-  if (command !== 'unlock' && !lockingCommands.has(command)) return run()
-  const key = `${address} ${name}`
-  const entry = users.getOrInsertComputed(key, () => ({ holders: 0, unlocks: new Set() }))
-  using scope = new DisposableStack()
-  scope.defer(() => void (entry.holders + entry.unlocks.size === 0 && users.delete(key)))
-  if (command === 'unlock') {
-    if (entry.holders > 0) return null
-    const running = run()
-    entry.unlocks.add(running)
-    scope.defer(() => void entry.unlocks.delete(running))
-    return await running
+interface RepositoryLocksDeps extends DriverDeps {
+  readonly node: Pick<MeshNode, 'self' | 'barrier'>
+  readonly streams: Pick<NodeStreams, 'serve' | 'open'>
+  readonly catalog: () => CatalogReader
+  /** Deletes exactly these locks. restic has no command for that. */
+  readonly removeLocks: (repository: Repository, names: readonly string[]) => Promise<void>
+}
+
+/** The stream service that accepts if this node has no writer of the parameter `repository`. */
+const idleService = 'backup-idle'
+/** The first release whose writers hold leases. */
+const leaseRelease = '0.8'
+
+/** Outlasts an election, and ten seconds of silence. */
+const leaseMs = 20_000
+const renewIntervalMs = 2000
+/** A writer that does not need its daemon to reach the target is killed if the daemon pauses for this long. */
+export const maxDaemonPauseMs = 10_000
+/** A lease, a pause of the daemon, and the time that a killed program needs to end. */
+const fenceMs = leaseMs + maxDaemonPauseMs + 5000
+const askTimeoutMs = 5000
+/** restic's own rule. A running restic replaces its lock every five minutes. */
+const staleMs = 30 * 60_000
+
+const keyOf = ({ address, name }: Repository): string => `${address} ${name}`
+
+/** The leases of this daemon's writers, and the removal of the locks that other writers have left. */
+export class RepositoryLocks implements Disposable {
+  readonly #deps: RepositoryLocksDeps
+  readonly #service: Disposable
+  readonly #writers = new Map<WriteLease, string>()
+  /** By repository, while its locks are being cleared. */
+  readonly #clearing = new Map<string, Promise<unknown>>()
+  /** By id and version of a node that is down: when this daemon first saw that version. */
+  readonly #downSinceMs = new QuickLRU<string, number>({ maxSize: 64 })
+
+  constructor(deps: RepositoryLocksDeps) {
+    this.#deps = deps
+    this.#service = deps.streams.serve(idleService, async ({ peer, params }) => {
+      if (nodeById(deps.catalog(), peer)?.role !== 'manager')
+        throw new Error('the calling node is not a manager')
+      if (this.#hasWriter(params['repository'])) throw new Error('it uses the repository')
+      return (stream) => void stream.resume().end(() => stream.destroy())
+    })
   }
-  entry.holders++
-  scope.defer(() => void entry.holders--)
-  await Promise.allSettled(entry.unlocks)
-  return await run()
+
+  [Symbol.dispose](): void {
+    this.#service[Symbol.dispose]()
+  }
+
+  /**
+   * Takes a lease for a writer that is about to start.
+   *
+   * @throws MeshError `backup/interrupted` if this manager is cut off.
+   */
+  async lease(repository: Repository): Promise<WriteLease> {
+    const { node, catalog, clock } = this.#deps
+    const ended = new AbortController()
+    const end = (): void => ended.abort(interruption('the manager is cut off from the cluster'))
+    let cancelExpiry: (() => void) | undefined
+    const renew = async (): Promise<void> => {
+      // Other nodes count real time, so a pause of this process must not extend the lease.
+      const endMs = clock.monotonicMs() + leaseMs
+      await node.barrier()
+      const self = nodeById(catalog(), node.self)
+      if (self?.role !== 'manager' || self.state === 'down') end()
+      if (ended.signal.aborted) return
+      cancelExpiry?.()
+      cancelExpiry = clock.after(endMs - clock.monotonicMs(), end)
+    }
+    await this.#clearing.get(keyOf(repository))?.catch(() => {})
+    const stopRenewing = clock.every(renewIntervalMs, () => void renew().catch(() => {}))
+    const lease: WriteLease = {
+      signal: ended.signal,
+      [Symbol.dispose]: () => {
+        for (const stop of [stopRenewing, cancelExpiry, end]) stop?.()
+        this.#writers.delete(lease)
+      },
+    }
+    this.#writers.set(lease, keyOf(repository))
+    await renew().catch(end)
+    if (ended.signal.aborted) lease[Symbol.dispose]()
+    ended.signal.throwIfAborted()
+    return lease
+  }
+
+  /**
+   * Removes the locks whose owners have ended, and leaves the other locks without waiting.
+   *
+   * @throws The error of `files`.
+   */
+  async clear(repository: Repository, files: LockFiles): Promise<void> {
+    const key = keyOf(repository)
+    // The list comes first. A writer that starts after the questions has no lock in it.
+    const locks = await files.list()
+    if (locks.length === 0 || this.#hasWriter(key)) return
+    await this.#clearing.getOrInsertComputed(key, () =>
+      this.#clear(repository, locks, files).finally(() => this.#clearing.delete(key)),
+    )
+  }
+
+  async #clear(repository: Repository, locks: readonly ResticLock[], files: LockFiles) {
+    const { node, catalog, clock, log, removeLocks } = this.#deps
+    const readAtMs = clock.monotonicMs()
+    await node.barrier().catch(() => {
+      throw interruption('the manager is cut off from the cluster')
+    })
+    const nodes = nodesOf(catalog())
+    // The owner of an exclusive lock may have been demoted meanwhile.
+    const mayWrite = ({ id, role, hostname: name }: NodeView): boolean =>
+      id !== node.self &&
+      (role === 'manager' || locks.some((it) => it.isExclusive && it.hostname === name))
+    const others = nodes.filter(mayWrite)
+    if (others.some(({ body }) => isOlderRelease(meshVersionOf(body), leaseRelease)))
+      return void (await files.unlock())
+    const answers = others.map((other) => this.#isIdle(other, keyOf(repository), readAtMs))
+    const isFenced = (await Promise.all(answers)).every(Boolean)
+    // The lock of another host belongs to a person or to another cluster, which hold no lease.
+    const hosts = new Set([hostname(), ...nodes.map((it) => it.hostname)])
+    const names = locks
+      .filter((it) => (isFenced && hosts.has(it.hostname)) || clock.nowMs() - it.timeMs > staleMs)
+      .map(({ name }) => name)
+    if (names.length === 0) return
+    log.info({ repository: repository.name, count: names.length }, 'removing abandoned locks')
+    // A manager without rclone still removes what restic takes for stale.
+    await removeLocks(repository, names).catch(() => isFenced && files.unlock())
+  }
+
+  /** @param readAtMs - The catalog is at least as new as this time. */
+  async #isIdle({ id, state }: NodeView, repository: string, readAtMs: number): Promise<boolean> {
+    const { streams, clock } = this.#deps
+    if (state === 'down' && readAtMs - this.#downSince(id) >= fenceMs) return true
+    const ask = (signal: AbortSignal) => streams.open(id, idleService, { repository }, signal)
+    return withDeadline(clock, askTimeoutMs, ask).then(
+      (stream) => Boolean(stream.destroy()),
+      () => false,
+    )
+  }
+
+  /** A node that was up in between has another version, and may have renewed its leases. */
+  #downSince(id: NodeId): number {
+    const key = `${id} ${this.#deps.catalog().get('node', id)?.version}`
+    if (!this.#downSinceMs.has(key)) this.#downSinceMs.set(key, this.#deps.clock.monotonicMs())
+    return this.#downSinceMs.get(key) ?? Infinity
+  }
+
+  #hasWriter(key: string | undefined): boolean {
+    return [...this.#writers.values()].includes(key ?? '')
+  }
 }

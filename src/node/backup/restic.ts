@@ -20,11 +20,13 @@ import {
   cannotOpen,
   classifyFailure,
   describeErrors,
+  explainAction,
   explainFailure,
+  interruption,
   isListIncomplete,
 } from './restic-errors.ts'
-import { unreadableSnapshots } from './restic-errors.ts'
-import { guardLocks } from './restic-locks.ts'
+import { soundsInterrupted, unreadableSnapshots } from './restic-errors.ts'
+import { maxDaemonPauseMs, type RepositoryLocks, type ResticLock } from './restic-locks.ts'
 
 /** One backup in a repository. */
 export interface ResticSnapshot {
@@ -70,6 +72,8 @@ export interface ResticOptions {
   readonly signal?: AbortSignal | undefined
   /** For the commands that move no data. Default: two minutes. */
   readonly queryTimeoutMs?: number
+  /** Without it, no lease is taken, and restic alone decides which locks are stale. */
+  readonly locks?: Pick<RepositoryLocks, 'lease' | 'clear'> | undefined
   /** Default: `runProgram`. */
   readonly run?: typeof runProgram
 }
@@ -106,6 +110,13 @@ const damagedIndex = /; restic: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext ve
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
+/** The commands that lock a repository. */
+const lockingCommands = new Set(['backup', 'check', 'forget', 'prune', 'rebuild-index'])
+/** Each costs a run of restic. A later attempt reads the rest. */
+const maxReadLocks = 8
+
+const lockEntry = z.object({ time: z.string(), exclusive: z.boolean(), hostname: z.string() })
+
 const snapshotEntry = z.object({
   id: z.string().regex(/^[\da-f]{64}$/),
   time: z.string(),
@@ -130,7 +141,7 @@ const backupLine = z.discriminatedUnion('message_type', [
 
 /**
  * One repository. Every method throws a MeshError with a `reason` for the operator (see
- * `describeFault`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked` or `failed`.
+ * `describeFault`): `backup/program-missing`, `no-repository`, `wrong-password`, `locked`, `interrupted` or `failed`.
  */
 export class Restic {
   readonly #repository: Repository
@@ -159,12 +170,12 @@ export class Restic {
   }
 
   /**
-   * Makes the repository ready for a backup. It creates a missing one, and removes the locks of ended
-   * processes of this host and any that is 30 minutes old. For a worker, the manager does both.
+   * Makes the repository ready for a backup. It creates a missing one, and removes the locks whose
+   * owners have ended. For a worker, the manager does both.
    */
   async prepare(): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('add')
-    await this.#run(['unlock']).catch((error: unknown) => {
+    await this.#clearLocks().catch((error: unknown) => {
       if (!isFault(error, 'backup/no-repository')) throw error
       return this.#init()
     })
@@ -178,7 +189,7 @@ export class Restic {
   /** Rebuilds the index from the packs, and removes the index files that cannot be read. */
   async repairIndex(): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('repair')
-    await this.#run(['unlock'])
+    await this.#clearLocks()
     await this.#run(['rebuild-index'], { movesData: true, output: () => {} })
   }
 
@@ -270,10 +281,10 @@ export class Restic {
    * copy without reading it, and a worker may have added that one. So unless a dry run rules out
    * duplicates, the index is repaired first, and all data is checked if they remain.
    *
-   * @param isFull - It first deletes what needs no new pack, also without `ids`.
+   * @param ids - Without any, it removes only the data that no snapshot uses.
+   * @param isFull - It first deletes what needs no new pack.
    */
   async forget(ids: readonly string[], isFull = false): Promise<void> {
-    if (ids.length === 0 && !isFull) return
     const forget = ids.length === 0 ? ['prune'] : ['forget', '--prune', ...ids]
     const silent = { movesData: true, output: () => {} }
     // Without a cache, each pass requests every folder of every snapshot. A lasting one would fill the disk.
@@ -316,6 +327,25 @@ export class Restic {
     const folder = await openSftpFolder(address, this.#repository, scope)
     for (const file of [...keys.map((key) => `keys/${key}`), 'config'])
       await untilAborted(limit.signal, () => commitFile(folder, file, file, async () => {}))
+  }
+
+  async #clearLocks(): Promise<void> {
+    const { locks } = this.#options
+    const unlock = () => this.#run(['unlock'])
+    await (locks?.clear(this.#repository, { list: () => this.#listLocks(), unlock }) ?? unlock())
+  }
+
+  /** Leaves out a lock that cannot be read, as when its owner has just removed it. */
+  async #listLocks(): Promise<ResticLock[]> {
+    const names = String(await this.#run(['list', 'locks', '--no-lock'])).match(/^[\da-f]{64}$/gm)
+    const locks: ResticLock[] = []
+    for (const name of names?.slice(0, maxReadLocks) ?? []) {
+      const lock = await this.#query(['cat', 'lock', name], lockEntry).catch(() => null)
+      if (lock === null) continue
+      const { hostname, exclusive: isExclusive, time } = lock
+      locks.push({ name, hostname, isExclusive, timeMs: Date.parse(time) })
+    }
+    return locks
   }
 
   /** Repeats a call after a repair, because one unreadable index file makes restic refuse the repository. */
@@ -361,7 +391,7 @@ export class Restic {
         cacheDir: this.#options.cacheDir,
       })
     } catch (error) {
-      if (summaries[0] === undefined) throw error
+      if (summaries[0] === undefined || isFault(error, 'backup/interrupted')) throw error
       return { ...summaries[0], error: describeFault(error) }
     }
     if (summaries[0]) return summaries[0]
@@ -379,11 +409,13 @@ export class Restic {
   }
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {
-    const execute = (): Promise<Buffer> => this.#execute(args, call)
-    return (await guardLocks(this.#repository, args[0] ?? '', execute)) ?? Buffer.alloc(0)
+    // The lease of a worker's restic is held by its proxy.
+    const isWriter = this.#repository.address !== null && lockingCommands.has(args[0] ?? '')
+    using lease = isWriter ? await this.#options.locks?.lease(this.#repository) : undefined
+    return await this.#execute(args, call, lease?.signal)
   }
 
-  async #execute(args: readonly string[], call: ResticCall): Promise<Buffer> {
+  async #execute(args: readonly string[], call: ResticCall, lease?: AbortSignal): Promise<Buffer> {
     const { signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
     const {
       output,
@@ -423,8 +455,13 @@ export class Restic {
       if (firstErrors.length > maxWatchedLength || !cannotOpen((firstErrors += text))) return
       const detail = describeErrors({ code: null, errors: firstErrors })
       const reason = explainFailure(args[0], 'failed', detail)
-      stuck.abort(new MeshError({ code: 'backup/failed', reason }))
+      const code = soundsInterrupted(detail) ? 'backup/interrupted' : 'backup/failed'
+      stuck.abort(new MeshError({ code, reason }))
     }
+    // restic would repeat its requests on the dead stream for minutes.
+    access.cut?.addEventListener('abort', () =>
+      stuck.abort(interruption(`${explainAction(args[0])} because the connection was cut`)),
+    )
     const exit = await run(restic, [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...env },
       job,
@@ -432,7 +469,8 @@ export class Restic {
       output,
       maxOutputBytes,
       timeoutMs,
-      signal: AbortSignal.any([stuck.signal, signal ?? stuck.signal]),
+      signal: AbortSignal.any([stuck.signal, signal ?? [], lease ?? []].flat()),
+      maxDaemonPauseMs: lease && access.cut === null ? maxDaemonPauseMs : undefined,
       cwd,
       input,
     })
@@ -446,6 +484,8 @@ export class Restic {
         : describeErrors({ ...exit, errors })
     const kind = classifyFailure(exit, version)
     const reason = explainFailure(args[0], kind, ending + asData(detail))
+    const isKilled = exit.code === null && exit.cause === null
+    if (kind === 'failed' && (isKilled || soundsInterrupted(detail))) throw interruption(reason)
     throw new MeshError({ code: `backup/${kind}`, reason })
   }
 }

@@ -7,7 +7,7 @@ import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
-import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
+import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { DurableFolder } from './durable-folder.ts'
@@ -52,6 +52,7 @@ const listingType = 'application/vnd.x.restic.rest.v2'
 /** That many packs hold about 30 TB. */
 const maxListedFiles = 2_000_000
 const exitTimeoutMs = 1000
+const unlockTimeoutMs = 30_000
 const maxErrorLength = 300
 
 /** The names of the files in one folder. It keeps 52 bits of each, so that a large folder needs little memory. */
@@ -222,6 +223,21 @@ export async function openTargetSession(
     })
   }
   return new TargetSession(ours, scope.move(), endServer, folder)
+}
+
+/**
+ * Deletes locks by their names.
+ *
+ * @throws If the target cannot be reached, or a lock stays.
+ */
+export async function removeLocks(repository: Repository, names: readonly string[]): Promise<void> {
+  using limit = deadline(systemClock, unlockTimeoutMs)
+  await using session = await openTargetSession(repository, 'read', limit.signal)
+  for (const name of names) {
+    const remove = () => session.statusOf('DELETE', `/locks/${name}`)
+    const status = await untilAborted(limit.signal, remove)
+    if (status !== 200 && status !== 404) throw new Error(`status ${status}`)
+  }
 }
 
 /**

@@ -10,6 +10,7 @@ import { FramedSocket, heartbeatMs, StreamInterruptedError } from './framed-sock
 
 /** The services that a node can serve. Any worker can open each of them. */
 export type StreamKind =
+  | 'backup-idle'
   | 'backup-proxy'
   | 'backup-store'
   | 'image-blob'

@@ -19,6 +19,8 @@ export interface ProgramPipe extends AsyncDisposable {
   readonly job: Required<Pick<ProgramJob, 'socket' | 'execute'>>
   /** The latest rejection of `connect`, or failure of a stream. The client itself sees only that its input ends. */
   readonly error: unknown
+  /** Aborts if a stream ends before its client does. */
+  readonly cut: AbortSignal
 }
 
 const maxHeaderLength = 64 * 1024
@@ -38,17 +40,14 @@ export async function openPipe(
   const path = join(folder, 'socket')
   const clients = new Set<Socket>()
   let error: unknown = null
+  const cut = new AbortController()
   const server = createServer({ allowHalfOpen: true }, (client) => {
     clients.add(client.once('close', () => clients.delete(client)))
     client.on('error', () => client.destroy())
     readArguments(client)
       .then(connect)
-      .then((stream) =>
-        joinStreams(
-          client,
-          stream.once('error', (cause) => (error = cause)),
-        ),
-      )
+      .then((stream) => stream.once('error', (cause) => (error = cause)))
+      .then((stream) => joinStreams(client, stream, cut))
       .catch((cause: unknown) => {
         // A confined client has a connection also if it fails before it starts the pipe program.
         if (client.bytesRead > 0) error = cause
@@ -61,6 +60,7 @@ export async function openPipe(
   return {
     command: words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(' '),
     job: { socket: path, execute: [process.execPath, ...productFiles] },
+    cut: cut.signal,
     get error() {
       return error
     },
@@ -88,7 +88,9 @@ function readArguments(client: Socket): Promise<string[]> {
   return line.then((text) => z.array(z.string()).parse(JSON.parse(text)))
 }
 
-function joinStreams(client: Socket, stream: Duplex): void {
+function joinStreams(client: Socket, stream: Duplex, cut: AbortController): void {
+  const onEnd = (): void => void (client.destroyed || client.readableEnded || cut.abort())
+  if (stream.once('end', onEnd).once('close', onEnd).destroyed) onEnd()
   if (client.destroyed || stream.destroyed) return void [client.destroy(), stream.destroy()]
   client.write('\n')
   client.once('close', () => stream.destroy())

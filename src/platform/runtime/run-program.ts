@@ -32,6 +32,8 @@ export interface ProgramOptions {
   readonly isBrief?: boolean
   /** Confines a program that handles a task's files or another node's data. It must not be brief. */
   readonly job?: ProgramJob
+  /** Kills the program if the daemon hangs or is suspended for this long. It must not be brief. */
+  readonly maxDaemonPauseMs?: number | undefined
 }
 
 /** How a program ended. */
@@ -139,9 +141,31 @@ export async function runProgram(
   } catch (error) {
     return notStarted('not-started', `cannot start ${name}: ${errorMessage(error)}`)
   }
+  const { maxDaemonPauseMs } = options
+  using _ = maxDaemonPauseMs === undefined ? null : startWatchdog(child.pid, maxDaemonPauseMs)
   const exit = await awaitExit(child, options)
   signal?.throwIfAborted()
   return exit
+}
+
+/** Kills the process group `$1` soon after its input has ended, or has been silent for `$0` seconds. */
+const watchdogScript = `
+[ "$(echo . | timeout "$0" head -c 1)" ] || exit
+while [ "$(timeout "$0" head -c 1)" ]; do :; done
+sleep 2; kill -KILL "-$1"`
+
+/** The watchdog is a process of its own, because the timers of a daemon that hangs do not run. */
+function startWatchdog(group: number | undefined, limitMs: number): Disposable {
+  const args = ['-c', watchdogScript, String(limitMs / 1000), String(group)]
+  const shell = spawn('/bin/sh', args, { env: { PATH: searchPath() }, detached: true })
+  for (const emitter of [shell, shell.stdin]) emitter?.on('error', () => {})
+  const stopFeeding = systemClock.every(limitMs / 5, () => void shell.stdin?.write('.'))
+  return {
+    [Symbol.dispose]() {
+      stopFeeding()
+      if (shell.exitCode === null) killGroup(shell.pid)
+    },
+  }
 }
 
 function notStarted(cause: ProgramExit['cause'], errors: string): ProgramExit {

@@ -30,6 +30,7 @@ import { serveBackupStore } from '#node/backup/store.ts'
 import { openTargetSession } from '#node/backup/target-session.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { locksOf } from '#test/support/backup/locks.ts'
 import { startS3Server, startSftpServer } from '#test/support/backup/target-servers.ts'
 import type { TargetServer } from '#test/support/backup/target-servers.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -116,9 +117,13 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
     barrier: async () => {},
     leader: () => ({ leader: cluster.node(0), isSelf: true, term: 1 }),
   }
-  serveBackupProxy({ node, streams, catalog: () => cluster.catalog, clock, log: silentLog })
+  const locks = locksOf(cluster, 0, streams)
+  serveBackupProxy({ node, streams, catalog: () => cluster.catalog, locks, clock, log: silentLog })
+  const home = await network.add(cluster.node(1))
+  const store = await network.add(cluster.node(2))
+  for (const [at, it] of [home, store].entries()) locksOf(cluster, at + 1, it)
   serveBackupStore({
-    streams: await network.add(cluster.node(2)),
+    streams: store,
     view: () => cluster.mesh.view(),
     watchView: (listener) => cluster.mesh.watchCatalog(listener),
     clock,
@@ -135,9 +140,10 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
   return Object.assign(scope.move(), {
     temp,
     setTarget,
+    locks,
     direct,
     dir: server?.dir ?? join(storeDir ?? temp, 'data-backups'),
-    worker: new Restic(throughManagers(granted, managers, await network.add(cluster.node(1)))),
+    worker: new Restic(throughManagers(granted, managers, home)),
     probe: async () => (await probeTargets(cluster.catalog, streams, clock)).join(),
   })
 }
@@ -314,7 +320,7 @@ export function testManager(): void {
 
   test('a restore leaves the lock of a backup that still runs', async () => {
     await using setup = await startProxy(null)
-    const restic = new Restic(setup.direct(folder))
+    const restic = new Restic(setup.direct(folder), { locks: setup.locks })
     await restic.prepare()
     const locks = () => readdir(join(setup.dir, folder, 'locks'))
     const input = new PassThrough()
@@ -322,7 +328,7 @@ export function testManager(): void {
     await waitFor('the run has its lock', async () =>
       (await locks()).some((it) => it.length === 64),
     )
-    await new Restic(setup.direct(folder)).prepareRestore()
+    await new Restic(setup.direct(folder), { locks: setup.locks }).prepareRestore()
     const left = await locks()
     input.end('content')
     await backup
@@ -332,7 +338,7 @@ export function testManager(): void {
   test('the lock of a killed run stops neither the next backup nor its pruning', async () => {
     await using setup = await startProxy(null)
     const { temp, dir, direct } = setup
-    const restic = new Restic(direct(folder))
+    const restic = new Restic(direct(folder), { locks: setup.locks })
     await restic.prepare()
     const source = { cwd: temp, paths: ['_data'] }
     await writeFile(join(temp, '_data/file'), 'content')
@@ -348,7 +354,7 @@ export function testManager(): void {
     shellIn(dir, `chown -R --reference=${folder} ${folder}`)
     run.kill('SIGKILL')
     await once(run, 'exit')
-    await assert.rejects(restic.forget([first.id]), /backup\/locked/)
+    await assert.rejects(restic.forget([first.id]), /^(?!.*`unlock`).*backup\/locked/)
     await restic.prepare()
     const second = await restic.backup(source)
     await restic.forget([first.id])

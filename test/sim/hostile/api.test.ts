@@ -29,6 +29,7 @@ import type { TransferContext } from '#node/transfer/transfer-context.ts'
 import { TransferSender } from '#node/transfer/transfer-sender.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi, type ApiReply, type ApiServer } from '#test/support/api-server.ts'
+import { locksOf } from '#test/support/backup/locks.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { firstSeed } from '#test/support/failed-seeds.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
@@ -196,6 +197,7 @@ const blob = blobName({ Digest: `sha256:${'0'.repeat(64)}`, Size: 1 })
 const streams: Readonly<
   Record<StreamKind, readonly [Record<string, readonly string[]>, RegExp | null]>
 > = {
+  'backup-idle': [{ repository: ['KEPT'] }, /not a manager/],
   'backup-proxy': [
     { target: ['offsite'], folder: ['KEPT', 'cluster', '../x'], use: ['add', 'read', 'repair'] },
     /no run or restore/,
@@ -250,7 +252,8 @@ test('a worker gets no stream with the data of another node', async () => {
   }
   using scope = new DisposableStack()
   scope.use(serveBackupStore(deps))
-  scope.use(serveBackupProxy({ ...deps, catalog: () => cluster.catalog }))
+  const locks = scope.use(locksOf(cluster, 0, deps.streams))
+  scope.use(serveBackupProxy({ ...deps, catalog: () => cluster.catalog, locks }))
   scope.use(new ClusterBlobs(deps))
   scope.use(new TransferSender(deps as unknown as TransferContext))
   for (const [kind, [choices, refusal]] of Object.entries(streams)) {

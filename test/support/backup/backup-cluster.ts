@@ -22,6 +22,8 @@ const keyOf = ({ Volume, Mount, Name }: BackupRepository): string =>
 /** Nodes are given by index, 0 being the leader. Volumes and services have their name as their id. */
 export class BackupCluster {
   nowMs = Date.parse('2030-03-05T10:00:00Z')
+  /** The index of the leader. */
+  leader = 0
   readonly mesh: FakeMesh
   /** By `NODE KEY`. */
   readonly records = new Map<string, RunRecord>()
@@ -117,7 +119,7 @@ export class BackupCluster {
         ]),
         ...planBackups({
           catalog: this.catalog,
-          leader: this.node(0),
+          leader: this.node(this.leader),
           nowMs: this.nowMs,
           recordOf: (node, key) => this.records.get(`${node} ${key}`),
           newRunId: () => `run${++this.#runCount}`,

@@ -1,6 +1,7 @@
 // `meshctl backup ls`, `run` and `verify`.
 import { formatCause } from '#mesh/base/mesh-error.ts'
 import { folderOf, isShrunken, lastVerifiedOf, unrestorableOf } from '#model/backup/repository.ts'
+import { cleanupErrorOf } from '#model/backup/repository.ts'
 import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
@@ -18,8 +19,8 @@ interface RunFlags {
 }
 
 const pollIntervalMs = 300
-/** The wait survives about a minute without a leader or a daemon. */
-const maxFailedPolls = 30
+/** The wait survives this long without a leader or a daemon, which is enough for a reboot. */
+const maxOutageMs = 600_000
 
 const summaryColumns = {
   Volume: 'VOLUME',
@@ -104,7 +105,7 @@ function summaryRow(report: BackupReport, nowMs: number): ListingRow {
     Size: sizeOf(Backups[0]),
     Next: runText ?? (NextAtMs === undefined ? '' : dueText(NextAtMs)),
     Repository: folderOf(report, Backups[0]),
-    Error: formatCause(readBackupProblem(report)),
+    Error: formatCause(readBackupProblem({ Problem: cleanupErrorOf(report) ?? '', ...report })),
   }
   return { fields }
 }
@@ -164,9 +165,11 @@ async function requestAndWait(
     if (hasSucceeded && shrinkage === undefined)
       return printSuccess(session, report, subject, action)
     const cancelled =
-      'it was cancelled, because the volume is being moved, its home is down, or it is no longer backed up'
-    const error = shrinkage ?? outcome?.Error ?? report.Problem ?? cancelled
-    const what = `the ${run} ${report.Target} failed`
+      'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
+    const last = report.Interruptions?.[action]
+    const cut = outcome === undefined && last?.Count === 0 ? last.Error : undefined
+    const error = shrinkage ?? outcome?.Error ?? cut ?? report.Problem ?? cancelled
+    const what = `the ${run} ${report.Target} ${cut === undefined ? 'failed' : 'was interrupted'}`
     throw new CommandError(exitCodes.error, {
       what,
       ...readBackupProblem({ ...report, Problem: error }),
@@ -204,15 +207,16 @@ export async function waitForRun(
   action: BackupRun['Action'],
 ): Promise<readonly [BackupReport, BackupOutcome | undefined]> {
   const earlierRuns = [before.Outcomes[action]?.RunID, before.Running?.ID]
-  for (let failures = 0; ; await io.sleep(failures > 0 ? 2000 : pollIntervalMs)) {
+  let failedAtMs: number | null = null
+  for (; ; await io.sleep(failedAtMs === null ? pollIntervalMs : 2000)) {
     let report: BackupReport | undefined
     try {
       const query = { name: before.Name, target: before.Target }
       ;[report] = await client.call('GET /mesh/backups', { query })
-      failures = 0
+      failedAtMs = null
     } catch (error) {
       const isTransient = toCommandError(error).exitCode === exitCodes.unreachable
-      if (!isTransient || ++failures > maxFailedPolls) throw error
+      if (!isTransient || io.nowMs() - (failedAtMs ??= io.nowMs()) > maxOutageMs) throw error
       continue
     }
     if (report === undefined) return [before, undefined]

@@ -43,6 +43,8 @@ import { nodeById } from '#model/node.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { planDumps } from './dumps.ts'
+import { isAbandoned, isBackingOff, withInterruption } from './interruptions.ts'
+import { withoutInterruption } from './interruptions.ts'
 import { isStateDue } from './state-backups.ts'
 
 /** What the leader knows. */
@@ -70,6 +72,8 @@ const maxRunMs = 2 * dayMs
 const maxAdvanceMs = minuteMs
 /** The managers run a program for each node that has a run. */
 const maxRunningNodes = 8
+/** A run that lasts longer may be stuck, so the runs of other nodes no longer wait for it. */
+const maxTurnMs = 15 * minuteMs
 
 /**
  * Returns the next transactions. Runs start only once nothing else is left to write, so each
@@ -82,7 +86,11 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
     const isStateStale = !subject.volume && isStateDue(subject, subjects, input, hasStored)
-    const body = withNextTime(subject, withEndedRun(subject, input), input)
+    const body = withNextTime(
+      subject,
+      withRepeats(subject, withEndedRun(subject, input), input),
+      input,
+    )
     return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
   })
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
@@ -108,7 +116,11 @@ export function obstacleOf(
     }
   }
   const noStore = explainRemovedStore(catalog, target)
-  if (volume === null || noStore !== null) return noStore
+  if (noStore !== null) return noStore
+  const store = nodeById(catalog, target.StoreNode ?? '')
+  if (store?.state === 'down')
+    return { what: `node ${store.name}, which holds target ${target.Name}, is down` }
+  if (volume === null) return null
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return { what: 'its home was removed from the cluster' }
   if (home.state === 'down') return { what: `its home ${home.name} is down` }
@@ -144,14 +156,49 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
     return fail('the run did not end within two days')
   }
   if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
+  if (record?.Result === 'failed' && record.IsInterrupted)
+    return withInterruption(body, run, record.Error ?? 'the run was interrupted', nowMs)
   if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
   // The backup stays due, and starts again after the move.
   if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
   const node = nodeById(catalog, run.Node)
-  if (node === undefined || node.state === 'down') {
-    return fail(`node ${node?.name ?? run.Node} was lost during the run`)
+  if (node === undefined || node.state === 'down' || (!volume && isOverdueElsewhere(run, input))) {
+    return withInterruption(
+      body,
+      run,
+      `node ${node?.name ?? run.Node} was lost during the run`,
+      nowMs,
+    )
   }
   return subject.body
+}
+
+const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number): boolean =>
+  Math.abs(nowMs - StartedAtMs) > maxTurnMs
+
+/** Whether a step that any manager can perform may be stuck on a former leader. */
+const isOverdueElsewhere = (run: BackupRun, { leader, nowMs }: BackupPlanInput): boolean =>
+  run.Node !== leader && hasHadTurn(run, nowMs)
+
+/** Requests the actions that were interrupted, also while their node is down, or else gives them up. */
+function withRepeats(
+  subject: BackupSubject,
+  idle: BackupRepository,
+  { catalog, nowMs }: BackupPlanInput,
+): BackupRepository {
+  if (idle.Run !== undefined || idle.Interruptions === undefined) return idle
+  const isBlocked = obstacleOf(subject, catalog) !== null
+  return (['backup', 'verify'] as const).reduce((body, Action) => {
+    const last = body.Interruptions?.[Action]
+    if (!last?.Count) return body
+    if (!subject.isCovered || subject.volume?.body.Transfer)
+      return withoutInterruption(body, Action)
+    if (!isAbandoned(body, Action, isBlocked, nowMs)) return withRequest(body, Action)
+    const failure = { Result: 'failed', Error: last.Error } as const
+    if (Action === 'backup')
+      return withResult({ ...subject, body }, { ID: last.RunID, Action }, failure, nowMs)
+    return { ...body, Interruptions: { ...body.Interruptions, verify: { ...last, Count: 0 } } }
+  }, idle)
 }
 
 /**
@@ -221,16 +268,19 @@ function afterPruning(
   subject: BackupSubject,
   run: BackupRun,
   record: RunRecord | undefined,
-  { catalog, leader, nowMs }: BackupPlanInput,
+  input: BackupPlanInput,
 ): BackupRepository {
+  const { catalog, leader, nowMs } = input
   const end = (body: BackupRepository, result: RunResult): BackupRepository => {
     const Error = run.Pruning?.Error
     const ending: RunResult = Error === undefined ? result : { Result: 'failed', Error }
     return withResult({ ...subject, body }, run, ending, nowMs)
   }
   const node = nodeById(catalog, run.Node)
-  if (node?.role !== 'manager' || node.state === 'down') {
-    return { ...subject.body, Run: { ...run, Node: leader } }
+  const isLost = node?.role !== 'manager' || node.state === 'down'
+  if (run.Node !== leader && (isLost || (record === undefined && isOverdueElsewhere(run, input)))) {
+    const Pruning = { ...run.Pruning, IsRepeated: true }
+    return { ...subject.body, Run: { ...run, Node: leader, Pruning } }
   }
   if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
     const isRead = isBeingRead(subject.body, catalog)
@@ -293,16 +343,17 @@ function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
 
 function withResult(
   subject: BackupSubject,
-  run: BackupRun,
+  run: Pick<BackupRun, 'ID' | 'Action'>,
   { Result, Error }: RunResult,
   nowMs: number,
 ): BackupRepository {
-  const { NextAtMs: _due, ...body } = subject.body
+  const ended = withoutInterruption(subject.body, run.Action)
+  const { NextAtMs: _due, ...body } = ended
   const Failures = Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
   const result = { Result, ...(Error !== undefined && { Error }) }
   const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
   const Outcomes = { ...body.Outcomes, [run.Action]: outcome }
-  if (run.Action === 'verify') return { ...subject.body, Outcomes }
+  if (run.Action === 'verify') return { ...ended, Outcomes }
   const retryAtMs = nowMs + (retryDelaysMs[Failures - 1] ?? Infinity)
   const NextAtMs = Math.min(nextBackupMs(subject, nowMs), retryAtMs)
   return { ...body, Outcomes, ...(NextAtMs < Infinity && { NextAtMs }) }
@@ -391,21 +442,26 @@ function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
   const times = { backup: NextAtMs, verify: trialDueMs(subject, nowMs) }
   return (['backup', 'verify'] as const)
     .map((action) => ({ subject, action, dueMs: Requested.includes(action) ? -1 : times[action] }))
-    .filter(({ dueMs }) => dueMs <= nowMs)
+    .filter(({ action, dueMs }) => dueMs <= nowMs && !isBackingOff(subject.body, action, nowMs))
 }
 
 /**
  * A node performs one run at a time, so only one can create a repository. The same holds for a
- * service, so that its replicas are never paused together.
+ * service, so that its replicas are not paused together, unless a run has lasted for longer than its turn.
  */
 function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): Change[][] {
   const { catalog, leader, nowMs } = input
   const nodeOf = ({ volume }: BackupSubject): NodeId => volume?.home ?? leader
   const locksOf = (it: BackupSubject): string[] =>
-    it.volume ? [nodeOf(it), ...it.users.map(({ service }) => service.id)] : ['state']
+    it.volume
+      ? [nodeOf(it), ...it.users.map(({ service }) => service.id)]
+      : [`state/${it.target.Name}`]
   const running = subjects.filter(({ body }) => body.Run !== undefined)
-  const locks = new Set(running.flatMap(locksOf))
-  const homes = new Set(running.flatMap(({ volume }) => volume?.home ?? []))
+  const recent = running.filter(({ body: { Run } }) => Run && !hasHadTurn(Run, nowMs))
+  // A long pruning on a manager does not hold up the other volumes of the home.
+  const busy = running.filter(({ volume, body }) => !volume || !body.Run?.Pruning)
+  const locks = new Set([...recent.flatMap(locksOf), ...busy.flatMap((it) => locksOf(it)[0] ?? [])])
+  const homes = new Set(recent.flatMap(({ volume }) => volume?.home ?? []))
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
     .filter(({ body }) => !isBeingRead(body, catalog))
@@ -417,7 +473,7 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
       action === 'backup'
         ? groupOnAllTargets(subject, ready, nowMs)
         : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
-    if (group.flatMap(locksOf).some((lock) => locks.has(lock))) return []
+    if (group.some((it) => it.body.Run || locksOf(it).some((lock) => locks.has(lock)))) return []
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
     const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }

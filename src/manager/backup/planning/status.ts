@@ -8,7 +8,12 @@ import {
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
 import { includedMountsOf, isDumped } from '#model/backup/planning/included-mounts.ts'
-import { repositoriesOf, repositoryId, type BackupRepository } from '#model/backup/repository.ts'
+import {
+  cleanupErrorOf,
+  repositoriesOf,
+  repositoryId,
+  type BackupRepository,
+} from '#model/backup/repository.ts'
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
@@ -124,7 +129,7 @@ function statusOf(
   if (noStore !== null) return { Status: 'failed', Problem: formatProblem(noStore) }
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
-  if (backup?.Error !== undefined) {
+  if (backup?.Error !== undefined && cleanupErrorOf(subject.body) === undefined) {
     return { Status: backup.Result === 'empty' ? 'empty' : 'failed', Problem: backup.Error }
   }
   if (isOverdue(subject, catalog, nowMs)) {

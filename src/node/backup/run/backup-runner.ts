@@ -1,6 +1,5 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Log } from '#mesh/base/log.ts'
 import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -14,6 +13,7 @@ import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
 import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
+import { isInterruption } from './repeat.ts'
 import {
   bindScratchRoot,
   runFault,
@@ -30,7 +30,6 @@ export interface BackupRunnerDeps extends RunDeps {
   readonly node: Pick<MeshNode, 'publish' | 'watchCatalog' | 'isCurrent'>
   /** @throws MeshError if this node has no access to the folder. */
   readonly openFolder: (target: string, folder: string, signal: AbortSignal) => Restic
-  readonly log: Log
 }
 
 type StepResult = RunResult | StoredSnapshot
@@ -45,6 +44,7 @@ const spec = { name: 'backup runs', kinds: [repositoryKind], resyncMs: 2000 }
 export class BackupRunner implements AsyncDisposable {
   readonly #deps: BackupRunnerDeps
   readonly #controller: Controller
+  readonly #startedAtMs: number
   /** The steps that this daemon has begun and that the catalog still has, with the keys of their records. */
   readonly #runs = new Map<string, { abort: AbortController; keys: Set<RecordKey> }>()
   /** The end of each queue. Only the steps that use a volume's disk share one. */
@@ -52,6 +52,7 @@ export class BackupRunner implements AsyncDisposable {
 
   constructor(deps: BackupRunnerDeps) {
     this.#deps = deps
+    this.#startedAtMs = deps.clock.nowMs()
     this.#queues.set(volumeQueue, this.#cleanUp())
     this.#controller = new Controller({ ...spec, pass: () => this.#reconcile() }, deps)
   }
@@ -95,8 +96,8 @@ export class BackupRunner implements AsyncDisposable {
       this.#perform(items, abort.signal, report).catch((error: unknown) =>
         this.#controller.report(error),
       )
-    const [{ Run, Volume }] = items as [RunItem]
-    const name = Run.Pruning ? Run.ID : Volume ? volumeQueue : 'state'
+    const [{ Run, Volume, Target }] = items as [RunItem]
+    const name = Run.Pruning ? Run.ID : Volume ? volumeQueue : `state/${Target}`
     const end = (this.#queues.get(name) ?? Promise.resolve()).then(perform).then(() => {
       if (this.#queues.get(name) === end) this.#queues.delete(name)
     })
@@ -114,6 +115,11 @@ export class BackupRunner implements AsyncDisposable {
       ...this.#deps,
       signal,
       scope,
+      isResumed: items.some(
+        ({ Run, Interruptions }) =>
+          Run.StartedAtMs < this.#startedAtMs ||
+          (Run.Pruning ? Run.Pruning.IsRepeated : Interruptions?.[Run.Action]),
+      ),
       open: (item, folder = item.Run.Folder ?? item.Name) =>
         openFolder(item.Target, folder, signal),
       requestStop: (held) => {
@@ -183,6 +189,7 @@ function toResult(outcome: StepResult | Error): StepResult {
       : {
           Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
           Error: describeFault(outcome),
+          ...(isInterruption(outcome) && { IsInterrupted: true }),
         }
   const { Error: text } = result
   return text === undefined

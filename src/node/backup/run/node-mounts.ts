@@ -9,6 +9,7 @@ import { copyPath } from '../../transfer/transfer-files.ts'
 import { classifyFolder, setAside } from '../../volumes/set-aside.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import { restoreInto } from '../restore.ts'
+import { repeatInterrupted } from './repeat.ts'
 import { createScratch, requireEngine, runFault } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
@@ -65,9 +66,12 @@ export async function restoreMount(
     if (!isReplaced) await requireEmptyFolder(folder, 'its node')
   }
   await requireUnused()
-  const restored = await createScratch(context, Into, 'restored')
-  const request = { snapshot, folder: restored, idRange: idRangeOf(dataRoot), signal }
-  await restoreInto(context.open(item), { ...request, isOfMount: true, onProgress: () => {} })
+  const restored = await repeatInterrupted(context, async () => {
+    const scratch = await createScratch(context, Into, 'restored')
+    const request = { snapshot, folder: scratch, idRange: idRangeOf(dataRoot), signal }
+    await restoreInto(context.open(item), { ...request, isOfMount: true, onProgress: () => {} })
+    return scratch
+  })
   await syncFileSystem(restored, signal)
   await requireUnused()
   if (!isReplaced) return fillFolder(restored, folder, signal)

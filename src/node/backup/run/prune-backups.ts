@@ -5,7 +5,11 @@ import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { dataRemedies, unreadableRemedy } from '#model/remedies.ts'
+import { isInterruption, repeatInterrupted } from './repeat.ts'
 import { runFault, type BackupContext, type RunItem } from './run-context.ts'
+
+/** A pruning pauses no task, so it can wait for the reboot of a store. */
+const patienceMs = 300_000
 
 /**
  * Prunes the folders of each repository. An earlier folder that cannot be read or pruned keeps its backups, and
@@ -16,13 +20,27 @@ export async function pruneBackups(
   context: BackupContext,
 ): Promise<Map<RunItem, RunResult>> {
   const results = new Map<RunItem, RunResult>()
-  for (const item of items) results.set(item, await prune(item, context))
+  for (const item of items) {
+    const attempt = async (isRepeat: boolean): Promise<void> => {
+      const errors = new Map<string, unknown>()
+      const Pruning = { ...item.Run.Pruning, IsRepeated: isRepeat || context.isResumed }
+      results.set(item, await prune({ ...item, Run: { ...item.Run, Pruning } }, context, errors))
+      for (const error of errors.values()) if (isInterruption(error)) throw error
+    }
+    await repeatInterrupted(context, attempt, { patienceMs }).catch((error: unknown) => {
+      if (!isInterruption(error) || !results.has(item)) throw error
+    })
+  }
   return results
 }
 
-async function prune(item: RunItem, context: BackupContext): Promise<RunResult> {
-  const { Folder: current = item.Name, Pruning: { Upload, IsReadOnly } = {} } = item.Run
-  const errors = new Map<string, unknown>()
+/** @param errors - Gets the error of each folder that fails. */
+async function prune(
+  item: RunItem,
+  context: BackupContext,
+  errors: Map<string, unknown>,
+): Promise<RunResult> {
+  const { Folder: current = item.Name, Pruning: { Upload, IsReadOnly, IsRepeated } = {} } = item.Run
   const snapshots: TargetSnapshot[] = []
   const existing = new Set<string>()
   const reasons = new Map<string, string>()
@@ -33,8 +51,12 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
       existing.add(folder)
       for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
     } catch (error) {
-      if (folder === current && Upload === undefined) return unconfirmed(item, error)
       if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
+      if (folder !== current || Upload !== undefined) continue
+      // The target has acknowledged the snapshot, and the next pruning looks for it again.
+      return isInterruption(error)
+        ? withCleanupError({ Result: 'succeeded' }, error, folder)
+        : unconfirmed(item, error)
     }
   }
   const ofNewest = reasons.get(item.Backups[0]?.ID ?? '')
@@ -50,8 +72,8 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
   const needed = backupsOfCommonRuns(context.catalog(), item.Volume?.ID ?? '', item.Target)
   const unneeded = plan.forget.filter(({ id }) => !needed.includes(id.slice(0, 8)))
   const byFolder = Map.groupBy(unneeded, (it) => it.folder)
-  // The upload has left data that no snapshot uses.
-  if (Upload === 'full' && existing.has(current)) {
+  // The upload or the interrupted pruning has left data that no snapshot uses.
+  if ((Upload === 'full' || IsRepeated) && existing.has(current)) {
     byFolder.getOrInsert(current, [])
   }
   for (const [folder, expired] of IsReadOnly ? [] : byFolder) {
@@ -66,16 +88,14 @@ async function prune(item: RunItem, context: BackupContext): Promise<RunResult> 
       })
       removed.push(...expired.map(({ id }) => id.slice(0, 8)))
     } catch (error) {
-      // A manager that died during the previous run has left its lock, which expires within 30 minutes.
-      const isExpected =
-        isFault(error, 'backup/locked') && item.Outcomes.backup?.Result === 'failed'
-      if (!isExpected) errors.set(folder, error)
+      errors.set(folder, error)
     }
   }
   const Removed = [...removed, ...plan.dropped].slice(0, maxRemovedBackups)
   if (Upload !== undefined) {
     const [cause] = errors.values()
-    const Error = errors.size > 0 && `no room could be made: ${describeFault(cause)}`
+    const what = Upload === 'full' ? 'no room could be made' : 'old backups were not removed'
+    const Error = errors.size > 0 && `${what}: ${describeFault(cause)}`
     return { Result: 'failed', Removed, ...(Error && { Error }) }
   }
   if (!plan.isConfirmed) {

@@ -4,6 +4,7 @@ import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
@@ -37,12 +38,15 @@ export interface RunDeps {
   readonly taskAccess: (task: string) => Promise<TaskAccess>
   readonly state: StateFile
   readonly clock: Clock
+  readonly log: Log
 }
 
 /** One run. */
 export interface BackupContext extends RunDeps {
   /** Aborts when the leader withdraws the run, or the daemon stops. */
   readonly signal: AbortSignal
+  /** An earlier daemon, node or run may have done a part of the work. */
+  readonly isResumed: boolean
   /** Deletes the run's scratch folders at its end. */
   readonly scope: AsyncDisposableStack
   /**

@@ -4,7 +4,8 @@ import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
 import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
 import { findFullError, fullFault } from '../full-target.ts'
-import type { Restic } from '../restic.ts'
+import type { Restic, ResticSummary } from '../restic.ts'
+import { isInterruption, repeatInterrupted } from './repeat.ts'
 import { requireEngine, type BackupContext, type RunItem } from './run-context.ts'
 import { stageVolumes, type StagedData } from './stage-volumes.ts'
 
@@ -24,12 +25,16 @@ export async function takeBackups(
   const opened = new Map<RunItem, Restic>()
   const targets = [...Map.groupBy(items, ({ Target }) => Target).values()]
   const prepare = async (ofTarget: readonly RunItem[]): Promise<void> => {
-    try {
+    const attempt = async (): Promise<void> => {
       const all = ofTarget.map((item) => [item, context.open(item)] as const)
       for (const [, restic] of all) await restic.prepare()
       for (const [item, restic] of all) opened.set(item, restic)
+    }
+    try {
+      // A target that is ready does not wait for another target.
+      await repeatInterrupted(context, attempt, { isWanted: () => opened.size === 0 })
     } catch (error) {
-      for (const item of ofTarget) results.set(item, uploadFailure(item, describeFault(error)))
+      for (const item of ofTarget) results.set(item, uploadFailure(item, error))
     }
   }
   await Promise.all(targets.map(prepare))
@@ -59,19 +64,21 @@ export async function takeBackups(
   return results
 }
 
-function uploadFailure({ Target }: RunItem, text: string): RunResult {
-  return findFullError(text) === null
-    ? { Result: 'failed', Error: text, Upload: 'failed' }
-    : { Result: 'failed', Error: describeFault(fullFault(Target, text)), Upload: 'full' }
+function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
+  const text = describeFault(error)
+  if (findFullError(text) !== null)
+    return { Result: 'failed', Error: describeFault(fullFault(Target, text)), Upload: 'full' }
+  const cause = isInterruption(error) && ({ IsInterrupted: true } as const)
+  return { Result: 'failed', Error: text, Upload: 'failed', ...cause }
 }
 
 /** restic sees only a broken stream if a store or a manager has cut the upload for lack of space. */
 async function explainUpload(item: RunItem, restic: Restic, error: unknown): Promise<RunResult> {
   const refusal = await restic.requireCapacity().then(() => '', describeFault)
   const isFull = findFullError(refusal) !== null
-  // Only this node can tell that the lock of its own restic is stale.
+  // A pruning leader of 0.7 cannot tell that the lock of this node's restic is stale.
   if (isFull) await restic.prepare().catch(() => {})
-  return uploadFailure(item, isFull ? refusal : describeFault(error))
+  return uploadFailure(item, isFull ? refusal : error)
 }
 
 /** @param data - Absent for the cluster's state. */
@@ -84,17 +91,34 @@ async function store(
 ): Promise<StoredSnapshot> {
   const { state } = context
   const tags = [clusterTag(context.clusterId), runTag(item.Run.ID)]
-  const { id, bytes, error } = await (data === undefined
-    ? restic.backupBytes(state.name, await state.encode(), tags)
-    : restic.backup({
-        cwd: data.parent,
-        paths: [data.name],
-        timeMs,
-        isForced: data.isLive !== true,
-        tags: [...tags, ...(await contentTags(data, context))],
-      }))
+  let maxDoneBytes = 0
+  const attempt = async (isRepeat: boolean): Promise<ResticSummary> => {
+    if (isRepeat) await restic.prepare()
+    if (data === undefined) return restic.backupBytes(state.name, await state.encode(), tags)
+    if (isRepeat || context.isResumed) await adoptUploaded(restic, context)
+    return restic.backup({
+      cwd: data.parent,
+      paths: [data.name],
+      timeMs,
+      isForced: data.isLive !== true,
+      tags: [...tags, ...(await contentTags(data, context))],
+      onProgress: (doneBytes) => (maxDoneBytes = Math.max(maxDoneBytes, doneBytes)),
+    })
+  }
+  const progress = (): number => maxDoneBytes
+  const { id, bytes, error } = await repeatInterrupted(context, attempt, { progress })
   const stored = { ID: id.slice(0, 8), AtMs: timeMs, Bytes: bytes }
   return { Result: 'stored', ...stored, ...(error !== undefined && { Error: error }) }
+}
+
+/**
+ * Indexes the packs of an interrupted upload, which restic would otherwise send again. The
+ * backup also works without that.
+ */
+async function adoptUploaded(restic: Restic, context: BackupContext): Promise<void> {
+  await repeatInterrupted(context, () => restic.repairIndex(), { patienceMs: 75_000 }).catch(
+    () => {},
+  )
 }
 
 async function contentTags(

@@ -1,10 +1,13 @@
 // Restores the newest backup of each repository of a run into a scratch folder, and checks it.
 import { chmod } from 'node:fs/promises'
 import { join } from 'node:path'
+import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { interruption, soundsUnreachable } from '../restic-errors.ts'
 import { restoredEntryOf } from '../restore.ts'
+import { isInterruption, repeatInterrupted } from './repeat.ts'
 import {
   createScratch,
   stepDeadline,
@@ -37,7 +40,12 @@ export async function verifyBackups(
   for (const item of items) {
     const [backup] = item.Backups
     if (backup === undefined) throw runFault('there is no backup')
-    const checked = await restore(item, backup, context)
+    const checked = await repeatInterrupted(context, () =>
+      restore(item, backup, context).catch(async (error: unknown) => {
+        if (isFault(error, 'backup/failed')) await requireTarget(item, context)
+        throw error
+      }),
+    )
     mounts.push(...checked)
     if (checked.length > 0 || backupSettingsOf(item.Labels ?? {}).verify === null)
       complete.add(item)
@@ -51,6 +59,16 @@ export async function verifyBackups(
       { Result: 'succeeded', ...(complete.has(item) && { IsVerified: true }) },
     ]),
   )
+}
+
+/** A failure says something about a backup only if its target still answers. */
+async function requireTarget(item: RunItem, context: BackupContext): Promise<void> {
+  try {
+    await context.open(item).exists()
+  } catch (error) {
+    const reason = describeFault(error)
+    if (isInterruption(error) || soundsUnreachable(reason)) throw interruption(reason)
+  }
 }
 
 async function restore(

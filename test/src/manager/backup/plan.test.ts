@@ -187,7 +187,52 @@ describe('a run', () => {
       cluster.settle()
       assert.ok(!isVolumeHeld())
     }
-    assert.match(cluster.report('data').Problem ?? '', /n2 was lost/)
+  })
+
+  test('whose node is lost waits ten minutes for it, and then fails', () => {
+    const cluster = started()
+    cluster.setNodeState(1, 'down')
+    cluster.settle()
+    cluster.settle(10 * minute)
+    assert.deepEqual(cluster.report('data').Requested, ['backup'])
+    cluster.settle(1)
+    const { Requested, Status, Problem = '' } = cluster.report('data')
+    assert.deepEqual([Requested, Status], [undefined, 'failed'])
+    assert.match(Problem, /n2 was lost/)
+  })
+
+  test('that is interrupted is repeated three times, and a trial restore then has no verdict', () => {
+    const cluster = backedUp()
+    for (const action of ['verify', 'backup'] as const) {
+      cluster.request(action, 'data')
+      for (const _ of [1, 2, 3, 4]) {
+        assert.deepEqual(
+          [cluster.running, findingsOf(cluster).join().includes('error')],
+          [[`${action} data`], false],
+        )
+        cluster.reportRun('data', { ...failure, IsInterrupted: true })
+        cluster.settle(minute)
+      }
+      assert.deepEqual(cluster.running, [])
+    }
+    assert.deepEqual(findingsOf(cluster), [
+      'error: the backup of volume data on target offsite failed: "no route"',
+      'warning: the trial restore of data on target offsite was interrupted: "no route"',
+    ])
+  })
+
+  test('that is stuck holds up other nodes for a quarter of an hour, and its own node for longer', () => {
+    const cluster = new BackupCluster(Array.from({ length: 9 }, (_, at) => `n${at + 1}`))
+    for (let at = 0; at < 9; at++) cluster.addVolume(`v${at}`, at)
+    cluster.addVolume('w0', 0)
+    cluster.putService('db', ['v0', 'v8'])
+    cluster.addTarget()
+    cluster.settle()
+    cluster.settle(minute)
+    cluster.settle(15 * minute)
+    assert.equal(cluster.running.length, 8)
+    cluster.settle(1)
+    assert.deepEqual([cluster.running.length, cluster.running.includes('backup w0')], [9, false])
   })
 
   test('that is requested does not wait for a volume that is not set up', () => {
@@ -466,6 +511,15 @@ describe('the pruning after a backup', () => {
     assert.deepEqual([idsOf(cluster), cluster.report('data').Status], [['new'], 'ok'])
   })
 
+  test('that fails leaves the backup good, and doctor warns', () => {
+    const cluster = pruning()
+    cluster.reportRun('data', { Result: 'succeeded', Error: 'not removed' })
+    assert.equal(cluster.report('data').Status, 'ok')
+    assert.deepEqual(findingsOf(cluster), [
+      'warning: the last backup of data on target offsite is good, but its cleanup failed: "not removed"',
+    ])
+  })
+
   test('marks the backups that the target lacks, of which doctor warns until they return', () => {
     const cluster = pruning()
     const findingsAfter = (Missing: string[], ID: string): string[] => {
@@ -501,7 +555,10 @@ describe('the pruning after a backup', () => {
       Transfer: transferTo(cluster, 1, { Kind: 'backup', ...source }),
     })
     cluster.settle()
-    assert.deepEqual(cluster.repository('data').Run?.Pruning, { IsReadOnly: true })
+    assert.deepEqual(cluster.repository('data').Run?.Pruning, {
+      IsRepeated: true,
+      IsReadOnly: true,
+    })
     cluster.reportRun('data', { Result: 'failed', Error: 'no such snapshot', Removed: ['new'] })
     assert.deepEqual([cluster.running, idsOf(cluster).includes('new')], [[], false])
   })

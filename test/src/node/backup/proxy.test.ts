@@ -9,6 +9,7 @@ import { addLimits } from '#model/backup/proxy-rules.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { proxyService, storeService } from '#node/backup/repository.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { locksOf } from '#test/support/backup/locks.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
@@ -69,6 +70,7 @@ async function start() {
   serveBackupProxy({
     node: { barrier: async () => {}, leader },
     streams: manager,
+    locks: locksOf(cluster, 0, manager, clock),
     catalog: () => cluster.catalog,
     clock,
     log: silentLog,

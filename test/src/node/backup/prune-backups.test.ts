@@ -1,29 +1,26 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
+import { silentLog } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import type { BackupOutcome } from '#model/backup/repository.ts'
 import { pruneBackups } from '#node/backup/run/prune-backups.ts'
 import type { BackupContext, RunItem } from '#node/backup/run/run-context.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 
-type FaultCode = 'backup/failed' | 'backup/locked' | 'backup/no-repository'
+type FaultCode = 'backup/failed' | 'backup/interrupted' | 'backup/locked' | 'backup/no-repository'
 
 /** By folder: its one backup. Only the last is kept. */
 const ids = { 'r.3': 'cccccccc', 'r.2': 'bbbbbbbb', r: 'aaaaaaaa' }
 
 /** @param faults - By `CALL FOLDER`. */
-async function run(
-  faults: Record<string, FaultCode>,
-  last?: BackupOutcome['Result'],
-  isStale = false,
-) {
+async function run(faults: Record<string, FaultCode>, isStale = false) {
   const item: RunItem = {
     Target: 't',
     Name: 'r',
     Labels: { 'mesh.backup.keep': 'last=1' },
     Backups: Object.entries(ids).map(([Folder, ID], index) => ({ ID, Folder, AtMs: 9 - index })),
-    Outcomes: last ? { backup: { RunID: 'last', Result: last, EndedAtMs: 0, Failures: 0 } } : {},
+    Outcomes: {},
     Run: {
       ID: 'now',
       Action: 'backup',
@@ -54,8 +51,12 @@ async function run(
     }
   }
   const { catalog } = new BackupCluster()
-  const context = { clusterId: 'us', open, catalog: () => catalog } as unknown as BackupContext
-  return { forgotten, ...((await pruneBackups([item], context)).get(item) ?? assert.fail()) }
+  const clock = new FakeClock(settleMicrotasks)
+  const { signal } = new AbortController()
+  const context = { clusterId: 'us', open, catalog: () => catalog, clock, signal, log: silentLog }
+  const results = pruneBackups([item], context as unknown as BackupContext)
+  await clock.run(600_000)
+  return { forgotten: [...new Set(forgotten)], ...((await results).get(item) ?? assert.fail()) }
 }
 
 async function prune(...args: Parameters<typeof run>) {
@@ -97,13 +98,16 @@ test("a snapshot that cannot be read is reported in restic's words, and stays li
   assert.deepEqual([added.Result, added.forgotten], ['failed', []])
 })
 
-test('a lock is an error, except right after a run that failed', async () => {
-  const faults = { 'forget r': 'backup/locked' } as const
-  assert.equal((await prune(faults, 'succeeded')).failed, 'r')
-  assert.equal((await prune(faults, 'failed')).failed, undefined)
+test('a lock that stays, or a target that stays silent, fails only the cleanup', async () => {
+  const cases = [{ 'forget r': 'backup/locked' }, { 'list r.3': 'backup/interrupted' }] as const
+  for (const faults of cases) {
+    const { Result, Removed = [], Error = '' } = await run(faults)
+    assert.deepEqual([Result, Removed.includes('cccccccc')], ['succeeded', false])
+    assert.match(Error, /was stored, but old ones were not removed/)
+  }
 })
 
 test('a stale lock is removed', async () => {
-  const { forgotten, failed } = await prune({ 'forget r': 'backup/locked' }, 'succeeded', true)
+  const { forgotten, failed } = await prune({ 'forget r': 'backup/locked' }, true)
   assert.deepEqual([forgotten.length, failed], [2, undefined])
 })

@@ -75,6 +75,14 @@ test('the group of a program that ignores the interrupt is killed', async (t) =>
   await assert.rejects(runProgram('sh', args, { signal: abort.signal, output }), /withdrawn/)
 })
 
+test('a program with a watchdog is killed while its daemon hangs', async () => {
+  const code = `
+    const hang = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
+    const options = { maxDaemonPauseMs: 200, output: hang }
+    console.log((await runProgram('sh', ['-c', 'echo; exec sleep 60'], options)).ending)`
+  assert.equal(await outputOfDaemon(process.env['PATH'] ?? '', code), 'ended with SIGKILL\n')
+})
+
 test('streams serve as input and output, and the output stays open', async () => {
   const output = new PassThrough()
   await runProgram('cat', [], { input: Readable.from(['a', 'b']), output })
