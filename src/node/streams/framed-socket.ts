@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import { Fifo } from '#mesh/base/fifo.ts'
-import { SendWindow, type SentFrame } from './send-window.ts'
+import { SendWindow, type InFlightFrame } from './send-window.ts'
 
 /** The connection has failed or ended early, or the peer cannot serve it yet. A later stream may work. */
 export class StreamInterruptedError extends Error {}
@@ -30,7 +30,7 @@ export class FramedSocket extends Duplex {
   readonly #clock: Clock
   readonly #idle: Watchdog
   readonly #window = new SendWindow()
-  readonly #inFlight = new Fifo<SentFrame>()
+  readonly #inFlight = new Fifo<InFlightFrame>()
   /** The sizes of the frames that the peer's reader has not taken. */
   readonly #untaken = new Fifo<number>()
   #untakenBytes = 0

@@ -14,7 +14,7 @@ const maxProbeMs = 3000
 const probeBytes = 1024
 
 /** What the sender notes about a frame, until the peer acknowledges it. */
-export interface SentFrame {
+export interface InFlightFrame {
   readonly bytes: number
   /** Monotonic. */
   readonly sentAtMs: number
@@ -53,12 +53,12 @@ export class SendWindow {
     return this.#inFlightBytes < this.#windowBytes ? frameBytes : 0
   }
 
-  onSent(bytes: number, monotonicMs: number): SentFrame {
+  onSent(bytes: number, monotonicMs: number): InFlightFrame {
     this.#inFlightBytes += bytes
     return { bytes, sentAtMs: monotonicMs, inFlightBytes: this.#inFlightBytes }
   }
 
-  onAcknowledged({ bytes, sentAtMs, inFlightBytes }: SentFrame, monotonicMs: number): void {
+  onAcknowledged({ bytes, sentAtMs, inFlightBytes }: InFlightFrame, monotonicMs: number): void {
     this.#inFlightBytes -= bytes
     const rttMs = Math.max(1, monotonicMs - sentAtMs)
     this.#lastRttMs = rttMs

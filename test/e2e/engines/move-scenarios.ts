@@ -65,7 +65,8 @@ export const moveOutageScenario: Scenario = {
     const sum = await execInTask(await waitForSingleTask(fixture, 'slow'), 'sh', '-c', fill)
     await ok(observer, 'node', 'update', '--label-add', 'slow=yes', observer.name)
 
-    using _ = shapeLinks([home], '5mbit', '2s')
+    using scope = new DisposableStack()
+    scope.use(shapeLinks([home], '5mbit', '2s'))
     await ok(observer, 'volume', 'move', '--detach', 'slow', observer.name)
     const waitForState = (format: string, pattern: RegExp): Promise<void> =>
       waitFor(
@@ -75,7 +76,7 @@ export const moveOutageScenario: Scenario = {
       )
     await waitForState('{{json .Transfer}}', /copying, [2-9]\d %/)
     {
-      using _silence = fixture.unplug(home)
+      using _ = fixture.unplug(home)
       await waitForState('{{json .Transfer}}', /waiting for \S+, which is down/)
     }
     await waitForState('{{.State}} {{.Home}}', new RegExp(`in use ${observer.name}`))

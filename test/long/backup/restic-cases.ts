@@ -62,7 +62,8 @@ async function assertRoundTrip(repository: Repository): Promise<void> {
     'cd _data; head -c 7 /dev/zero >zeros; touch -r file zeros; mv zeros file; touch more ../more',
   )
   const { ino } = await stat(join(out, '_data/file'))
-  await using _held = await open(join(out, '_data/file'))
+  // While the file is open, no new one gets its inode number.
+  await using _ = await open(join(out, '_data/file'))
   const { signal } = new AbortController()
   const request = { snapshot: first.id, folder: out, idRange: '', signal, onProgress: () => {} }
   await restoreInto(restic, request)

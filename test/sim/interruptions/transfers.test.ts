@@ -41,6 +41,8 @@ interface Combination {
 const backup = { Kind: 'backup', Target: 't', Repository: 'r', Snapshot: 's', TakenAt: '' } as const
 const store = specs.find(({ Name }) => Name === 'store') ?? assert.fail()
 
+const isRunningOn = ({ engine }: ControlMachine): boolean => engine.running.length === 1
+
 /** Returns what has gone wrong, or null. */
 async function simulate({ operation, step, role, fault }: Combination, seed: number) {
   const world = new ControlWorld(seed)
@@ -48,7 +50,6 @@ async function simulate({ operation, step, role, fault }: Combination, seed: num
   const write = (...changes: ReturnType<typeof updateVolume>[]): unknown =>
     log.append({ request: `operator ${log.index}`, atMs: clock.nowMs(), changes })
   const volume = () => volumesOf(log.catalog)[0] ?? assert.fail()
-  const isRunningOn = ({ engine }: ControlMachine): boolean => engine.running.length === 1
   const until = async (condition: () => boolean): Promise<boolean> => {
     const limitMs = world.nowMs + 120_000
     while (!condition() && world.nowMs < limitMs) await clock.run(500)

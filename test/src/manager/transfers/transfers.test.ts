@@ -80,6 +80,20 @@ class MovingCluster extends HomeCluster {
   }
 }
 
+/** Interrupts each attempt of a move, up to 30, and returns how many there were. */
+const countAttempts = (bytesOf: (attempt: number) => number, isHeld = false): number => {
+  const cluster = new MovingCluster()
+  cluster.start('c')
+  let attempts = 0
+  while (cluster.transfer !== undefined && attempts < 30) {
+    if (isHeld) cluster.reach('copied')
+    cluster.reach('failed', { isInterrupted: true, copiedBytes: bytesOf(++attempts) })
+    assert.notEqual(cluster.transfer?.Phase, 'stopping')
+    cluster.wait(30_000)
+  }
+  return attempts
+}
+
 describe('a move', () => {
   test('stops the task only after the pre-copy, and starts it in the write that changes the home', () => {
     const cluster = new MovingCluster()
@@ -188,18 +202,6 @@ describe('a move', () => {
   })
 
   test('is repeated while it makes progress, and only a few times without', () => {
-    const countAttempts = (bytesOf: (attempt: number) => number, isHeld = false): number => {
-      const cluster = new MovingCluster()
-      cluster.start('c')
-      let attempts = 0
-      while (cluster.transfer !== undefined && attempts < 30) {
-        if (isHeld) cluster.reach('copied')
-        cluster.reach('failed', { isInterrupted: true, copiedBytes: bytesOf(++attempts) })
-        assert.notEqual(cluster.transfer?.Phase, 'stopping')
-        cluster.wait(30_000)
-      }
-      return attempts
-    }
     assert.deepEqual(
       [countAttempts(Number), countAttempts(() => 0), countAttempts(Number, true)],
       [30, 15, 5],

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SendWindow, type SentFrame } from '#node/streams/send-window.ts'
+import { SendWindow, type InFlightFrame } from '#node/streams/send-window.ts'
 
 /** Sends through one queue without a limit. Each stream starts 7 s after the one before. */
 function simulate(mbit: number, rttAt: (nowMs: number) => number, seconds: number, streams = 1) {
   const bytesPerMs = mbit * 125
   const windows = Array.from({ length: streams }, () => new SendWindow())
-  const acks: { atMs: number; window: SendWindow; frame: SentFrame }[] = []
+  const acks: { atMs: number; window: SendWindow; frame: InFlightFrame }[] = []
   let freeAtMs = 0
   let maxQueueMs = 0
   let bytes = 0
