@@ -1,6 +1,6 @@
 // `meshd snapshot`: reads a manager's own snapshots without its Raft log, which may be damaged.
 
-import { readFile, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { protectedFiles } from '#mesh/node/node-state.ts'
@@ -9,6 +9,7 @@ import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { listSnapshotFiles, openSnapshotFile } from '#api/cluster/snapshot-history.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { lockDataDir } from '#platform/runtime/data-dir.ts'
+import { saveFile } from '#platform/runtime/save-file.ts'
 
 const failure = (reason: string): MeshError => new MeshError({ code: 'daemon/no-snapshot', reason })
 
@@ -42,7 +43,11 @@ export async function exportSnapshot(
       .load()
       .catch(() => null)
     if (content === null) continue
-    await writeFile(path, content, { flag: 'wx', mode: 0o600, flush: true }).catch(fail)
+    try {
+      saveFile(path, content, 'fail')
+    } catch (error) {
+      fail(error as Error)
+    }
     return `Saved the state of ${formatRfc3339(takenAtMs)} to ${path}. It contains all secrets.\n`
   }
   throw failure('all are damaged, or storage.key is')

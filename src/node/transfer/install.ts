@@ -3,7 +3,14 @@ import { access, constants, lstat, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
-import { copyFault, diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
+import {
+  copyFault,
+  diskUsage,
+  emptyFolder,
+  removeTree,
+  syncFileSystem,
+  usableBytes,
+} from '../copy/programs.ts'
 import { requireRsync } from '../copy/rsync.ts'
 import {
   classifyFolder,
@@ -89,6 +96,8 @@ export async function replaceData(
 ): Promise<void> {
   const path = join(paths.directory, aside)
   if (fixed === undefined) {
+    // The last writes of the tasks belong to the copy that is kept. A move to an empty volume does not wait.
+    if (path !== outgoingPath(paths)) await syncFileSystem(paths.directory, signal)
     await rename(paths.data, path)
     return rename(paths.incoming, paths.data)
   }

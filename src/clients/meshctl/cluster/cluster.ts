@@ -1,7 +1,8 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
-import { readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
+import { saveFile } from '#platform/runtime/save-file.ts'
 import { describeAge } from '../flags/backup-time.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
@@ -22,9 +23,11 @@ export async function saveSnapshot(
     const what = 'the snapshot was damaged or cut off in transit, so nothing was saved'
     throw new CommandError(exitCodes.unreachable, { what, hint: 'try again' })
   }
-  await writePrivateFile(path, file).catch((error: unknown) => {
+  try {
+    saveFile(path, file, 'replace')
+  } catch (error) {
     throw fileError(`cannot write ${path}`, error)
-  })
+  }
   io.out(`Saved ${file.length} bytes to ${path}\n`)
   io.err(
     'warning: the file contains all secrets of the cluster, including its CA key and join tokens. ' +
@@ -74,11 +77,4 @@ function hasValidChecksum(file: Buffer): boolean {
   const end = file.indexOf('\n')
   const rest = createHash('sha256').update(file.subarray(end + 1))
   return file.toString('utf8', 0, end).split(' ').at(-1) === rest.digest('hex')
-}
-
-async function writePrivateFile(path: string, file: Buffer): Promise<void> {
-  const temporary = `${path}.part`
-  await rm(temporary, { force: true })
-  await writeFile(temporary, file, { flag: 'wx', mode: 0o600, flush: true })
-  await rename(temporary, path)
 }

@@ -1,4 +1,5 @@
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
+import { saveFile } from '#platform/runtime/save-file.ts'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
 import type { ApiData, ApiNetwork, ApiNode, ApiService } from '#model/responses/objects.ts'
@@ -136,7 +137,7 @@ function readFile(path: string): SwarmState {
  */
 export function saveSwarmState(path: string, state: SwarmState): void {
   try {
-    writeFileSync(path, `${JSON.stringify(state, null, 2)}\n`, { mode: 0o600, flag: 'wx' })
+    saveFile(path, `${JSON.stringify(state, null, 2)}\n`, 'fail')
   } catch (error) {
     if ((error as { code?: string }).code !== 'EEXIST')
       throw fileError(`cannot write ${path}`, error)

@@ -1,6 +1,7 @@
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { saveFile } from '#platform/runtime/save-file.ts'
 import type { ClientCredentials } from '../../api-client/daemon-address.ts'
 import { CommandError, exitCodes, fileError } from './command-error.ts'
 import type { CliIo } from './session.ts'
@@ -51,8 +52,7 @@ export function writeContexts(env: Env, file: ContextFile): void {
   const path = pathOf(env)
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-    writeFileSync(`${path}.${process.pid}`, `${JSON.stringify(file, null, 2)}\n`, { mode: 0o600 })
-    renameSync(`${path}.${process.pid}`, path)
+    saveFile(path, `${JSON.stringify(file, null, 2)}\n`, 'replace')
   } catch (error) {
     throw fileError(`cannot write ${path}`, error)
   }

@@ -1,11 +1,12 @@
 // `meshctl user`. A user's private key is generated here, and is never sent or printed.
 import { generateKeyPairSync } from 'node:crypto'
-import { existsSync, mkdirSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, rmdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { CreatedUser } from '#model/responses/extensions.ts'
 import { parseGoDuration, humanDuration } from '#model/formats/units.ts'
 import type { UserRole } from '#model/cluster/user.ts'
+import { saveFile } from '#platform/runtime/save-file.ts'
 import { fileError, invalidValue, usageError } from '../session/command-error.ts'
 import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -41,7 +42,7 @@ export async function addUser(
   const isNew = !existsSync(directory)
   try {
     mkdirSync(directory, { recursive: true, mode: 0o700 })
-    writeFileSync(keyPath, privateKey, { mode: 0o600, flag: 'wx' })
+    saveFile(keyPath, privateKey, 'fail')
   } catch (error) {
     throw fileError(`cannot write ${keyPath}`, error)
   }
@@ -54,8 +55,8 @@ export async function addUser(
       if (isNew) rmdirSync(directory)
       throw error
     })
-  writeFileSync(caPath, user.CaCertificatePem)
-  writeFileSync(certPath, user.CertificatePem)
+  saveFile(caPath, user.CaCertificatePem, 'replace', 0o666)
+  saveFile(certPath, user.CertificatePem, 'replace', 0o666)
   io.out(instructions(user, directory, Hosts))
 }
 
