@@ -415,6 +415,7 @@ async function serveApi(context: AfterTasks) {
     refreshVolume: agent.refreshVolume,
     cleanup: agent.cleanup,
     openRepository: backups.openRepository,
+    listFolders: backups.listFolders,
     probeTargets: backups.probeTargets,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: (windowMs) => loopDelay.recentMs(windowMs),

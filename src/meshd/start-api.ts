@@ -41,6 +41,7 @@ export interface StartApiOptions {
   readonly taskAccess: ApiDeps['taskAccess']
   readonly refreshVolume: ApiDeps['refreshVolume']
   readonly openRepository: ApiDeps['openRepository']
+  readonly listFolders: ApiDeps['listFolders']
   readonly probeTargets: ApiDeps['probeTargets']
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
@@ -88,6 +89,7 @@ export async function startApi(
     taskAccess: options.taskAccess,
     refreshVolume: options.refreshVolume,
     openRepository: options.openRepository,
+    listFolders: options.listFolders,
     probeTargets: options.probeTargets,
     blobs: options.images.blobs,
     version: productVersion,

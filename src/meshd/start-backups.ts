@@ -19,7 +19,7 @@ import { RepositoryLocks } from '#node/backup/restic-locks.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
-import { removeLocks } from '#node/backup/target-session.ts'
+import { listFolders, removeLocks } from '#node/backup/target-session.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { NodeStreams } from '#node/streams/node-streams.ts'
@@ -45,7 +45,7 @@ export interface StartBackupsOptions {
 export interface RunningBackups
   extends
     AsyncDisposable,
-    Pick<ApiDeps, 'openRepository' | 'probeTargets'>,
+    Pick<ApiDeps, 'openRepository' | 'listFolders' | 'probeTargets'>,
     Pick<BackupRunnerDeps, 'openFolder'> {}
 
 /** Starts to perform the backups that are assigned to this node, and to serve workers whenever it is a manager. */
@@ -85,6 +85,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   return {
     openFolder,
     openRepository: (access, signal) => open(toRepository(access, streams), signal),
+    listFolders: (access, signal) => listFolders(toRepository(access, streams), signal),
     probeTargets: () => probeTargets(catalog(), streams, clock),
     [Symbol.asyncDispose]: () => scope.disposeAsync(),
   }

@@ -84,6 +84,7 @@ export async function startApi(
     refreshVolume: () => {},
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),
+    listFolders: () => Promise.reject(new Error('this test has no backup target')),
     probeTargets: () => Promise.resolve([]),
     blobs,
     engine: { runtime: 'process', socketPath: null },

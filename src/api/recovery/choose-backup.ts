@@ -1,10 +1,11 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
+import { asData, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import {
   epochFolder,
+  epochOfFolder,
   folderOf,
   foldersOf,
   isShrunken,
@@ -249,7 +250,7 @@ export async function chooseBackup(
         (isShrunken(backup) ? 4 : 0) +
         (errors.has(folderOf(repository, backup)) ? 2 : 0) +
         (doubt ? 1 : 0)
-      return { repository, backup, doubt, rank }
+      return { repository, backup, doubt, rank, errors }
     })
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
   const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
@@ -290,6 +291,19 @@ export async function chooseBackup(
     })
   }
   const { repository, backup, doubt } = best
+  // After a recovery, only the folder itself tells whether it has a newer backup. A silence must not decide that.
+  const firstEpoch = epochOfFolder(folderOf(repository, backup))
+  const [hidden, reason = ''] =
+    [...best.errors].find(
+      ([it]) => repository.RecoveredFolders?.includes(it) && epochOfFolder(it) >= firstEpoch,
+    ) ?? []
+  if (hidden !== undefined && !isById) {
+    throw unavailable(
+      `cannot read the folder ${hidden}, which may have the newest backup of ${owner.name}`,
+      quote(asData(reason)),
+      `repeat the command; \`meshctl volume restore ${owner.name} --at ${backup.ID}\` takes the backup of ${formatRfc3339(backup.AtMs)}`,
+    )
+  }
   if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, At))
   if (doubt !== undefined) warnings.push(doubt)
   if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)

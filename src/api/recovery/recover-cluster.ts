@@ -2,12 +2,14 @@
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
 import { asData, causeOf, isFault, quote } from '#mesh/base/mesh-error.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { unlistedBackups } from '#model/backup/retention.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { RecoveryRequest } from '#model/responses/recovery.ts'
+import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
@@ -19,11 +21,13 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
+import { lostMountsOf, withAwaitedMounts, withStoppedServices } from './awaited-mounts.ts'
 import { matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
 import {
   formerNodesOf,
   hasState,
   lostVolumesOf,
+  planEpochs,
   planLabels,
   planReceivers,
   planTargets,
@@ -31,6 +35,7 @@ import {
   stateToRestore,
   type ReachedTarget,
 } from './recovery-plan.ts'
+import { surveyTargets } from './target-survey.ts'
 
 const requestSchema = z.strictObject({
   Address: z.string().max(1024),
@@ -57,29 +62,54 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   )
   const view = await context.linearizableView()
   const { node, clock, log } = context.deps
-  const snapshot = decodeSnapshot(file, (version) => requireManagersOf(version, view.catalog))
-  const target = savedTargetOf(snapshot, reached)
-  const IsResumed = hasState(view.catalog, snapshot, target)
+  const saved = decodeSnapshot(file, (version) => requireManagersOf(version, view.catalog))
+  const target = savedTargetOf(saved, reached)
+  const IsResumed = hasState(view.catalog, saved, target)
+  const isLimited = wanted.At !== undefined
+  const survey = await surveyTargets(context, {
+    view,
+    snapshot: saved,
+    name: target.Name,
+    reached,
+    isLimited,
+  })
+  const snapshot = withAwaitedMounts(survey.snapshot)
+  Warnings.push(...survey.warnings)
+  const isWritten = IsResumed && backupTargetByName(view.catalog, target.Name) !== undefined
   const formerNodes = formerNodesOf(view.catalog, snapshot)
   // One that was removed after the first attempt stays removed.
   let Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
-    ({ ID }) => !IsResumed || view.catalog.get('volume', ID) !== undefined,
+    ({ ID }) => !isWritten || view.catalog.get('volume', ID) !== undefined,
   )
+  let Mounts: RecoveryPlan['Mounts']
   if (wanted.Confirmed !== undefined) {
     const write = (plan: (view: ClusterView) => Parameters<typeof splitIntoBatches>[0]) =>
       retryOnContention(context, (now) => writeBatches(context, splitIntoBatches(plan(now))))
-    if (!IsResumed) {
+    if (!isWritten) {
       await write(({ catalog }) => planLabels(catalog, formerNodesOf(catalog, snapshot)))
       const options = { clusterId: node.clusterId, nowMs: clock.nowMs() }
       const state = stateToRestore(snapshot, target, reached)
-      await writeBatches(context, planRestore(context.localView().catalog, state, options).batches)
+      const { catalog } = context.localView()
+      // An attempt was interrupted, and the cluster has got objects of its own since. Those stay.
+      const isWanted = (change: Change): boolean =>
+        !IsResumed ||
+        (change.kind === 'create' && !change.object.claims.some((it) => catalog.holder(it)))
+      const { batches } = planRestore(catalog, state, options)
+      const wantedBatches = batches.map((it) => withStoppedServices(snapshot, it.filter(isWanted)))
+      await writeBatches(
+        context,
+        wantedBatches.filter(({ length }) => length > 0),
+      )
     }
+    await write(({ catalog }) => planEpochs(catalog, snapshot))
     await write(({ catalog }) =>
       planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
     )
     await write(planSurvivors)
     // The constraints are known only now that the services are restored.
-    const waiting = lostVolumesOf(await context.linearizableView(), snapshot, formerNodes)
+    const written = await context.linearizableView()
+    const waiting = lostVolumesOf(written, snapshot, formerNodes)
+    Mounts = lostMountsOf(written)
     Volumes = Volumes.map((volume) => waiting.find(({ ID }) => ID === volume.ID) ?? volume)
     if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
@@ -98,6 +128,7 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
       config: count('config'),
     },
     Volumes,
+    ...(Mounts && { Mounts }),
     ...(Warnings.length > 0 && { Warnings }),
     MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)).toSorted(),
   })

@@ -19,6 +19,7 @@ import type { ClusterView } from '#model/observed.ts'
 import type { LostVolume } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
+import { updateVolume, volumeById } from '#model/volumes/volume.ts'
 import { restoredKinds } from '../cluster/restore-plan.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import { conflict } from '../server/api-error.ts'
@@ -31,7 +32,8 @@ export interface ReachedTarget extends Pick<
   readonly credentials: string | undefined
 }
 
-const objectsOf = ({ objects }: ClusterSnapshot, kind: string): NewObject[] =>
+/** Lists the objects of one kind in a snapshot. */
+export const objectsOf = ({ objects }: ClusterSnapshot, kind: string): NewObject[] =>
   objects.filter((object) => object.kind === kind)
 
 /**
@@ -145,10 +147,17 @@ export function planTargets(
     // The list is complete once this cluster has taken a backup of its own.
     const isReadOnly = backupTargetByName(catalog, saved.Target)?.IsReadOnly
     const hasBackups = current !== undefined && current.Backups.length > 0
-    if (hasBackups && !isReadOnly) return []
+    if (hasBackups && !isReadOnly && current.RecoveredFolders === undefined) return []
     const volume = objectsOf(snapshot, 'volume').find(({ id }) => id === saved.Volume?.ID)
     const last = epochFolder(saved.Name, volume ? typedBody('volume', volume).Epoch : 1)
-    const RecoveredFolders = [...new Set([last, ...foldersOf(saved)])]
+    const RecoveredFolders = [
+      ...new Set([
+        ...(saved.RecoveredFolders ?? []),
+        last,
+        ...foldersOf(saved),
+        ...(current?.RecoveredFolders ?? []),
+      ]),
+    ]
     const object = {
       ...stored,
       body: toJson({ ...(hasBackups ? current : saved), RecoveredFolders }),
@@ -161,6 +170,17 @@ export function planTargets(
   })
   return [...duplicates, ...targets, ...repositories]
 }
+
+/** Gives the epoch of the snapshot to each lost volume that an earlier attempt has added with a lower epoch. */
+export const planEpochs = (catalog: CatalogReader, snapshot: ClusterSnapshot): Change[] =>
+  objectsOf(snapshot, 'volume').flatMap((saved) => {
+    const { Epoch } = typedBody('volume', saved)
+    const volume = volumeById(catalog, saved.id)
+    if (!volume || volume.epoch >= Epoch || volume.body.Transfer !== undefined) return []
+    return isHomeRemoved(catalog, volume.body)
+      ? updateVolume(volume, { ...volume.body, Epoch })
+      : []
+  })
 
 /** Lets this cluster send to the receivers of the lost one. */
 export function planReceivers(catalog: CatalogReader, ClusterID: string): Change[] {

@@ -80,6 +80,8 @@ export interface ApiDeps extends UsageSources {
   readonly refreshVolume: (name: string) => void
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
+  /** Lists the folders of a target. `Repository` is empty. */
+  readonly listFolders: (access: RepositoryAccess, signal: AbortSignal) => Promise<string[]>
   /** Tries the backup targets from this node, and returns the problems. */
   readonly probeTargets: () => Promise<string[]>
   /** The blobs of pushed images. */

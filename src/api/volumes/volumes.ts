@@ -14,6 +14,12 @@ export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, requ
   const filters = parseFilters(request.query, ['name', 'node', 'service', 'kind', 'transfer'])
   const volumes = describeVolumes(await context.requestedView(request)).filter(
     ({ Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
+      // A failed restore into a new volume leaves only its error, which the command that waits for it reads.
+      (filters.has('transfer') ||
+        Home !== '' ||
+        Transfer !== undefined ||
+        LastTransfer?.Error === undefined ||
+        Services.length + Copies.length > 0) &&
       matchesFilter(filters, 'name', (part) => Name.includes(part)) &&
       matchesFilter(filters, 'node', (name) =>
         Home === '' ? Copies.some(({ Node }) => Node === name) : Home === name,

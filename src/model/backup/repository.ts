@@ -32,6 +32,9 @@ export const volumeRepositoryName = (name: string, id: string): string =>
 export const epochFolder = (name: string, epoch: number): string =>
   epoch > 1 ? `${name}.${epoch}` : name
 
+/** Reverses `epochFolder`. */
+export const epochOfFolder = (folder: string): number => Number(/\.(\d+)$/.exec(folder)?.[1] ?? 1)
+
 /** The folder of the target that holds a backup. */
 export const folderOf = ({ Name }: Pick<BackupRepository, 'Name'>, backup?: Backup): string =>
   backup?.Folder ?? Name
@@ -197,6 +200,8 @@ export interface BackupRepository {
   readonly Backups: readonly Backup[]
   /** The folders to which a lost cluster may have added backups that are not listed. The next backup lists those. */
   readonly RecoveredFolders?: readonly string[]
+  /** With `Mount`: the ids of the services that a recovery has stopped until the mount is restored. */
+  readonly AwaitedBy?: readonly string[]
   /** When the next scheduled backup is due. Absent if there is none. */
   readonly NextAtMs?: number
   /** The actions that an operator has asked for, and that have not started. */

@@ -120,6 +120,18 @@ export interface LostVolume {
   readonly NeedsAdoption?: true
 }
 
+/** An included bind mount or per-node volume of a lost cluster. */
+export interface LostMount {
+  /** `SOURCE@NODE`. */
+  readonly Name: string
+  /** The names of the services that the recovery has stopped for it, and that have not been started since. */
+  readonly Services: readonly string[]
+  /** It has been restored, or the operator has started one of its services. */
+  readonly IsSettled: boolean
+  /** It is a volume that has data on its node, which may be newer than any backup. */
+  readonly HasData: boolean
+}
+
 /** What a recovery will do, or has done. */
 export interface RecoveryPlan {
   readonly Snapshot: string
@@ -132,6 +144,8 @@ export interface RecoveryPlan {
   /** The numbers of objects in the backup, by kind. */
   readonly Counts: Readonly<Record<'service' | 'network' | 'secret' | 'config', number>>
   readonly Volumes: readonly LostVolume[]
+  /** Only after a request with `Confirmed`, and not from a manager of 0.7. */
+  readonly Mounts?: readonly LostMount[]
   /** The names of former nodes that no node of this cluster has. */
   readonly MissingNodes: readonly string[]
   /** Absent if there are none. */

@@ -56,7 +56,10 @@ export interface Repository {
 /** The name of the stream service of `proxy.ts`. Its parameters are `target`, `folder` and `use`. */
 export const proxyService = 'backup-proxy'
 
-/** That of `store.ts`. Its parameters are `repository`, and `adds` for a backup, which can delete nothing. */
+/**
+ * That of `store.ts`. Its parameters are `repository`, and `adds` for a backup, which can delete nothing.
+ * Without a repository, it lists the folders.
+ */
 export const storeService = 'backup-store'
 
 const storeTimeoutMs = 20_000

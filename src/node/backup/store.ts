@@ -21,7 +21,7 @@ import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { relayRequest, serveRequests } from './relay.ts'
 import { storeService } from './repository.ts'
-import { serveArguments, TargetSession } from './target-session.ts'
+import { endOfFolders, serveArguments, TargetSession } from './target-session.ts'
 
 /** What the store needs from the daemon. */
 export interface BackupStoreDeps extends WatchedView<{ readonly catalog: CatalogReader }> {
@@ -63,10 +63,15 @@ async function admit(
   using limit = deadline(clock, roleTimeoutMs, signal)
   await waitForView(deps, limit.signal, isManager).catch(() => {})
   if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
-  if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
-  const { path: rclone } = await requireProgram('rclone')
   // Beside the data directory, because operators empty that one to let a node join again.
   const root = `${resolve(dataDir)}-backups`
+  if (repository === '') {
+    const names = await readdir(root)
+    return (stream) =>
+      void stream.resume().end(names.map((it) => `${it}/\n`).join('') + endOfFolders)
+  }
+  if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
+  const { path: rclone } = await requireProgram('rclone')
   if (await mkdir(root, { recursive: true, mode: 0o700 }))
     await localFolder(root).flush('..', 'folder')
   // A full disk still allows restores, the removal of old backups, and the small backups of the state.

@@ -8,6 +8,7 @@ import { duplexPair, PassThrough, type Duplex } from 'node:stream'
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
 import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { DurableFolder } from './durable-folder.ts'
@@ -46,11 +47,15 @@ export const serveArguments = (remote: string, isAppendOnly: boolean): string[] 
   remote,
 ]
 
+/** The last line of a store's list of folders. Each other line is `NAME/`, as `rclone lsf` prints it. */
+export const endOfFolders = '.\n'
+
 /** The media type of a listing. */
 const listingType = 'application/vnd.x.restic.rest.v2'
 
 /** That many packs hold about 30 TB. */
 const maxListedFiles = 2_000_000
+const maxFolderListBytes = 16 << 20
 const exitTimeoutMs = 1000
 const unlockTimeoutMs = 30_000
 const maxErrorLength = 300
@@ -183,26 +188,15 @@ export async function openTargetSession(
     const stream = await connectTo(repository, use, scope, signal)
     return new TargetSession(stream, scope.move(), () => Promise.resolve(''))
   }
-  const { path: rclone } = await requireProgram(address.kind === 's3' ? 'rclone' : 'rclone-sftp')
-  const {
-    remote,
-    flags,
-    env,
-    read = [],
-  } = address.kind === 's3'
-    ? await s3Remote(address, repository, scope)
-    : await sftpRemote(address, repository, scope)
+  const { rclone, remote, flags, options } = await prepareRclone(address, repository, scope)
   const isFlushed = address.kind === 'sftp' && use === 'add'
   const folder = isFlushed ? await openSftpFolder(address, repository, scope) : undefined
   const [ours, theirs] = duplexPair()
   for (const end of [ours, theirs]) end.on('error', () => {})
   const input = theirs.pipe(new PassThrough())
   const stop = new AbortController()
-  // restic repeats a failed request itself.
-  const retries = ['--contimeout=20s', '--low-level-retries=2']
-  const exit = runProgram(rclone, [...serveArguments(remote, true), ...retries, ...flags], {
-    env: { ...inheritedVariables(), ...env, HOME: '/nonexistent' },
-    job: { access: 'none', hasNetwork: true, read },
+  const exit = runProgram(rclone, [...serveArguments(remote, true), ...flags], {
+    ...options,
     input,
     output: theirs,
     onErrors(text) {
@@ -223,6 +217,38 @@ export async function openTargetSession(
     })
   }
   return new TargetSession(ours, scope.move(), endServer, folder)
+}
+
+/** It leaves out a name that meshd cannot have written. */
+const namesIn = (text: string): string[] => text.match(/^\w[\w.-]*?(?<!\.\d{10,})(?=\/$)/gm) ?? []
+
+/**
+ * Lists the repositories of a target.
+ *
+ * @param root - The target itself, as a repository with an empty name.
+ * @throws MeshError `backup/program-missing` or `backup/failed`, also for a store of version 0.7.
+ */
+export async function listFolders(root: Repository, signal: AbortSignal): Promise<string[]> {
+  await using scope = new AsyncDisposableStack()
+  const address = directAddressOf(root)
+  if (address === null) {
+    const stream = await connectTo(root, 'read', scope, signal)
+    const text = String(await untilAborted(signal, () => readAtMost(stream, maxFolderListBytes)))
+    if (text.endsWith(endOfFolders)) return namesIn(text)
+    throw new MeshError({ code: 'backup/failed', reason: 'the list of folders is incomplete' })
+  }
+  const { rclone, remote, flags, options } = await prepareRclone(address, root, scope)
+  const args = ['lsf', '--dirs-only', '--config=/dev/null', '--retries=1', ...flags, remote]
+  const exit = await runProgram(rclone, args, {
+    ...options,
+    signal,
+    maxOutputBytes: maxFolderListBytes,
+  })
+  if (exit.code === 0) return namesIn(String(exit.output))
+  throw new MeshError({
+    code: 'backup/failed',
+    reason: firstErrorOf(exit.errors) || `rclone ${exit.ending}`,
+  })
 }
 
 /**
@@ -267,6 +293,28 @@ interface RcloneRemote {
   readonly env: Readonly<Record<string, string>>
   /** The files that `flags` name. */
   readonly read?: readonly string[]
+}
+
+async function prepareRclone(
+  address: S3Address | SftpAddress,
+  repository: Repository,
+  scope: AsyncDisposableStack,
+) {
+  const { path: rclone } = await requireProgram(address.kind === 's3' ? 'rclone' : 'rclone-sftp')
+  const {
+    remote,
+    flags,
+    env,
+    read = [],
+  } = await (address.kind === 's3'
+    ? s3Remote(address, repository, scope)
+    : sftpRemote(address, repository, scope))
+  const options = {
+    env: { ...inheritedVariables(), ...env, HOME: '/nonexistent' },
+    job: { access: 'none', hasNetwork: true, read },
+  } as const
+  // restic repeats a failed request itself.
+  return { rclone, remote, flags: ['--contimeout=20s', '--low-level-retries=2', ...flags], options }
 }
 
 /** Returns the region in the host name of a known provider. restic asks the server for it, and rclone does not. */

@@ -2,7 +2,15 @@
 // are those of docs/backup.md.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { VolumeReport } from '#model/volumes/report.ts'
@@ -175,12 +183,28 @@ describe('recovery from backups', { concurrency: false }, () => {
   })
 
   test('a new cluster gets the state and every volume from the address, credentials and password', async () => {
-    await shell('db', 'echo last > /data/value')
+    mkdirSync(file('files'))
+    const bind = ['--mount', `type=bind,source=${file('files')},target=/data`]
+    await create(
+      'share',
+      '--constraint=node.hostname==n1',
+      '--label=mesh.backup.include=/data',
+      ...bind,
+    )
+    await shell('share', 'echo letter > /data/value')
     await ok(n1, 'backup', 'run')
+    // Later backups of the state are lost, as if they had failed. The volumes then get a new folder.
+    cpSync(join(s3.dir, 'cluster'), file('state'), { recursive: true })
+    await ok(n1, 'volume', 'restore', 'db_data', '--from', 'n3', '--yes')
+    await shell('db', 'echo last > /data/value')
+    await eventually(() => ok(n1, 'backup', 'run', 'db'))
     const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
-    assert.deepEqual(folders.map((it) => it.split('.')[1] ?? '1').toSorted(), ['1', '2', '3'])
+    assert.deepEqual(folders.map((it) => it.split('.')[1] ?? '1').toSorted(), ['1', '2', '3', '4'])
     await Promise.all(fixture.machines.map(eraseMachine))
-    rmSync(file('uploads'), { recursive: true })
+    for (const name of ['uploads', 'files/value']) rmSync(file(name), { recursive: true })
+    rmSync(join(s3.dir, 'cluster'), { recursive: true })
+    rmSync(file('state/locks'), { recursive: true, force: true })
+    cpSync(file('state'), join(s3.dir, 'cluster'), { recursive: true })
     const snapshots = (): string[] =>
       readdirSync(s3.dir, { recursive: true, encoding: 'utf8' }).filter((it) =>
         it.includes('/snapshots/'),
@@ -202,7 +226,9 @@ describe('recovery from backups', { concurrency: false }, () => {
     mkdirSync(file('uploads'))
     await ok(n1, ...recover)
     assert.equal(await shell('web', 'cat /data/value'), 'picture')
-    assert.equal((await inspect('db_data')).Home, 'n3')
+    assert.equal(await shell('share', 'cat /data/value'), 'letter')
+    assert.equal(await ok(n1, 'service', 'logs', '--raw', 'share'), 'started-with-data')
+    assert.partialDeepStrictEqual(await inspect('db_data'), { Home: 'n3', Epoch: 5 })
     const content = await shell('db', 'cat /data/value /log/value /run/secrets/token /settings')
     assert.equal(content, 'last\nlog\na secreta config')
     assert.match(await shell('db', 'nslookup -type=a tasks.db'), /Name:\s+tasks\.db/)

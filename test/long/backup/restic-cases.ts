@@ -27,7 +27,7 @@ import { toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
-import { openTargetSession } from '#node/backup/target-session.ts'
+import { listFolders, openTargetSession } from '#node/backup/target-session.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
@@ -165,6 +165,7 @@ async function assertWorkerOnlyAdds({ temp, dir, worker, direct }: ProxySetup): 
   assert.equal(await session.statusOf('DELETE', `/snapshots/${snapshot}`), 403)
   assert.equal((await session.list('locks', signal)).size, 0)
   assert.ok((await session.list('snapshots', signal)).has(snapshot ?? ''))
+  assert.deepEqual(await listFolders(direct(''), signal), [folder])
 }
 
 /** Starts a target on a disk that can lose power. */

@@ -1,9 +1,15 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { readFile } from 'node:fs/promises'
 import { countOf } from '#model/diagnosis/report.ts'
-import type { LostVolume, RecoveryPlan, VolumeRestorePlan } from '#model/responses/recovery.ts'
+import type {
+  LostMount,
+  LostVolume,
+  RecoveryPlan,
+  VolumeRestorePlan,
+} from '#model/responses/recovery.ts'
 import { readPassword } from '../backup/targets.ts'
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
+import { setServicesState } from '../service/start-stop.ts'
 import {
   CommandError,
   exitCodes,
@@ -12,7 +18,8 @@ import {
   toCommandError,
 } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
-import { describeSources, startConfirmed } from '../volume/restore.ts'
+import { restoreMount } from '../volume/restore-mount.ts'
+import { describeBackup, describeSources, startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {
@@ -22,6 +29,9 @@ interface RecoverFlags {
   readonly drill?: boolean
   readonly yes?: boolean
 }
+
+/** Notes a volume that is left without its data. It throws if the operator has interrupted the command. */
+type OnFailure = (name: string, cause: unknown) => void
 
 /** @throws CommandError if the operator does not confirm, or a volume is left without its data. */
 export async function recoverCluster(
@@ -51,24 +61,71 @@ export async function recoverCluster(
     body: { ...request, Confirmed: plan.Snapshot },
   })
   if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
-  await warnOfMounts(session)
+  const { Mounts = [], Warnings = [] } = done
+  printWarnings(session, { Warnings: Warnings.filter((it) => !plan.Warnings?.includes(it)) })
+  await warnOfMounts(session, Mounts)
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
+  const failures: { readonly name: string; readonly error: CommandError }[] = []
+  const fail: OnFailure = (name, cause) => {
+    const error = toCommandError(cause)
+    if (error.exitCode === exitCodes.interrupted) throw error
+    failures.push({ name, error })
+  }
   // Data that is newer than the chosen state may need other images or secrets than that has.
-  await restoreVolumes(session, lost, plan, At !== undefined)
-  io.out('The cluster is recovered. Users of remote access must be added again.\n')
+  const at = At === undefined ? undefined : plan.TakenAt
+  await restoreMounts(session, Mounts, at, fail)
+  await restoreVolumes(session, lost, plan, at, fail)
+  if (failures.length === 0)
+    return io.out('The cluster is recovered. Users of remote access must be added again.\n')
+  for (const { error } of failures) io.err(formatError(error))
+  throw new CommandError(exitCodes.error, {
+    what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
+    why: 'see above; the services of these volumes wait',
+    hint: 'remove the cause and repeat this command, or use `meshctl volume restore`',
+  })
 }
 
-/** No task waits for an included mount, because it has no home. */
-async function warnOfMounts(session: Session): Promise<void> {
+/** Names the included mounts with backups that no service was using. */
+async function warnOfMounts(session: Session, awaited: readonly LostMount[]): Promise<void> {
   const reports = await session.client.call('GET /mesh/backups')
   const names = new Set(
     reports.flatMap((it) => (it.Mount && it.Backups[0] && it.Volume?.Name) ?? []),
   )
+  for (const { Name, Services, IsSettled } of awaited)
+    if (IsSettled || Services.length > 0) names.delete(Name)
   const Warnings = [...names].map(
     (name) =>
       `${name} is no kept volume, so it was not restored; stop its service, and run \`meshctl volume restore ${name}\``,
   )
   printWarnings(session, { Warnings })
+}
+
+/** Starts each service that the recovery has stopped, once all of its mounts are back. */
+async function restoreMounts(
+  session: Session,
+  mounts: readonly LostMount[],
+  at: string | undefined,
+  fail: OnFailure,
+): Promise<void> {
+  const ready = new Set(mounts.flatMap(({ Services }) => Services))
+  for (const { Name, Services, IsSettled, HasData } of mounts) {
+    if (IsSettled || Services.length === 0) continue
+    try {
+      if (HasData) {
+        const what = `${Name} has data, which may be newer than the backup`
+        const hint = `run \`meshctl volume restore ${Name}\` to replace it, and repeat this command`
+        throw new CommandError(exitCodes.conflict, { what, hint })
+      }
+      if (!(await restoreMount(session, Name, { yes: true, ...(at && { at }) }, describeBackup)))
+        throw new CommandError(exitCodes.conflict, { what: `${Name} is a kept volume now` })
+    } catch (error) {
+      fail(Name, error)
+      for (const name of Services) ready.delete(name)
+      const warning = `${Name} was not restored, so its services stay stopped; if it has its data already, run \`meshctl service start ${Services.join(' ')}\``
+      printWarnings(session, { Warnings: [warning] })
+    }
+  }
+  if (ready.size > 0) await setServicesState('start', session, [...ready], { detach: true })
 }
 
 function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
@@ -113,15 +170,10 @@ async function restoreVolumes(
   session: Session,
   volumes: readonly LostVolume[],
   state: Pick<RecoveryPlan, 'TakenAt'>,
-  isLimited: boolean,
+  At: string | undefined,
+  fail: OnFailure,
 ): Promise<void> {
   const { client, io } = session
-  const failures: { readonly name: string; readonly error: CommandError }[] = []
-  const fail = (name: string, cause: unknown): void => {
-    const error = toCommandError(cause)
-    if (error.exitCode === exitCodes.interrupted) throw error
-    failures.push({ name, error })
-  }
   const transfers = new Map<string, string>()
   // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
   for (const { ID, Name, NodeID, FoundOn } of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
@@ -131,7 +183,7 @@ async function restoreVolumes(
       const [current] = await client.call('GET /mesh/volumes/{}', ID)
       if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
       if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) continue
-      const request = { At: isLimited ? state.TakenAt : undefined, Node: NodeID }
+      const request = { At, Node: NodeID }
       const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
       for (const line of describeSources(plan)) io.out(`${line}\n`)
       printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
@@ -149,13 +201,6 @@ async function restoreVolumes(
       fail(name, error)
     }
   }
-  if (failures.length === 0) return
-  for (const { error } of failures) io.err(formatError(error))
-  throw new CommandError(exitCodes.error, {
-    what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
-    why: 'see above; the services of these volumes wait',
-    hint: 'remove the cause and repeat this command, or use `meshctl volume restore`',
-  })
 }
 
 const undecided = (name: string, node: string): CommandError =>

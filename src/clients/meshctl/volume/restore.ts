@@ -81,7 +81,7 @@ export function startConfirmed(
 }
 
 /** One line with the age and the origin of a backup. */
-const describeBackup = (backup: ChosenBackup, now: string): string =>
+export const describeBackup = (backup: ChosenBackup, now: string): string =>
   `The backup of ${backup.Volume} is ${describeAge(backup.TakenAt, now)}: ` +
   `${backup.Snapshot} on ${backup.Target}, ${backup.IsVerified ? 'verified' : 'not verified'}${describeSize(backup)}.`
 

@@ -60,7 +60,13 @@ export const toBackup = ({ id, timeMs, tags }: ResticSnapshot): Backup => ({
 /** @param nodes - The names of the managers, which all have an engine. */
 export async function startCluster(targets: FakeTargets = new Map(), nodes?: readonly string[]) {
   const api = await startApi(
-    { openRepository: (access) => fakeRestic(targets, access) },
+    {
+      openRepository: (access) => fakeRestic(targets, access),
+      listFolders: async ({ Address }) =>
+        [...targets.keys()].flatMap((it) =>
+          it.startsWith(`${Address}/`) ? it.slice(Address.length + 1) : [],
+        ),
+    },
     nodes && { nodes },
   )
   const { mesh } = api

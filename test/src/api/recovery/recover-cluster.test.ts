@@ -1,21 +1,26 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { obstacleOf } from '#manager/backup/planning/plan.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
-import { repositoriesOf } from '#model/backup/repository.ts'
+import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
+import { mountRepositoryName, volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { presetLabelsOf } from '#model/cluster/node-preset.ts'
 import { nodeById } from '#model/node.ts'
 import type { RecoveryPlan } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
+import { servicesOf } from '#model/service.ts'
 import { password, snapshotOf, startCluster } from './backed-up-cluster.ts'
 
 const Address = 's3:moved/offsite'
 const request = { Address, Password: password, Confirmed: 'aaaaaaaa' }
 
 /** Backs up a cluster with a database on n2, and returns a new one with the nodes n2 and spare. */
-async function loseCluster() {
+async function loseCluster(
+  more?: (lost: Awaited<ReturnType<typeof startCluster>>) => Promise<void>,
+) {
   await using lost = await startCluster()
   await lost.api.call('POST', '/secrets/create', { Name: 'keys', Data: btoa('id:old') })
   lost.addTarget('offsite', { Secret: 'keys' })
@@ -25,6 +30,7 @@ async function loseCluster() {
   await lost.meshctl('notify', 'add', 'https://example.com/hook')
   for (const name of ['n2', 'n3'])
     await lost.meshctl('node', 'update', '--label-add', `was=${name}`, name)
+  await more?.(lost)
   const state = takeSnapshot(lost.api.mesh.view().catalog, { clusterId: 'lost', takenAtMs: 0 })
   // Fake clusters generate the same ids.
   const text = lost.api.mesh.nodeIds.reduce(
@@ -146,4 +152,84 @@ test('the receivers of a lost cluster get messages after a recovery, but not in 
   assert.equal(await status(), 'inactive\n')
   await cluster.recover(request)
   assert.equal(await status(), 'untested\n')
+})
+
+test('a recovery takes the backup in a folder that the state does not know, and continues above it', async () => {
+  await using cluster = await loseCluster()
+  const folder = `${Address}/volume-data-data0000`
+  cluster.targets.set(folder, [snapshotOf('b', 3)])
+  cluster.targets.set(`${folder}.9`, [snapshotOf('c', 2)])
+  cluster.targets.set(`${folder}.10`, [])
+  await cluster.recover(request)
+  assert.equal(cluster.volumes()[0]?.Epoch, 10)
+  const failover = () => cluster.api.call('POST', '/mesh/volumes/data/failover', {})
+  assert.partialDeepStrictEqual((await failover()).json, { Backups: [{ Snapshot: 'cccccccc' }] })
+
+  cluster.targets.delete(`${folder}.9`)
+  assert.match(
+    (await failover()).text,
+    /cannot read the folder volume-data-data0000.9.*--at bbbbbbbb/,
+  )
+  cluster.targets.set(`${folder}.11`, [snapshotOf('d', 1)])
+  await cluster.recover(request)
+  assert.equal(cluster.volumes()[0]?.Epoch, 11)
+  assert.partialDeepStrictEqual((await failover()).json, { Backups: [{ Snapshot: 'dddddddd' }] })
+})
+
+test('a recovery restores a volume that is newer than the state, and names those that it leaves out', async () => {
+  await using cluster = await loseCluster()
+  cluster.targets.set(`${Address}/volume-late-abcd1234.2`, [snapshotOf('b', 0.5)])
+  cluster.targets.set(`${Address}/volume-data-again000`, [snapshotOf('c', 0.5)])
+  cluster.targets.set(`${Address}/mount-srv-unknown`, [])
+  const { Volumes, Warnings = [] } = (await cluster.recover(request)).json as RecoveryPlan
+  assert.deepEqual(
+    Volumes.map(({ Name }) => Name),
+    ['data', 'late'],
+  )
+  assert.match(Warnings.join(), /meshctl volume restore data --at cccccccc/)
+  assert.match(Warnings.join(), /the folder mount-srv-unknown/)
+  const { json } = await cluster.api.call('POST', '/mesh/volumes/late/failover', {})
+  assert.partialDeepStrictEqual(json, { Backups: [{ Repository: 'volume-late-abcd1234.2' }] })
+})
+
+test('a repeated recovery completes a state that was half written, and keeps later objects', async () => {
+  await using cluster = await loseCluster()
+  await cluster.recover(request)
+  const kinds = ['backup-repository', 'backup-target', 'secret', 'data-name']
+  const unwritten = kinds.flatMap((kind) => cluster.catalog().list(kind))
+  cluster.api.mesh.apply(
+    unwritten.map(({ kind, id }) => ({ kind: 'delete', ref: { kind, id }, ifVersion: null })),
+  )
+  await cluster.api.call('POST', '/secrets/create', { Name: 'own', Data: 'YQ==' })
+  assert.equal((await cluster.recover(request)).status, 200)
+  for (const name of ['keys', 'own']) assert.ok(dataByName(cluster.catalog(), 'secret', name), name)
+})
+
+test('the service of an included bind mount stays stopped until that mount is restored', async () => {
+  let home = ''
+  await using cluster = await loseCluster(async (lost) => {
+    home = `0${lost.node(1).slice(0, -1)}`
+    const Mounts = [{ Type: 'bind', Source: '/srv/files', Target: '/files' }]
+    const TaskTemplate = { ContainerSpec: { Image: 'a', Mounts } }
+    const Labels = { 'mesh.backup.include': '/files' }
+    await lost.api.call('POST', '/services/create', { Name: 'web', Labels, TaskTemplate })
+  })
+  const folder = mountRepositoryName(volumeOfMount({ Node: nodeId(home), Source: '/srv/files' }))
+  cluster.targets.set(`${Address}/${folder}`, [snapshotOf('b', 0.5)])
+  const stopped = () =>
+    servicesOf(cluster.catalog()).flatMap((it) => (it.mesh.isStopped ? it.name : []))
+  const { Mounts } = (await cluster.recover(request)).json as RecoveryPlan
+  assert.deepEqual(Mounts, [
+    { Name: '/srv/files@n2', Services: ['web'], IsSettled: false, HasData: false },
+  ])
+  assert.deepEqual(stopped(), ['web'])
+
+  // The command has ended after the restore, and is repeated.
+  const repository = repositoriesOf(cluster.catalog()).find(({ Mount }) => Mount) ?? assert.fail()
+  const restore = { RunID: 'run', EndedAtMs: 1, Result: 'succeeded', Failures: 0 } as const
+  cluster.api.mesh.apply([
+    updateRepository(cluster.catalog(), { ...repository, Outcomes: { restore } }),
+  ])
+  await cluster.meshctl('cluster', 'recover', Address, '--yes')
+  assert.deepEqual(stopped(), [])
 })

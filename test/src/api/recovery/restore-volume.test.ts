@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
 test('a restore states the age of the newest good backup, and changes nothing unless confirmed', async () => {
@@ -154,4 +155,28 @@ test('the backups of a removed volume can be restored', async () => {
     /into the new volume gone on n\d/,
   )
   assert.equal((await cluster.meshctl('volume', 'restore', 'unknown')).code, 3)
+})
+
+test('a restore into a new volume that has failed leaves no entry in the listing', async () => {
+  await using cluster = await startCluster()
+  const EndedAt = new Date(0).toISOString()
+  const LastTransfer = {
+    Id: 'failed',
+    To: cluster.node(1),
+    Cause: 'restore',
+    EndedAt,
+    Error: 'no route',
+  } as const
+  cluster.api.mesh.apply([
+    createVolume('copy'.padEnd(25, '0'), {
+      Name: 'copy',
+      Home: null,
+      Epoch: 1,
+      Services: [],
+      LastTransfer,
+    }),
+  ])
+  assert.equal((await cluster.meshctl('volume', 'ls', '-q')).out, '')
+  const { json } = await cluster.api.call('GET', '/mesh/volumes?filters={"transfer":["failed"]}')
+  assert.partialDeepStrictEqual(json, [{ Name: 'copy' }])
 })
