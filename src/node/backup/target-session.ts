@@ -200,6 +200,10 @@ export async function openTargetSession(
     input,
     output: theirs,
     onErrors(text) {
+      if (address.kind === 's3' && /Content-MD5/i.test(text) && !needsDigest(address)) {
+        digestUrls.add(address.url)
+        stop.abort()
+      }
       const line = findFullError(text)
       if (line !== null) onFull?.(withoutLogPrefix(line).slice(-maxErrorLength))
     },
@@ -323,13 +327,23 @@ export const regionOf = (hostname: string): string | undefined =>
     hostname,
   )?.[1]
 
+/** The targets that have refused an upload without `Content-MD5`. The next session sends it. */
+const digestUrls = new Set<string>()
+
+/**
+ * A bucket with object lock requires `Content-MD5`, which rclone sends only in a multipart upload. That takes
+ * three requests for each file, so it is the default only at Amazon.
+ */
+const needsDigest = ({ url }: S3Address): boolean =>
+  digestUrls.has(url) || /\.amazonaws\.com(?:\.cn)?$/.test(new URL(url).hostname)
+
 async function s3Remote(
-  { url }: S3Address,
+  address: S3Address,
   { name, secret }: Repository,
   files: AsyncDisposableStack,
 ): Promise<RcloneRemote> {
   const read = await caFilesOf(secret, files)
-  const { origin, hostname, pathname } = new URL(url)
+  const { origin, hostname, pathname } = new URL(address.url)
   const env = s3VariablesOf(secret)
   const region = env['AWS_DEFAULT_REGION'] ?? regionOf(hostname)
   // Without an endpoint, rclone follows Amazon's redirect to the region of the bucket.
@@ -342,6 +356,7 @@ async function s3Remote(
     flags: [
       ...server,
       '--s3-env-auth',
+      ...(needsDigest(address) ? ['--s3-upload-cutoff=0'] : []),
       ...(region === undefined ? [] : [`--s3-region=${region}`]),
       ...read.map((path) => `--ca-cert=${path}`),
     ],

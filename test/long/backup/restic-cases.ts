@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { randomBytes } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { chown, cp, mkdir, mkdtempDisposable, open, readdir, readFile } from 'node:fs/promises'
 import { stat, writeFile } from 'node:fs/promises'
@@ -27,7 +27,7 @@ import { toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
-import { listFolders, openTargetSession } from '#node/backup/target-session.ts'
+import { listFolders, openTargetSession, responseOf } from '#node/backup/target-session.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
@@ -378,6 +378,33 @@ export function testWorker({ servesSftp = true } = {}): void {
     setup.setTarget({}, 'test-id:wrong')
     assert.match(await setup.probe(), /cannot be reached: .*(signature|denied|forbidden)/i)
     await assert.rejects(setup.worker.prepare(), /n1: .*(signature|denied|forbidden)/i)
+  })
+
+  test('S3: a server that asks for Content-MD5 gets it in the next session', async () => {
+    const digests: unknown[] = []
+    await using server = createServer(({ method, headers }, response) => {
+      if (method === 'PUT') digests.push(headers['content-md5'])
+      const started =
+        '<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>'
+      const refused =
+        '<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>'
+      response.writeHead({ POST: 200, PUT: 400 }[method ?? ''] ?? 404, { connection: 'close' })
+      response.end(method === 'POST' ? started : refused)
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const address = `s3:http://127.0.0.1:${(server.address() as AddressInfo).port}/backups`
+    const { signal } = new AbortController()
+    for (let attempt = 0; attempt < 2; attempt++) {
+      await using session = await openTargetSession(
+        { ...names, address, secret: 'id:key' },
+        'add',
+        signal,
+      )
+      await responseOf(
+        session.request('POST', `/locks/${'a'.repeat(64)}`, { 'content-length': 4 }).end('lock'),
+      )
+    }
+    assert.equal(digests.at(-1), createHash('md5').update('lock').digest('base64'))
   })
 
   test(`SFTP: ${servesSftp ? 'it adds and reads, and a server with another host key' : 'this rclone'} is refused`, async () => {
