@@ -65,8 +65,15 @@ export class FakeMesh {
     if (bootstrapNode === undefined) throw new Error('a cluster needs a node')
     this.self = bootstrapNode.node
     this.leaderId = bootstrapNode.node
-    this.apply(meshPolicy.bootstrap(this.#bootstrapSecrets(), bootstrapNode, clock.nowMs()))
-    for (const joiner of joiners) this.apply(meshPolicy.admit(joiner, clock.nowMs()))
+    // Listings are in the order of creation, which must not depend on how fast this code runs.
+    const nowMs = clock.nowMs()
+    let atMs = nowMs - joiners.length
+    this.apply(
+      meshPolicy.bootstrap(this.#bootstrapSecrets(), bootstrapNode, nowMs),
+      undefined,
+      atMs,
+    )
+    for (const joiner of joiners) this.apply(meshPolicy.admit(joiner, nowMs), undefined, ++atMs)
     for (const joining of nodes) this.setMember(joining.node, 'alive')
     this.apply(this.#catalog.list('node').map(markReady))
   }
@@ -111,8 +118,12 @@ export class FakeMesh {
     return result
   }
 
-  apply(changes: readonly Change[], request: string = generateId(this.#random)): ApplyResult {
-    const transaction = { request, atMs: this.#clock.nowMs(), changes }
+  apply(
+    changes: readonly Change[],
+    request: string = generateId(this.#random),
+    atMs = this.#clock.nowMs(),
+  ): ApplyResult {
+    const transaction = { request, atMs, changes }
     const applied = applyTransaction(this.#catalog, transaction, this.#catalog.index + 1)
     this.#catalog = applied.catalog
     for (const listener of this.#watchers) listener(applied.delta)
