@@ -121,16 +121,15 @@ const slowOnBothEngines = [
 const onEnginesOfCi = (job: Job): Job[] =>
   slowOnBothEngines.includes(job.name) ? [job] : onBothEngines(job)
 
-/** Folders whose code takes longer to load than most of their test files take to run. */
-const batchedFolders =
-  /^test\/(mesh\/(identity|node|transport)|src\/(api|clients\/(compose|meshctl)|ingress(?!\/(dns|overlay))|meshd\/config|model|node\/(agent|state)))\//
-/** These tests measure or limit the memory or the file descriptors of their process. */
-const needsOwnProcess = /\/(resource-exhaustion|slow-clients|udp\/flow)\.test\.ts$/
+/** These tests measure or limit the memory, the file descriptors or the signals of their process. */
+const needsOwnProcess =
+  /^test\/src\/platform\/|\/(resource-exhaustion|slow-clients|udp\/flow|process-engine-leak)\.test\.ts$/
 const topLevelAwait = /^(const .* = \[?|for )?await /m
-const maxBatchFiles = 10
+const maxBatchFiles = 25
 
+/** The code of these folders takes longer to load than most of their test files take to run. */
 const isBatched = (file: string): boolean =>
-  batchedFolders.test(file) &&
+  /^test\/(mesh|src)\//.test(file) &&
   !needsOwnProcess.test(file) &&
   !topLevelAwait.test(readFileSync(join(root, file), 'utf8'))
 
@@ -167,23 +166,31 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
  * `PATH`. Each entry is the start of a path below `test/`.
  */
 export const slowTests: readonly string[] = Object.entries({
-  fuzz: ['http2', 'storage'],
-  sim: ['control', 'hostile', 'interruptions/', 'jobs', 'membership', 'traffic/'],
+  fuzz: [''],
+  sim: [''],
   'mesh/node/consensus': ['disk-quota', 'removed-check'],
+  'mesh/transport/control': ['join-client'],
   'src/api': [
     'auth/roles',
+    'images/images',
     'networks/networks',
+    'secrets/data-objects',
     'stats/stats',
     'task-sessions/',
     'volumes/volumes',
   ],
-  'src/clients/meshctl': ['image', 'stack'],
+  'src/clients/meshctl': ['access', 'image', 'import', 'stack'],
   'src/ingress': [
     'dead-task',
+    'detour/detours',
     'drain',
     'early-responses',
     'entry-point/',
+    'limits/tcp-memory',
     'metrics',
+    'middleware/authentication',
+    'middleware/buffering',
+    'middleware/compress',
     'resource-exhaustion',
     'slow-clients',
     'tcp',
@@ -194,10 +201,12 @@ export const slowTests: readonly string[] = Object.entries({
   ],
   'src/ingress/http': [
     'access-log',
+    'canary-outcomes',
     'chaos',
     'client-affinity',
     'failing-tasks',
     'h1/conformance',
+    'h1/tolerant-responses',
     'h2/',
     'sleep',
     'two-nodes',
@@ -206,7 +215,11 @@ export const slowTests: readonly string[] = Object.entries({
   'src/manager': [
     'acme/certificate-manager',
     'notify/',
+    'orchestrator/incremental',
     'orchestrator/reconcile',
+    'orchestrator/update-simulation',
+    'traffic/canary',
+    'traffic/hostile-reports',
     'traffic/rebalance',
   ],
   'src/model/edge': ['label-cases'],
@@ -216,14 +229,19 @@ export const slowTests: readonly string[] = Object.entries({
   'tools/packaging': ['bundle'],
 }).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
 
-/** `npm test`: unit tests, short simulations and fuzzing, and one cluster of three nodes. */
+/** All simulations and fuzzers are slow tests, so that a new file does not lengthen `npm test`. It runs these. */
+const samples = ['test/sim/raft.test.ts', 'test/sim/planted.test.ts', 'test/fuzz/http.test.ts']
+
+/** `npm test`: unit tests, a short simulation and fuzzing, and one cluster of three nodes. */
 export function defaultPlan(): Plan {
+  const isSlow = (file: string): boolean =>
+    slowTests.some((path) => file.startsWith(`test/${path}`))
   const files = allFiles.filter(
-    (file) => !needsHost(file) && !slowTests.some((path) => file.startsWith(`test/${path}`)),
+    (file) => samples.includes(file) || !(needsHost(file) || isSlow(file)),
   )
   const jobs = [...jobsOf(files, 'e2e'), ...inBatches(jobsOf(files, 'unit'))]
   // The low-priority jobs end last, and then have both cores.
-  const compute = { ...computeLane(files, {}), concurrency: 2 }
+  const compute = { ...computeLane(files, { MESH_SIM_CPU_SECONDS: '2' }), concurrency: 2 }
   return [[{ jobs, concurrency: 3 }, compute]]
 }
 
@@ -280,6 +298,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/suites/stacks.test.ts': 'its long scenarios rotate one by one',
   'test/long/swarm.test.ts': 'it takes five minutes',
   'test/long/swarm/api.test.ts': 'it compares with the exact answers of Engine 28',
+  'test/long/volumes/interruptions.test.ts': 'it needs loop devices, and takes twenty minutes',
   'test/long/volumes/postgres-moves.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-outages.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-restores.test.ts': 'it needs loop devices, and takes minutes',
