@@ -21,6 +21,7 @@ export const promises: Readonly<Record<string, string>> = {
   'forced recovery': '--force-new-cluster on one of three managers recovers the same cluster',
   "a manager's own snapshots": 'a restore undoes removals and changes',
   'a verified backup': "the cluster's state is backed up to a node, and verified",
+  'backups after a power cut': 'every backup survives a power cut of all nodes just after a prune',
   'a restore': 'a restore replaces the data of a volume by that of its backup',
   'a failover': "a lost node's volume returns from its backup",
   'a database after the loss of its node':

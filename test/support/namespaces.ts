@@ -84,6 +84,12 @@ export class Lan implements Disposable {
     ip('-n', this.wire.name, 'link', 'set', port, isPlugged ? 'up' : 'down')
   }
 
+  /** Drops all frames of a host while its link stays up, so that its kernel reports no error. */
+  setSilent(number: number, isSilent: boolean): void {
+    const bridge = isSilent ? ['nomaster'] : ['master', 'br0']
+    ip('-n', this.wire.name, 'link', 'set', `port${number + 1}`, ...bridge)
+  }
+
   /** Replaces the IPv4 addresses of a host by an IPv6 address, and returns that. The first host has number 1. */
   useOnlyIpv6(number: number): string {
     const { name } = this.hosts[number - 1] as LanHost

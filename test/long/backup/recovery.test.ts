@@ -200,7 +200,7 @@ describe('recovery from backups', { concurrency: false }, () => {
     await eventually(() => ok(n1, 'backup', 'run', 'db'))
     const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
     assert.deepEqual(folders.map((it) => it.split('.')[1] ?? '1').toSorted(), ['1', '2', '3', '4'])
-    await Promise.all(fixture.machines.map(eraseMachine))
+    await Promise.all(fixture.machines.map((machine) => fixture.erase(machine)))
     for (const name of ['uploads', 'files/value']) rmSync(file(name), { recursive: true })
     rmSync(join(s3.dir, 'cluster'), { recursive: true })
     rmSync(file('state/locks'), { recursive: true, force: true })
@@ -243,15 +243,3 @@ describe('recovery from backups', { concurrency: false }, () => {
     assert.ok(snapshots().length > earlier.length)
   })
 })
-
-/** Leaves a machine with only its engine and images. */
-async function eraseMachine({ daemon, engine }: Machine): Promise<void> {
-  assert.ok(engine)
-  await daemon.killNode()
-  rmSync(join(daemon.options.dir, 'data'), { recursive: true })
-  const list = async (...args: string[]): Promise<string[]> =>
-    (await engine.docker(...args)).split('\n').filter(Boolean)
-  for (const id of await list('ps', '-aq')) await engine.docker('rm', '-f', id)
-  for (const name of await list('volume', 'ls', '-q')) await engine.docker('volume', 'rm', name)
-  await engine.docker('network', 'prune', '-f')
-}

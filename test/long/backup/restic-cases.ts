@@ -195,7 +195,8 @@ export function testTargetDisk(): void {
       const assertSurvives = async (id: string, count: number): Promise<void> => {
         // The journal then has each name and each deletion, but no content that was not flushed.
         shellIn(disk.path, 'echo >>commit; sync commit')
-        disk.cutPower(['true'])
+        disk.cutPower()
+        disk.remount(['true'])
         assert.equal((await manager.snapshots()).length, count)
         await manager.restore(id, join(setup.temp, 'out'))
         shellIn(setup.temp, 'diff -r _data out/_data && rm -r out')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -21,7 +21,7 @@ export interface Machine {
   readonly name: string
   readonly daemon: Daemon
   readonly engine: LanEngine | null
-  /** Holds the engine's volumes and the daemon's data, if the fixture has `diskMib`. */
+  /** Holds the engine's volumes, the daemon's data and the backups that it stores, if the fixture has `diskMib`. */
   readonly disk?: LoopDisk
 }
 
@@ -64,7 +64,7 @@ interface FixtureParts {
 
 /** A cluster of three managers for the engine scenarios, and an external client of its ports. */
 export class EngineFixture implements AsyncDisposable {
-  readonly machines: readonly [Machine, Machine, Machine]
+  readonly machines: readonly [Machine, Machine, Machine, ...Machine[]]
   /** Image and arguments of a task that serves HTTP on port 80. */
   readonly web: readonly string[]
   /** A scratch directory for the scenarios. */
@@ -73,7 +73,7 @@ export class EngineFixture implements AsyncDisposable {
   readonly #scope: AsyncDisposableStack
 
   private constructor(parts: FixtureParts, scope: AsyncDisposableStack) {
-    this.machines = parts.machines as readonly [Machine, Machine, Machine]
+    this.machines = parts.machines as EngineFixture['machines']
     this.web = parts.web.command
     this.dir = parts.dir
     this.#parts = parts
@@ -91,13 +91,13 @@ export class EngineFixture implements AsyncDisposable {
   }
 
   /**
-   * Three machines, each in a network namespace with an engine of the given kind, and a fourth with
+   * A machine for each kind of engine, each in a network namespace, and one more with
    * the registries and the clients. The engine with the containerd store is given the API of Engine 29.
    *
    * @param programDirs - For each daemon, a directory to put first on its PATH.
    */
   static async ofEngines(
-    kinds: readonly [EngineKind, EngineKind, EngineKind],
+    kinds: readonly [EngineKind, EngineKind, EngineKind, ...EngineKind[]],
     {
       diskMib,
       hasImagesOnDisk = false,
@@ -110,19 +110,19 @@ export class EngineFixture implements AsyncDisposable {
       hasImagesOnDisk?: boolean
       engineFlags?: readonly string[]
       /** Changes the network of the machine with this number, from 1. Default: a manager on the LAN. */
-      place?: (lan: Lan, number: number) => { role: 'manager' | 'worker'; address: string }
+      place?: (lan: Lan, number: number) => { role: 'manager' | 'worker'; address?: string }
     } = {},
     programDirs: readonly string[] = [],
   ): Promise<EngineFixture> {
     const net = '198.18.80'
     await using scope = new AsyncDisposableStack()
-    const addresses = [1, 2, 3, 4].map((number) => `${net}.${number}`)
-    const outsideAddress = addresses[3] as string
+    const addresses = Array.from({ length: kinds.length + 1 }, (_, at) => `${net}.${at + 1}`)
+    const outsideAddress = addresses.at(-1) as string
     const dir = mkdtempSync(join(tmpdir(), 'eng-'))
     scope.defer(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }))
     const hostsAt = addresses.map((address) => [address])
     const lan = scope.use(new Lan('engines', hostsAt))
-    const outside = lan.hosts[3] as LanHost
+    const outside = lan.hosts.at(-1) as LanHost
     const registries = scope.use(new Registries({ on: outside, address: outsideAddress, dir }))
     const places = kinds.map((_, at) => place?.(lan, at + 1))
     const disks = new Map<string, LoopDisk>()
@@ -157,8 +157,10 @@ export class EngineFixture implements AsyncDisposable {
       const programDir = programDirs[engines.indexOf(engine)]
       const env = programDir ? ['env', `PATH=${programDir}:${process.env['PATH']}`] : []
       const disk = disks.get(engine.name)
-      if (disk !== undefined && !hasImagesOnDisk)
-        linkTo(disk, join(cluster.dir, engine.name, 'data'))
+      if (disk !== undefined && !hasImagesOnDisk) {
+        for (const name of ['data', 'data-backups'])
+          linkTo(disk, join(cluster.dir, engine.name, name))
+      }
       const { role = 'manager', address } = places[engines.indexOf(engine)] ?? {}
       const daemon = await cluster.startNode(role, {
         ...(address && { address }),
@@ -237,10 +239,31 @@ export class EngineFixture implements AsyncDisposable {
     }
   }
 
-  /** Kills the node's daemon, ingress, engine and containers without warning. */
-  async cutPower({ daemon, engine, disk }: Machine): Promise<void> {
+  /**
+   * Kills the node's daemon, ingress, engine and containers without warning. A machine with a disk first
+   * loses its link and all unsynced data, so that no peer gets a FIN and no process gets to flush.
+   */
+  async cutPower(machine: Machine): Promise<void> {
+    const { daemon, engine, disk } = machine
+    if (disk !== undefined) {
+      this.setPlugged(machine, false)
+      process.kill(-daemon.pid, 'SIGSTOP')
+      disk.cutPower()
+    }
     await Promise.all([daemon.killNode(), engine?.kill()])
-    disk?.cutPower(engine?.prefix ?? [])
+    if (disk === undefined || engine === null) return
+    await engine.killOtherProcesses()
+    disk.remount(engine.prefix)
+  }
+
+  /** Drops all packets from and to the machine for this long. Its link stays up. */
+  async silence(machine: Machine, durationMs: number): Promise<void> {
+    const { lan } = this.#parts
+    assert.ok(lan)
+    const number = this.machines.indexOf(machine) + 1
+    lan.setSilent(number, true)
+    await sleep(durationMs)
+    lan.setSilent(number, false)
   }
 
   /** Disconnects the machine from the network, until the result is disposed. */
@@ -255,10 +278,29 @@ export class EngineFixture implements AsyncDisposable {
     this.#parts.lan.setPlugged(this.machines.indexOf(machine) + 1, isPlugged)
   }
 
-  async powerOn({ daemon, engine }: Machine): Promise<void> {
+  async powerOn(machine: Machine): Promise<void> {
+    const { daemon, engine, disk } = machine
+    if (disk !== undefined) this.setPlugged(machine, true)
     await engine?.restart()
     daemon.start()
     await waitUntilUp(daemon)
+  }
+
+  /** Leaves a machine with only its engine, its images and the backups that it stores. */
+  async erase({ daemon, engine }: Machine): Promise<void> {
+    assert.ok(engine)
+    await daemon.killNode()
+    const data = join(daemon.options.dir, 'data')
+    for (const name of readdirSync(data)) rmSync(join(data, name), { recursive: true })
+    const list = async (...args: string[]): Promise<string[]> =>
+      (await engine.docker(...args)).split('\n').filter(Boolean)
+    for (const id of await list('ps', '-aq')) await engine.docker('rm', '-f', id)
+    for (const name of await list('volume', 'ls', '-q')) {
+      // The engine refuses to remove data that lies behind a link, as on a `disk`.
+      rmSync(join(engine.volumeDir(name), '_data'), { recursive: true, force: true })
+      await engine.docker('volume', 'rm', name)
+    }
+    await engine.docker('network', 'prune', '-f')
   }
 
   /** Returns the sorted ids of the service's containers, as the machine's engine lists them. */

@@ -111,6 +111,13 @@ export class LanEngine {
     await this.#end('SIGKILL')
   }
 
+  /** Kills what else runs on the machine, such as a restic or an rsync in a process group of its own. */
+  async killOtherProcesses(): Promise<void> {
+    const { stdout } = await runProgram('ip', ['netns', 'pids', this.host.name])
+    const pids = stdout.split('\n').filter((pid) => pid !== '' && pid !== `${this.#holder?.pid}`)
+    if (pids.length > 0) await runProgram('sh', ['-c', `kill -9 ${pids.join(' ')}`])
+  }
+
   /** Simulates a crash of dockerd. Containers and their shims keep running. */
   crash(): Promise<void> {
     return this.#end('SIGKILL')

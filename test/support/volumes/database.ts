@@ -43,6 +43,7 @@ export class Database implements Disposable {
   readonly #fifo: number
   #events = ''
   #batches = 0
+  #ledgers = 0
 
   private constructor(fixture: EngineFixture, name: string, port: number) {
     this.#fixture = fixture
@@ -82,7 +83,8 @@ export class Database implements Disposable {
   /** Starts a writer through the published port of each machine, in their order. */
   startLedger(): Ledger {
     const fixture = this.#fixture
-    return new Ledger(fixture.machines.map((machine) => () => fixture.connect(machine, this.port)))
+    const paths = fixture.machines.map((machine) => () => fixture.connect(machine, this.port))
+    return new Ledger(paths, 1 + 10_000_000 * this.#ledgers++)
   }
 
   /** Inserts rows that no earlier call has, through the published port of a machine. Returns `content`. */

@@ -23,13 +23,17 @@ export class LoopDisk implements Disposable {
     this.#mount()
   }
 
+  /** Drops all that was not synced. Every later access fails, until `remount`. */
+  cutPower(): void {
+    run('perl', '-e', shutDown, this.path)
+  }
+
   /**
-   * Drops all that was not synced, and mounts what remains. Its users must have been killed.
+   * Mounts what a power cut has left. The users of the disk must have been killed.
    *
    * @param prefix - The command that enters another mount namespace in which it is mounted.
    */
-  cutPower(prefix: readonly string[]): void {
-    run('perl', '-e', shutDown, this.path)
+  remount(prefix: readonly string[]): void {
     // Other namespaces keep the old mount, so the new one needs a device of its own.
     this[Symbol.dispose]()
     this.#mount()
