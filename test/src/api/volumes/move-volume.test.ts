@@ -30,9 +30,9 @@ test('a move takes the volumes of one task, and its command waits for the result
   const move = (change: (body: Volume) => Volume) =>
     runUntil(cluster, ['volume', 'move', 'v1', 'n3'], /^v1, v2: moving to n3/, change)
 
-  const failed = await move((body) => failTransfer(body, 'no space (try: free some)', ''))
+  const failed = await move((body) => failTransfer(body, 'no space (try: free some space)', ''))
   assert.equal(failed.code, 1)
-  assert.match(failed.err, /move of v1, v2 to n3 failed.*\nwhy: no space\ntry: free some\n/)
+  assert.match(failed.err, /move of v1, v2 to n3 failed.*\nwhy: "no space"\ntry: free some space\n/)
 
   const { catalog } = cluster.api.mesh.view()
   const { out } = await succeeded(
