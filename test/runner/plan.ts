@@ -168,13 +168,18 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
 export const slowTests: readonly string[] = Object.entries({
   fuzz: [''],
   sim: [''],
-  'mesh/node/consensus': ['disk-quota', 'removed-check'],
+  'mesh/node/consensus': ['disk-quota', 'election-backoff', 'removed-check'],
+  'mesh/storage': ['wal-torn-writes'],
+  runner: ['rotation'],
   'mesh/transport/control': ['join-client'],
   'src/api': [
     'auth/roles',
     'images/images',
     'networks/networks',
+    'recovery/',
     'secrets/data-objects',
+    'server/gateway',
+    'server/streaming',
     'stats/stats',
     'task-sessions/',
     'volumes/volumes',
@@ -224,7 +229,7 @@ export const slowTests: readonly string[] = Object.entries({
   ],
   'src/model/edge': ['label-cases'],
   'src/node': ['images/', 'state/incremental'],
-  'src/platform/io': ['chaos'],
+  'src/platform/io': ['chaos', 'node/node-loop'],
   support: ['linearizability/'],
   'tools/packaging': ['bundle'],
 }).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
