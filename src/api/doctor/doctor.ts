@@ -14,6 +14,7 @@ import {
   clusterPortKinds,
   engineDefects,
   processNames,
+  routingFaultKinds,
   type Examination,
   type NodeObservation,
   type NodeResult,
@@ -172,6 +173,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
         .object({ name: word('NETWORK'), mtu: z.int(), device: text, deviceMtu: z.int() })
         .nullable(),
     })
+    .exactOptional(),
+  routingFaults: z
+    .array(z.object({ kind: z.enum(routingFaultKinds), network: text, gateway: text }))
+    .max(1024)
     .exactOptional(),
 })
 

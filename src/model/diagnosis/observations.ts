@@ -333,6 +333,9 @@ export interface Expiry {
   readonly remedy: string
 }
 
+/** The kinds of a `RoutingFault`. */
+export const routingFaultKinds = ['gateway-needed', 'gateway-on-link', 'misrouted'] as const
+
 /**
  * What one node observes on one overlay network.
  *
@@ -341,7 +344,7 @@ export interface Expiry {
  * - `misrouted`: the kernel does not route the network's packets to its bridge.
  */
 export interface RoutingFault {
-  readonly kind: 'gateway-needed' | 'gateway-on-link' | 'misrouted'
+  readonly kind: (typeof routingFaultKinds)[number]
   readonly network: string
   readonly gateway: string
 }

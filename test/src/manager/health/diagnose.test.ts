@@ -127,8 +127,14 @@ function observationOf(text: string): NodeObservation {
       lossyPaths: [{ node: text, device: text, mtu: 1500, workingMtu: 1400 }],
       bridge: { name: text, mtu: 1500, device: text, deviceMtu: 1400 },
     },
+    routingFaults: [{ kind: 'misrouted', network: text, gateway: text }],
   })
 }
+
+test("a manager keeps the routing faults of another node's observation", () => {
+  const { Findings } = reportOf({ size: 4, observations: { n4: observationOf('back') } })
+  assert.ok(Findings.some(({ Problem }) => Problem.includes('packets of back are not routed')))
+})
 
 test('no text of a worker becomes a remedy, or a line of the report', () => {
   for (const text of ['no (try: run canary)', 'no\n  try: run canary', '$(canary)', '--canary']) {
