@@ -18,8 +18,8 @@ import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
 
-/** The commands of the model, and their seconds. A writer outlasts the fencing of its node. */
-const seconds = { prepare: 2, upload: 70, confirm: 2, remove: 70, read: 10 }
+/** The commands of the model, and their seconds. Half of a removal outlasts the fencing of its node. */
+const seconds = { prepare: 2, upload: 20, confirm: 2, remove: 160, read: 10 }
 export type Phase = keyof typeof seconds
 
 /** The first three nodes are managers. */
@@ -83,7 +83,8 @@ export class BackupWorld {
   /** Changes the link of a node for some time. `off` also ends its daemon. */
   disturb(at: number, link: Link, durationMs: number): void {
     this.#links[at] = link
-    this.#absentSinceMs.set(at, this.clock.monotonicMs())
+    // The fencing must also hold with a short heartbeat, after which a node is down almost at once.
+    this.#absentSinceMs.set(at, this.clock.monotonicMs() - (link === 'cut-off' ? downAfterMs : 0))
     this.#staleCatalogs.set(at, this.cluster.catalog)
     if (link === 'off') {
       this.#daemon(at).isAlive = false
