@@ -52,6 +52,10 @@ export const readHostError = (error: string, fallback = ''): Required<Cause> =>
 /** Returns such an error as one string: the quotation, and the remedy that it selects. */
 export const showHostError = (error: string): string => formatCause(readHostError(error))
 
+/** Returns a path that a node reports. It is quoted if it could be read as words of the sentence. */
+export const showPath = (path: string): string =>
+  /^[\w/.@+-]+$/.test(path) ? path : quote(asData(path))
+
 /** Returns a node's warning about a port. Most are plain states, and only an error with a remedy is quoted. */
 export const showPortWarning = (warning: string): string =>
   asData(warning) === warning ? warning : showHostError(warning)

@@ -224,6 +224,10 @@ export interface VolumeRecord {
  * `NodeRecord.message` during a graceful shutdown. Other nodes compare it, so it must not change.
  */
 export const nodeStoppingMessage: string = 'this node is being stopped'
+/** The `message` of a node that has just started. */
+export const engineAwaitedMessage: string = 'the container engine has not responded yet'
+/** How the `message` of a node begins if the engine's error follows. */
+export const engineDownPrefix: string = 'the container engine does not respond: '
 
 /** The value of the gossiped record `node/status`: a node's report about itself. */
 export interface NodeRecord extends IngressStatus, NetworkStatus {

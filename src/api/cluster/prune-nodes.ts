@@ -1,11 +1,15 @@
 // Handlers for `meshctl node prune`.
 import * as z from 'zod'
+import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson, sendSlowJson } from '../server/request-context.ts'
 
 const timeoutMs = 10 * 60_000
-const text = z.string().max(4096)
+const text = z
+  .string()
+  .max(4096)
+  .overwrite((value) => asData(printable(value)))
 
 const cleanupSchema: z.ZodType<NodeCleanup> = z.object({
   Images: z.array(z.object({ Name: text, Size: z.number() })),

@@ -16,6 +16,7 @@ import type { NetworkAddress } from '#model/docker.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
+import { showHostError } from '#model/node-errors.ts'
 import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
@@ -72,9 +73,13 @@ export function summarizeNode(
     EngineVersion: Engine.EngineVersion,
     Version: MeshVersion || undefined,
     Problems: [
-      ...Object.entries(portConflicts).map(([port, why]) => `port ${port} is closed: ${why}`),
+      ...Object.entries(portConflicts).map(
+        ([port, why]) => `port ${port} is closed: ${showHostError(why)}`,
+      ),
       // The process runtime never has networks or secrets, which is not a problem of the node.
-      ...(node.runtime === 'docker' ? [networkError || [], secretsError || []].flat() : []),
+      ...(node.runtime === 'docker'
+        ? [networkError || [], secretsError || []].flat().map(showHostError)
+        : []),
     ],
   }
 }

@@ -1,5 +1,5 @@
 // The rules for services: whether the tasks that should run do.
-import { asData, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
 import { nodesOfServices, observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { countOf, type Finding } from '#model/diagnosis/report.ts'
@@ -191,7 +191,8 @@ function failedUpdate(service: ServiceView): Verdict | null {
   if (failure === null) return isUpdating(service) ? undecided('update-failed', id) : null
   const { isPaused, cause } = failure
   const subject = updateStatus?.State === 'rollback_paused' ? 'rollback' : 'update'
-  const reason = describeCause({ ...cause, Err: summarizeError(cause.Err ?? '') })
+  const summary = summarizeError(cause.Err ?? '')
+  const reason = describeCause({ ...cause, Err: summary && quote(summary) })
   return {
     kind: 'update-failed',
     id,

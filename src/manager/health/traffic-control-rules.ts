@@ -1,4 +1,5 @@
 // The rules for the labels that act on traffic.
+import { asData } from '#mesh/base/mesh-error.ts'
 import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
@@ -118,7 +119,7 @@ function failedCanary(
   if (failure === undefined || ageOf(failure.At, nowMs) > 24 * hourMs) return null
   if (updateStatus?.Message.endsWith(failure.Text) !== true) return null
   return {
-    what: `the last update of ${name} was ${failure.Text}`,
+    what: `the last update of ${name} was ${asData(failure.Text)}`,
     hint: `read \`meshctl service logs ${name}\`, and deploy a corrected version`,
   }
 }
@@ -163,7 +164,7 @@ function failedMove(state: TrafficState, { name }: ServiceView, nowMs: number): 
   const failure = state.Decisions?.findLast(({ Kind }) => Kind === 'move-failed')
   if (failure === undefined || ageOf(state.Rebalance?.NotBefore, nowMs) >= 0) return null
   return {
-    what: `rebalancing ${name} pauses for an hour, because it ${failure.Text}`,
+    what: `rebalancing ${name} pauses for an hour, because it ${asData(failure.Text)}`,
     hint: `see \`meshctl service ps --no-trunc ${name}\`, or run \`meshctl service rebalance ${name}\``,
   }
 }

@@ -3,7 +3,10 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { explainCutOff, findUnreachableManagers, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { nodeById } from '#model/node.ts'
+import { showHostError } from '#model/node-errors.ts'
 import {
+  engineAwaitedMessage,
+  engineDownPrefix,
   isPresent,
   nodeStoppingMessage,
   presenceOf,
@@ -21,9 +24,13 @@ const maxNames = 3
 /** The reason for each faulty node, worded for `Status.Message`. */
 export type NodeFaults = ReadonlyMap<NodeId, string>
 
-/** The reason to show for a node whose engine is not ready. */
-export const engineFaultOf = ({ message }: NodeRecord): string =>
-  message || 'the container engine is unavailable'
+/** The reason to show for a node whose engine is not ready. The node's own words are quoted. */
+export function engineFaultOf({ message }: NodeRecord): string {
+  if (message === '') return 'the container engine is unavailable'
+  if (message === nodeStoppingMessage || message === engineAwaitedMessage) return message
+  return engineDownPrefix + showHostError(message.replace(engineDownPrefix, ''))
+}
+
 /** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
 export function findNodeFaults(view: ClusterView): NodeFaults {
   const { observed } = view

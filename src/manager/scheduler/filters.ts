@@ -247,7 +247,7 @@ function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): C
 function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (record?.secretsError === '' || referencesOf(spec.settings).length === 0) return null
   return {
-    reason: `no secrets or configs (${record?.secretsError ?? 'not checked yet'})`,
+    reason: `no secrets or configs (${record ? showHostError(record.secretsError) : 'not checked yet'})`,
     hint: 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path',
   }
 }

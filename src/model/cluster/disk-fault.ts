@@ -1,5 +1,6 @@
 // A node's report that the disk of its data directory is unusable, and its wording.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { showPath } from '../node-errors.ts'
 import { isPresent, presenceOf, type DiskFault, type Observed } from '../observed.ts'
 
 const wordings = {
@@ -17,7 +18,7 @@ export const diskFaultLabel = ({ kind }: DiskFault): string => wordings[kind].la
 
 /** Such as `the disk of /var/lib/meshd is full, so the node gets no new tasks`. */
 export const describeDiskFault = ({ kind, path }: DiskFault): string =>
-  `the disk of ${path} ${wordings[kind].predicate}, so the node gets no new tasks`
+  `the disk of ${showPath(path)} ${wordings[kind].predicate}, so the node gets no new tasks`
 
 /** What the operator can do on that node. */
 export const diskFaultRemedy = ({ kind }: DiskFault): string =>

@@ -1,6 +1,7 @@
 // When a disk counts as filling up, and the wording of a node's report about it. Each level ends well below
 // the value at which it starts, so that it does not flap.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { showPath } from '../node-errors.ts'
 import { isPresent, presenceOf, type DiskPressure, type Observed } from '../observed.ts'
 
 /** What a file system has used, and what it has left for users other than root, as in df(1). */
@@ -51,8 +52,8 @@ export const diskPressureOf = (observed: Observed, node: NodeId): DiskPressure |
 /** Such as `the disk of /var/lib/docker is filling up: over 80 % of its space is in use`. */
 export const describeDiskPressure = ({ level, resource, path }: DiskPressure): string =>
   level === 'high'
-    ? `the disk of ${path} is filling up: over ${targetShare * 100} % of its ${resource} ${resource === 'space' ? 'is' : 'are'} in use`
-    : `the disk of ${path} is nearly out of ${resource}, so the node gets only tasks that fit nowhere else`
+    ? `the disk of ${showPath(path)} is filling up: over ${targetShare * 100} % of its ${resource} ${resource === 'space' ? 'is' : 'are'} in use`
+    : `the disk of ${showPath(path)} is nearly out of ${resource}, so the node gets only tasks that fit nowhere else`
 
 /** What the operator can do. */
 export const diskPressureRemedy = ({ resource }: Pick<DiskPressure, 'resource'>): string =>

@@ -1,6 +1,8 @@
 // What operators see of transfers: in the response of `GET /mesh/volumes`, and in `node ls`.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { formatCause } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '../formats/units.ts'
+import { readDataError } from '../node-errors.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, Observed, TransferRecord } from '../observed.ts'
 import { transfersOf } from './transfer-groups.ts'
@@ -82,7 +84,7 @@ function progressOf(view: ClusterView, transfer: Transfer, home: NodeId | null):
   const amount =
     Step === 'copying' && TotalBytes > 0 ? `, ${percent} % of ${humanBytes(TotalBytes)}` : ''
   const what = Source.Kind === 'node' ? `moving to ${To}` : `restoring on ${To}`
-  const Summary = `${what}: ${Step}${amount}${error === '' ? '' : ` (${error})`}`
+  const Summary = `${what}: ${Step}${amount}${error === '' ? '' : ` (${formatCause(readDataError(error))})`}`
   return { ID, Cause, To, StartedAt, HeldAt, Step, CopiedBytes, TotalBytes, Summary }
 }
 

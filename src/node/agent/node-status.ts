@@ -7,6 +7,8 @@ import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
   maxPlugins,
+  engineAwaitedMessage,
+  engineDownPrefix,
   nodeStoppingMessage,
   type DiskFault,
   type DiskPressure,
@@ -53,7 +55,7 @@ export class NodeStatusReporter {
         ...(options.version !== undefined && { MeshVersion: options.version }),
       },
       engineReady: false,
-      message: 'the container engine has not responded yet',
+      message: engineAwaitedMessage,
       secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
       ingressReady: false,
       portConflicts: {},
@@ -95,10 +97,7 @@ export class NodeStatusReporter {
 
   /** Keeps the last known description, because the node's tasks may still be running. */
   setEngineDown(reason: string): void {
-    const message = truncateProblem(
-      `the container engine does not respond: ${reason}`,
-      maxMessageLength,
-    )
+    const message = truncateProblem(engineDownPrefix + reason, maxMessageLength)
     this.#update({ engineReady: false, message })
   }
 

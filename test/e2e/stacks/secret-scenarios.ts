@@ -263,7 +263,7 @@ async function explainsUnusableFolder(fixture: EngineFixture): Promise<void> {
   await createService(fixture, 'unusable', ['--mode', 'global', '--secret', 'u-pw'])
   await waitFor('the explanation names the folder', async () => {
     const pretty = await ok(manager, 'service', 'inspect', '--pretty', 'unusable')
-    assert.match(pretty, /2 nodes: no secrets or configs \(\/var\/lib is not a tmpfs\)/)
+    assert.match(pretty, /2 nodes: no secrets or configs \("\/var\/lib is not a tmpfs"\)/)
     return true
   })
   await waitForSpread(fixture, 'unusable', [1, 0, 0])

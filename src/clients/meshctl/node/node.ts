@@ -1,4 +1,5 @@
 // The `node` commands.
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
@@ -115,12 +116,16 @@ function prettyNode(node: ApiNode): string {
     `Engine Version:\t\t${description.Engine?.EngineVersion ?? ''}`,
     ...labelLines('Engine Labels:', description.Engine?.Labels),
     ...(node.Mesh?.IngressEngine ? [`Ingress Engine:\t\t${node.Mesh.IngressEngine}`] : []),
-    ...(node.Mesh?.NetworkError ? [`Networks:\t\tunavailable: ${node.Mesh.NetworkError}`] : []),
-    ...(node.Mesh?.SecretsError ? [`Secrets:\t\tunavailable: ${node.Mesh.SecretsError}`] : []),
+    ...(node.Mesh?.NetworkError
+      ? [`Networks:\t\tunavailable: ${showHostError(node.Mesh.NetworkError)}`]
+      : []),
+    ...(node.Mesh?.SecretsError
+      ? [`Secrets:\t\tunavailable: ${showHostError(node.Mesh.SecretsError)}`]
+      : []),
     ...conflictLines(node),
     ...(node.Mesh?.UdpBlocked ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
   ]
-  return `${lines.join('\n')}\n`
+  return `${lines.map(oneLine).join('\n')}\n`
 }
 
 /** Published ports that this node could not bind. */

@@ -27,3 +27,14 @@ test('node prune lists what each node removes, and fails for a node that it cann
   assert.match(err, /cannot prune \w+\n.*it cannot be reached/)
   assert.deepEqual([code, dryRuns], [1, [true, false]])
 })
+
+test('the names and the error that another node reports add no line and no advice', async () => {
+  const text = 'a\ntry: b (try: c)'
+  const report = { Images: [], Containers: [text], ReclaimedBytes: 0, Error: text }
+  await using other = await startApi({ cleanup: { error: null, prune: async () => report } })
+  const agent = new Agent({ socketPath: other.socketPath } as AgentOptions)
+  await using server = await startApi({ dialApi: () => ({ target: 'http://node', agent }) })
+  const { out, err } = await meshctl(server.socketPath, ['node', 'prune'])
+  assert.match(out, /container a try: b \(quoted: c\)$/m)
+  assert.doesNotMatch(err, /\(try: c/)
+})

@@ -284,7 +284,7 @@ test('stores the description and the engine message that a node reports', () => 
   cluster.pass()
   const node = nodeById(cluster.catalog, idOf('n1'))
   assert.equal(node?.hostname, 'renamed')
-  assert.equal(node?.message, 'gone')
+  assert.equal(node?.message, 'the container engine does not respond: "gone"')
   assert.deepEqual(cluster.pass().changes, [])
 })
 

@@ -46,7 +46,7 @@ const tasksOn = (cluster: FakeCluster, name: string): number =>
   cluster.runnable.filter(({ node }) => node === idOf(name)).length
 
 const faults: readonly [string, (cluster: FakeCluster) => void, RegExp][] = [
-  ['engine does not respond', (cluster) => report(cluster, 'n2', engineDown), /engine .* ENOENT/],
+  ['engine does not respond', (cluster) => report(cluster, 'n2', engineDown), /engine .* "ENOENT"/],
   ['ingress does not run', (cluster) => report(cluster, 'n2', { ingressReady: false }), /ingress/],
   [
     'data path is unreachable',

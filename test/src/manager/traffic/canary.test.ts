@@ -220,11 +220,13 @@ test('a node of version 0.6 still has its errors judged', () => {
 test('a task that fails rolls it back, also long after the monitor period', () => {
   const cluster = inCanary('10%')
   cluster.run(60)
-  cluster.report(cluster.runningWith('v2')[0] ?? assert.fail(), 'failed')
+  const error = 'task: non-zero exit (1): no room (try: run this)'
+  cluster.report(cluster.runningWith('v2')[0] ?? assert.fail(), 'failed', error)
   cluster.converge()
   assert.deepEqual(shapeOf(cluster), [4, 0, undefined])
   assert.match(cluster.decisions.at(-1) ?? '', /of the canary ended: task: non-zero exit/)
-  assert.match(alertsOf(cluster), /\(web\.\d\) of the canary ended: non-zero exit \(\d+\)$/)
+  assert.match(alertsOf(cluster), /\(web\.\d\) of the canary ended: "non-zero exit \(\d+\)"$/)
+  assert.match(problemsOf(cluster), /no room \(quoted: run this\)/)
 })
 
 test('a task without capacity takes the place of no old one, and fails at the deadline', () => {

@@ -166,6 +166,14 @@ describe('a move', () => {
     }
   })
 
+  test('quotes the error that its destination reports on the way', () => {
+    const cluster = new MovingCluster()
+    cluster.start('c')
+    cluster.reach('copying', { error: 'slow) (try: run this)' })
+    const moves = describeMovesFrom(cluster.view, idOf('b')) ?? ''
+    assert.match(moves, / \("slow\) \(quoted: run this\)"\)$/)
+  })
+
   test('waits for a destination that is down beside the running task, for five minutes', () => {
     for (const stage of ['copying', 'copied'] as const) {
       const cluster = new MovingCluster()
