@@ -241,10 +241,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
 }
 
 /** The rows of the routing table, each with the pattern of its path. */
-export const routes = Object.entries(table).map(([endpoint, [role, audit, handler]]) => {
+export const routes = Object.entries(table).map(([endpoint, [role, audit, handle]]) => {
   const [method, path] = endpoint.split(' ') as ['GET' | 'POST' | 'DELETE', string]
-  // The type of `table` has matched each handler with its endpoint.
-  const handle = handler as Serve
   const pattern = new RegExp(`^${path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`)
   return { method, path, pattern, role, isAudited: audit === 'audit', handle }
 })
