@@ -7,7 +7,5 @@ const skip = enginesUnavailable()
 
 test('every backup survives a power cut of all nodes just after a prune', { skip }, async () => {
   await using site = await Site.start(1)
-  await site.change()
-  await site.backUp()
   await interrupt(site, ['backup', 'done', 'all', 'a power cut'])
 })

@@ -234,13 +234,13 @@ export const slowTests: readonly string[] = Object.entries({
   'tools/packaging': ['bundle'],
 }).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
 
+const isSlow = (file: string): boolean => slowTests.some((path) => file.startsWith(`test/${path}`))
+
 /** All simulations and fuzzers are slow tests, so that a new file does not lengthen `npm test`. It runs these. */
 const samples = ['test/sim/raft.test.ts', 'test/sim/planted.test.ts', 'test/fuzz/http.test.ts']
 
 /** `npm test`: unit tests, a short simulation and fuzzing, and one cluster of three nodes. */
 export function defaultPlan(): Plan {
-  const isSlow = (file: string): boolean =>
-    slowTests.some((path) => file.startsWith(`test/${path}`))
   const files = allFiles.filter(
     (file) => samples.includes(file) || !(needsHost(file) || isSlow(file)),
   )

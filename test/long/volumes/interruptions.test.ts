@@ -43,11 +43,11 @@ describe('long operations', { skip: enginesUnavailable() }, () => {
   for (const interruption of interruptions) {
     const [operation, phase, role, fault] = interruption
     test(`${operation}, ${phase}: survives ${fault} (${role})`, async (t) => {
-      site ??= await Site.start(3)
       try {
+        site ??= await Site.start(3)
         await interrupt(site, interruption)
       } catch (error) {
-        t.diagnostic(`${String(error)}\n${site.describeLogs()}`)
+        t.diagnostic(`${String(error)}\n${site?.describeLogs()}`)
         // What a failure leaves behind, such as a damaged repository, would fail the later rows too.
         await using _ = site
         site = undefined

@@ -287,7 +287,7 @@ export class EngineFixture implements AsyncDisposable {
   }
 
   /** Leaves a machine with only its engine, its images and the backups that it stores. */
-  async erase({ daemon, engine }: Machine): Promise<void> {
+  async erase({ daemon, engine, disk }: Machine): Promise<void> {
     assert.ok(engine)
     await daemon.killNode()
     const data = join(daemon.options.dir, 'data')
@@ -296,8 +296,8 @@ export class EngineFixture implements AsyncDisposable {
       (await engine.docker(...args)).split('\n').filter(Boolean)
     for (const id of await list('ps', '-aq')) await engine.docker('rm', '-f', id)
     for (const name of await list('volume', 'ls', '-q')) {
-      // The engine refuses to remove data that lies behind a link, as on a `disk`.
-      rmSync(join(engine.volumeDir(name), '_data'), { recursive: true, force: true })
+      // The engine refuses to remove data that lies behind a link, as a disk does.
+      if (disk) rmSync(join(engine.volumeDir(name), '_data'), { recursive: true, force: true })
       await engine.docker('volume', 'rm', name)
     }
     await engine.docker('network', 'prune', '-f')

@@ -51,7 +51,7 @@ export class Site implements AsyncDisposable {
     this.passwordFile = join(fixture.dir, 'password')
   }
 
-  /** Starts the machines and the database, and takes a first backup. */
+  /** Starts the machines and the database, and takes two backups. */
   static async start(managerCount: 1 | 3): Promise<Site> {
     await using scope = new AsyncDisposableStack()
     const more = Array.from({ length: managerCount - 1 }, () => 'system' as const)
@@ -67,12 +67,15 @@ export class Site implements AsyncDisposable {
     const site = new Site(fixture, scope.use(await Database.start(fixture, 'db', 15_432)))
     await site.change()
     await ok(first, 'node', 'update', '--availability=active', site.store.name)
-    // Each later backup then removes an earlier backup.
-    await ok(first, 'service', 'update', '-d', '--label-add=mesh.backup.keep=last=2', 'db')
+    // The verified backup stays, and each backup after the second removes its predecessor.
+    await ok(first, 'service', 'update', '-d', '--label-add=mesh.backup.keep=last=1', 'db')
     // A schedule that is far away leaves every backup to the test.
     const target = ['spare', `node:${site.store.name}`, '--schedule', '0 0 29 2 *']
     const added = await ok(first, 'backup', 'target', 'add', ...target)
     writeFileSync(site.passwordFile, /Password: (\S+)/.exec(added)?.[1] ?? '')
+    await site.backUp()
+    await ok(first, 'backup', 'verify', 'db')
+    await site.change()
     await site.backUp()
     scope.move()
     return site
@@ -221,14 +224,7 @@ export class Site implements AsyncDisposable {
 
   /** Returns the last lines about stored data in the log of each daemon. */
   describeLogs(): string {
-    const describe = ({ name, daemon }: Machine): string[] => {
-      const logged = daemon.log().split('\n')
-      const relevant = logged.filter((line) =>
-        /backup|restor|transfer|volume|image|restic/.test(line),
-      )
-      return relevant.slice(-12).map((line) => `${name}: ${line}`)
-    }
-    return this.fixture.machines.flatMap(describe).join('\n')
+    return this.fixture.machines.flatMap(lastLinesOf).join('\n')
   }
 
   async #assertAllReady(): Promise<void> {
@@ -238,4 +234,10 @@ export class Site implements AsyncDisposable {
     const expected = [this.fixture.machines.length, this.managers.length]
     assert.deepEqual([count(/^Ready/), count(/Leader|Reachable/)], expected, listed.join())
   }
+}
+
+function lastLinesOf({ name, daemon }: Machine): string[] {
+  const logged = daemon.log().split('\n')
+  const relevant = logged.filter((line) => /backup|restor|transfer|volume|blob/.test(line))
+  return relevant.slice(-12).map((line) => `${name}: ${line}`)
 }
