@@ -13,12 +13,13 @@ import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
+import { isInterruption } from '#node/backup/run/repeat.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
 import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
 import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { ApiError, badRequest } from '../server/api-error.ts'
+import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { lostMountsOf, withAwaitedMounts, withStoppedServices } from './awaited-mounts.ts'
@@ -189,7 +190,8 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       error,
       'check the address and the credentials, and that this manager can reach the server',
     )
-    throw badRequest(`cannot read the backups at ${Address}`, quote(asData(why)), hint)
+    const refuse = isInterruption(error) ? unavailable : badRequest
+    throw refuse(`cannot read the backups at ${Address}`, quote(asData(why)), hint)
   }
 }
 

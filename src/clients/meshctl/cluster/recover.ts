@@ -1,5 +1,6 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { readFile } from 'node:fs/promises'
+import { oneLine } from '#mesh/base/mesh-error.ts'
 import { countOf } from '#model/diagnosis/report.ts'
 import type {
   LostMount,
@@ -7,6 +8,7 @@ import type {
   RecoveryPlan,
   VolumeRestorePlan,
 } from '#model/responses/recovery.ts'
+import { isTransient } from '../../api-client/client-error.ts'
 import { readPassword } from '../backup/targets.ts'
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import { setServicesState } from '../service/start-stop.ts'
@@ -33,13 +35,48 @@ interface RecoverFlags {
 /** Notes a volume that is left without its data. It throws if the operator has interrupted the command. */
 type OnFailure = (name: string, cause: unknown) => void
 
+/** A session whose `repeat` runs a step again while the cluster or the target is unavailable. */
+interface RecoverySession extends Session {
+  /** The step must do only what is missing. */
+  readonly repeat: <T>(step: () => Promise<T>) => Promise<T>
+}
+
+const retryDelayMs = 2000
+/** Steps fail once none has succeeded for this long. It is enough for a reboot, or for a new leader. */
+const maxOutageMs = 120_000
+
+function withRepeats(session: Session): RecoverySession {
+  const { io } = session
+  let deadlineMs: number | null = null
+  const repeat: RecoverySession['repeat'] = async (step) => {
+    for (; ; await io.sleep(retryDelayMs)) {
+      try {
+        const result = await step()
+        deadlineMs = null
+        return result
+      } catch (error) {
+        if (!isTransient(error) || io.nowMs() >= (deadlineMs ?? Infinity)) throw error
+        if (deadlineMs !== null) continue
+        deadlineMs = io.nowMs() + maxOutageMs
+        io.err(
+          `warning: ${oneLine(toCommandError(error).text.what)}; trying again for two minutes\n`,
+        )
+      }
+    }
+  }
+  return { ...session, repeat }
+}
+
 /** @throws CommandError if the operator does not confirm, or a volume is left without its data. */
 export async function recoverCluster(
-  session: Session,
+  plainSession: Session,
   Address: string,
   flags: RecoverFlags,
 ): Promise<void> {
-  const { client, io } = session
+  const session = withRepeats(plainSession)
+  const { client, io, repeat } = session
+  // A daemon that is absent, or no manager, is an error at once.
+  await client.call('GET /swarm')
   const { credentials: file, passwordFile } = flags
   const Credentials =
     file &&
@@ -51,19 +88,21 @@ export async function recoverCluster(
     : (await io.readSecret('Password of the target: ')).trim()
   const At = parseBackupTime(flags.at, io.nowMs())
   const request = { Address, Password, Credentials, At, IsDrill: flags.drill }
-  const plan = await client.call('POST /mesh/recovery', { body: request })
+  const plan = await repeat(() => client.call('POST /mesh/recovery', { body: request }))
   io.out(`${describePlan(plan, flags).join('\n')}\n`)
   const missing = `these nodes have not joined: ${plan.MissingNodes.join(', ')}. They get their labels when they do, but their volumes go to other nodes`
   printWarnings(session, { Warnings: plan.Warnings ?? [] })
   if (plan.MissingNodes.length > 0) printWarnings(session, { Warnings: [missing] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
-  const done = await client.call('POST /mesh/recovery', {
-    body: { ...request, Confirmed: plan.Snapshot },
-  })
-  if (!done.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
+  const done = await repeat(() =>
+    client.call('POST /mesh/recovery', {
+      body: { ...request, Confirmed: plan.Snapshot },
+    }),
+  )
+  if (!plan.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
   const { Mounts = [], Warnings = [] } = done
   printWarnings(session, { Warnings: Warnings.filter((it) => !plan.Warnings?.includes(it)) })
-  await warnOfMounts(session, Mounts)
+  await repeat(() => warnOfMounts(session, Mounts))
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
   const failures: { readonly name: string; readonly error: CommandError }[] = []
   const fail: OnFailure = (name, cause) => {
@@ -102,7 +141,7 @@ async function warnOfMounts(session: Session, awaited: readonly LostMount[]): Pr
 
 /** Starts each service that the recovery has stopped, once all of its mounts are back. */
 async function restoreMounts(
-  session: Session,
+  session: RecoverySession,
   mounts: readonly LostMount[],
   at: string | undefined,
   fail: OnFailure,
@@ -116,7 +155,8 @@ async function restoreMounts(
         const hint = `run \`meshctl volume restore ${Name}\` to replace it, and repeat this command`
         throw new CommandError(exitCodes.conflict, { what, hint })
       }
-      if (!(await restoreMount(session, Name, { yes: true, ...(at && { at }) }, describeBackup)))
+      const flags = { yes: true, ...(at && { at }) }
+      if (!(await session.repeat(() => restoreMount(session, Name, flags, describeBackup))))
         throw new CommandError(exitCodes.conflict, { what: `${Name} is a kept volume now` })
     } catch (error) {
       fail(Name, error)
@@ -167,7 +207,7 @@ const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') 
 
 /** Starts all transfers before it waits for one, because a service may need another to be healthy. */
 async function restoreVolumes(
-  session: Session,
+  session: RecoverySession,
   volumes: readonly LostVolume[],
   state: Pick<RecoveryPlan, 'TakenAt'>,
   At: string | undefined,
@@ -175,24 +215,22 @@ async function restoreVolumes(
 ): Promise<void> {
   const { client, io } = session
   const transfers = new Map<string, string>()
-  // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
-  for (const { ID, Name, NodeID, FoundOn } of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
-    try {
-      if (FoundOn !== undefined) throw undecided(Name, FoundOn)
-      // It may have started with another volume of its task, or in an earlier attempt.
-      const [current] = await client.call('GET /mesh/volumes/{}', ID)
-      if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
-      if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) continue
-      const request = { At, Node: NodeID }
-      const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
-      for (const line of describeSources(plan)) io.out(`${line}\n`)
-      printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
-      const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
-      if (TransferID !== undefined) transfers.set(TransferID, Name)
-    } catch (error) {
-      fail(Name, error)
-    }
+  const start = async ({ ID, Name, NodeID, FoundOn }: LostVolume): Promise<void> => {
+    if (FoundOn !== undefined) throw undecided(Name, FoundOn)
+    // It may have started with another volume of its task, or in an earlier attempt.
+    const [current] = await client.call('GET /mesh/volumes/{}', ID)
+    if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
+    if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) return
+    const request = { At, Node: NodeID }
+    const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
+    for (const line of describeSources(plan)) io.out(`${line}\n`)
+    printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
+    const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
+    if (TransferID !== undefined) transfers.set(TransferID, Name)
   }
+  // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
+  for (const volume of volumes.toSorted((a, b) => timeOf(b) - timeOf(a)))
+    await session.repeat(() => start(volume)).catch((error: unknown) => fail(volume.Name, error))
   for (const [id, name] of transfers) {
     try {
       for (const { Name, Home } of await waitForTransfer(session, id))

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { obstacleOf } from '#manager/backup/planning/plan.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
@@ -12,6 +13,7 @@ import { nodeById } from '#model/node.ts'
 import type { RecoveryPlan } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { servicesOf } from '#model/service.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { password, snapshotOf, startCluster } from './backed-up-cluster.ts'
 
 const Address = 's3:moved/offsite'
@@ -87,6 +89,29 @@ test('a recovery needs the password and an empty cluster, and a repeated one rem
   await createSecret('own')
   assert.equal(((await cluster.recover(request)).json as RecoveryPlan).IsResumed, true)
   assert.ok(dataByName(cluster.catalog(), 'secret', 'own'))
+})
+
+test('a recovery goes on when the leader is lost between its writes', async () => {
+  await using cluster = await loseCluster()
+  const { mesh, socketPath } = cluster.api
+  const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }
+  mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
+  const stopWatching = mesh.watchCatalog(({ reset, upserts }) => {
+    if (!reset && upserts.some(({ kind }) => kind === 'volume'))
+      mesh.fault = new MeshError({ code: 'raft/no-leader' })
+  })
+  const onError = (): void => {
+    if (mesh.fault === null) return
+    stopWatching()
+    mesh.fault = null
+  }
+  const command = ['cluster', 'recover', Address, '--yes']
+  const { code, out, err } = await meshctl(socketPath, command, { secret: password, onError })
+  assert.equal(code, 0, err)
+  assert.match(err, /the restore stopped after 1 of 2 transactions; trying again/)
+  assert.match(out, /Restored the state[^]*The cluster is recovered/)
+  assert.equal(servicesOf(cluster.catalog()).length, 1)
+  assert.equal(backupTargetsOf(cluster.catalog()).length, 1)
 })
 
 test('a copy that has survived on a node wins over the backup', async () => {
