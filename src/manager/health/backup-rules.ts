@@ -2,7 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
-import { relevantProblems } from '#model/backup/programs.ts'
+import { relevantProblems } from '../backup/planning/program-problems.ts'
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'

@@ -1,9 +1,5 @@
-// The versions of rsync, restic and rclone that meshd supports, and the nodes that need each.
-import type { NodeId } from '#mesh/base/ids.ts'
+// The versions of rsync, restic and rclone that meshd supports.
 import type { Problem } from '#mesh/base/mesh-error.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { nodeById } from '../node.ts'
-import { backupSubjectsOf } from './planning/coverage.ts'
 import type { BackupTarget } from './target.ts'
 
 /** For each use of a program, the oldest version that works, and what is wrong with the earlier ones. */
@@ -49,24 +45,3 @@ export function explainVersion(need: ProgramNeed, version: string): Problem | nu
 /** Returns the need of a manager through which workers reach an S3 or SFTP target. */
 export const proxyNeedOf = ({ Address }: BackupTarget): ProgramNeed =>
   Address.startsWith('sftp:') ? 'rclone-sftp' : 'rclone'
-
-/** Returns the problems of the nodes that matter to the backups on these targets. */
-export function relevantProblems(
-  catalog: CatalogReader,
-  targets: readonly BackupTarget[],
-  reports: ReadonlyMap<NodeId, ProgramProblems>,
-): { readonly node: NodeId; readonly text: string }[] {
-  const subjects = backupSubjectsOf(catalog, targets).filter(({ isCovered }) => isCovered)
-  return [...reports].flatMap(([node, problems]) => {
-    const needs = new Set<ProgramNeed>()
-    const isManager = nodeById(catalog, node)?.role === 'manager'
-    for (const { target, volume, settings } of subjects) {
-      if (isManager || volume?.home === node) needs.add('restic')
-      if (volume?.home === node && settings.method !== 'live') needs.add('rsync')
-      if (target.StoreNode === node) needs.add('rclone')
-      if (isManager && target.StoreNode === undefined) needs.add(proxyNeedOf(target))
-    }
-    const texts = new Set([...needs].flatMap((need) => problems[need] ?? []))
-    return [...texts].map((text) => ({ node, text }))
-  })
-}

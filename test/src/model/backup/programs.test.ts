@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explainVersion, relevantProblems } from '#model/backup/programs.ts'
+import { relevantProblems } from '#manager/backup/planning/program-problems.ts'
+import { explainVersion } from '#model/backup/programs.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'

@@ -1,0 +1,28 @@
+// Which nodes need rsync, restic and rclone for the cluster's backups.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
+import { proxyNeedOf, type ProgramNeed, type ProgramProblems } from '#model/backup/programs.ts'
+import type { BackupTarget } from '#model/backup/target.ts'
+import { nodeById } from '#model/node.ts'
+
+/** Returns the problems of the nodes that matter to the backups on these targets. */
+export function relevantProblems(
+  catalog: CatalogReader,
+  targets: readonly BackupTarget[],
+  reports: ReadonlyMap<NodeId, ProgramProblems>,
+): { readonly node: NodeId; readonly text: string }[] {
+  const subjects = backupSubjectsOf(catalog, targets).filter(({ isCovered }) => isCovered)
+  return [...reports].flatMap(([node, problems]) => {
+    const needs = new Set<ProgramNeed>()
+    const isManager = nodeById(catalog, node)?.role === 'manager'
+    for (const { target, volume, settings } of subjects) {
+      if (isManager || volume?.home === node) needs.add('restic')
+      if (volume?.home === node && settings.method !== 'live') needs.add('rsync')
+      if (target.StoreNode === node) needs.add('rclone')
+      if (isManager && target.StoreNode === undefined) needs.add(proxyNeedOf(target))
+    }
+    const texts = new Set([...needs].flatMap((need) => problems[need] ?? []))
+    return [...texts].map((text) => ({ node, text }))
+  })
+}
