@@ -26,7 +26,7 @@ export interface BackupProxyDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'barrier' | 'leader'>
   readonly streams: Pick<NodeStreams, 'serve' | 'open'>
   readonly catalog: () => CatalogReader
-  readonly locks: Pick<RepositoryLocks, 'lease' | 'clear'>
+  readonly locks: Pick<RepositoryLocks, 'hostname' | 'lease' | 'clear'>
 }
 
 const checkIntervalMs = 1000

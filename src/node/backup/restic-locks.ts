@@ -4,6 +4,9 @@
 // Only managers write to a target: a worker's restic goes through a proxy. Each writer holds a lease, which
 // its manager renews while a linearizable read shows that the cluster does not count it as down. So a manager
 // has no writer if it says so, or if it has been down for longer than a lease.
+//
+// A lock names only its host. So restic runs under a host name that begins with the ids of the cluster and the
+// node, which still tells the owner after the node was removed.
 import { hostname } from 'node:os'
 import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -41,7 +44,7 @@ export interface WriteLease extends Disposable {
 }
 
 interface RepositoryLocksDeps extends DriverDeps {
-  readonly node: Pick<MeshNode, 'self' | 'barrier'>
+  readonly node: Pick<MeshNode, 'self' | 'clusterId' | 'barrier'>
   readonly streams: Pick<NodeStreams, 'serve' | 'open'>
   readonly catalog: () => CatalogReader
   /** Deletes exactly these locks. restic has no command for that. */
@@ -66,18 +69,28 @@ const staleMs = 30 * 60_000
 
 const keyOf = ({ address, name }: Repository): string => `${address} ${name}`
 
+/** The start of the host names of a cluster's restics. `nodeTagOf` follows it. */
+const clusterTagOf = (clusterId: string): string => `meshd-${clusterId.slice(0, 8)}-`
+const nodeTagOf = (id: NodeId): string => id.slice(0, 8)
+/** `HOST_NAME_MAX` of Linux. */
+const maxHostnameBytes = 64
+
 /** The leases of this daemon's writers, and the removal of the locks that other writers have left. */
 export class RepositoryLocks implements Disposable {
+  /** The host name for this node's restic. It ends with the machine's name, whose domain a resolver may search. */
+  readonly hostname: string
   readonly #deps: RepositoryLocksDeps
   readonly #service: Disposable
   readonly #writers = new Map<WriteLease, string>()
   /** By repository, while its locks are being cleared. */
   readonly #clearing = new Map<string, Promise<unknown>>()
-  /** By id and version of a node that is down: when this daemon first saw that version. */
+  /** By id and version of a node that is down or removed: when this daemon first saw that version. */
   readonly #downSinceMs = new QuickLRU<string, number>({ maxSize: 64 })
 
   constructor(deps: RepositoryLocksDeps) {
     this.#deps = deps
+    const name = `${clusterTagOf(deps.node.clusterId)}${nodeTagOf(deps.node.self)}-${hostname()}`
+    this.hostname = name.slice(0, maxHostnameBytes)
     this.#service = deps.streams.serve(idleService, async ({ peer, params }) => {
       if (nodeById(deps.catalog(), peer)?.role !== 'manager')
         throw new Error('the calling node is not a manager')
@@ -148,19 +161,28 @@ export class RepositoryLocks implements Disposable {
       throw interruption('the manager is cut off from the cluster')
     })
     const nodes = nodesOf(catalog())
+    const prefix = clusterTagOf(node.clusterId)
+    // A daemon that is not root cannot give its restic another host name.
+    const isOwner = (owner: NodeView, { hostname: name }: ResticLock): boolean =>
+      name.startsWith(prefix + nodeTagOf(owner.id)) || name === owner.hostname
     // The owner of an exclusive lock may have been demoted meanwhile.
-    const mayWrite = ({ id, role, hostname: name }: NodeView): boolean =>
-      id !== node.self &&
-      (role === 'manager' || locks.some((it) => it.isExclusive && it.hostname === name))
+    const mayWrite = (other: NodeView): boolean =>
+      other.id !== node.self &&
+      (other.role === 'manager' || locks.some((it) => it.isExclusive && isOwner(other, it)))
     const others = nodes.filter(mayWrite)
     if (others.some(({ body }) => isOlderRelease(meshVersionOf(body), leaseRelease)))
       return void (await files.unlock())
     const answers = others.map((other) => this.#isIdle(other, keyOf(repository), readAtMs))
     const isFenced = (await Promise.all(answers)).every(Boolean)
-    // The lock of another host belongs to a person or to another cluster, which hold no lease.
-    const hosts = new Set([hostname(), ...nodes.map((it) => it.hostname)])
+    const isCovered = (lock: ResticLock): boolean => {
+      if (lock.hostname === hostname() || nodes.some((it) => isOwner(it, lock))) return true
+      // The lock of another host belongs to a person or to another cluster, which hold no lease.
+      if (!lock.hostname.startsWith(prefix)) return false
+      // A removed node cannot be asked, and its last lease may still run.
+      return readAtMs - this.#downSince(lock.hostname) >= fenceMs
+    }
     const names = locks
-      .filter((it) => (isFenced && hosts.has(it.hostname)) || clock.nowMs() - it.timeMs > staleMs)
+      .filter((it) => (isCovered(it) && isFenced) || clock.nowMs() - it.timeMs > staleMs)
       .map(({ name }) => name)
     if (names.length === 0) return
     log.info({ repository: repository.name, count: names.length }, 'removing abandoned locks')
@@ -180,7 +202,7 @@ export class RepositoryLocks implements Disposable {
   }
 
   /** A node that was up in between has another version, and may have renewed its leases. */
-  #downSince(id: NodeId): number {
+  #downSince(id: string): number {
     const key = `${id} ${this.#deps.catalog().get('node', id)?.version}`
     if (!this.#downSinceMs.has(key)) this.#downSinceMs.set(key, this.#deps.clock.monotonicMs())
     return this.#downSinceMs.get(key) ?? Infinity

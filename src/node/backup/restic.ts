@@ -73,7 +73,7 @@ export interface ResticOptions {
   /** For the commands that move no data. Default: two minutes. */
   readonly queryTimeoutMs?: number
   /** Without it, no lease is taken, and restic alone decides which locks are stale. */
-  readonly locks?: Pick<RepositoryLocks, 'lease' | 'clear'> | undefined
+  readonly locks?: Pick<RepositoryLocks, 'hostname' | 'lease' | 'clear'> | undefined
   /** Default: `runProgram`. */
   readonly run?: typeof runProgram
 }
@@ -445,6 +445,7 @@ export class Restic {
     const job = {
       ...access.job,
       access: files.access,
+      hostname: this.#options.locks?.hostname,
       read: [access.job.read ?? [], files.read ?? []].flat(),
       write: [access.job.write ?? [], files.write ?? [], caches, temporary.path].flat(),
     }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
@@ -57,6 +57,13 @@ async function reportOf(run: Promise<unknown>): Promise<string> {
 
 const repository = { address: 's3:host/b', name: 'r', password: 'p', secret: 'id:key' }
 const restic = new Restic(repository)
+
+test('a program sees the host name of its job, and the machine keeps its name', async () => {
+  const before = hostname()
+  const job = { access: 'none', hostname: 'meshd-test' } as const
+  const { output } = await runProgram('uname', ['-n'], { job })
+  assert.deepEqual([String(output), hostname()], ['meshd-test\n', before])
+})
 
 const callers: readonly [program: string, use: string, mask: string, () => Promise<unknown>][] = [
   ['du', 'measures', '4', () => diskUsage(data, signal)],

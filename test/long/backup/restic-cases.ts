@@ -12,6 +12,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
@@ -333,9 +334,13 @@ export function testManager(): void {
     )
     await new Restic(setup.direct(folder), { locks: setup.locks }).prepareRestore()
     const left = await locks()
+    const env = { PATH: process.env['PATH'], RESTIC_PASSWORD: setup.direct(folder).password }
+    const args = ['--no-cache', '--no-lock', '-r', join(setup.dir, folder), 'cat', 'lock', ...left]
+    const lock = await text(spawn('restic', args, { env }).stdout)
     input.end('content')
     await backup
     assert.equal(left.length, 1)
+    assert.partialDeepStrictEqual(JSON.parse(lock), { hostname: setup.locks.hostname })
   })
 
   test('the lock of a killed run stops neither the next backup nor its pruning', async () => {

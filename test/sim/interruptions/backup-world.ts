@@ -141,6 +141,7 @@ export class BackupWorld {
     const locks = new RepositoryLocks({
       node: {
         self,
+        clusterId: 'ours',
         barrier: async () => assert.equal(this.#links[at], 'up'),
       },
       streams: {
@@ -241,7 +242,7 @@ export class BackupWorld {
         throw fault('locked')
       this.locks.set(name, {
         name,
-        hostname: `n${at + 1}`,
+        hostname: this.#daemon(at).locks.hostname,
         timeMs: this.clock.nowMs(),
         isExclusive,
       })

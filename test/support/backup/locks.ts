@@ -13,7 +13,7 @@ export function locksOf(
   streams: NodeStreams,
   clock: Clock = systemClock,
 ): RepositoryLocks {
-  const node = { self: cluster.node(at), barrier: async () => {} }
+  const node = { self: cluster.node(at), clusterId: 'ours', barrier: async () => {} }
   const catalog = () => cluster.catalog
   return new RepositoryLocks({ node, streams, catalog, clock, log, removeLocks })
 }

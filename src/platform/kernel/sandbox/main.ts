@@ -15,6 +15,7 @@ import { keepAcrossExec, rawSyscall, unlessRefused } from './raw-syscall.ts'
 import { filterProgramSyscalls } from './seccomp.ts'
 
 const AF_UNIX = 1
+const CLONE_NEWUTS = 0x400_0000
 const SOCK_STREAM = 1
 const PR_SET_PDEATHSIG = 1
 const SIGINT = 2
@@ -90,6 +91,8 @@ function connectTo(path: string): string {
 /** Applies every protection that the kernel has. */
 function confine(): JobProtections {
   const programs = program === undefined ? [] : filesOf(program)
+  const { hostname } = job
+  if (hostname !== undefined) unlessRefused(() => takeHostname(hostname))
   const hasNamespace = unlessRefused(enterMountNamespace) !== null
   const owner = job.access === 'owner' ? reachingOwner(programs, hasNamespace) : null
   const folders = write.filter((path) => !isDescriptor(path) && existsSync(path))
@@ -109,6 +112,12 @@ function confine(): JobProtections {
       tree: write,
     }) > 0
   return { hasFilter: filterProgramSyscalls(hasNetwork), hasLandlock, hasMounts }
+}
+
+/** The new namespace comes first, so that the machine keeps its name. */
+function takeHostname(name: string): void {
+  rawSyscall('unshare', CLONE_NEWUTS)
+  rawSyscall('sethostname', name, Buffer.byteLength(name))
 }
 
 /** A program outside the system's folders, as in `/opt`, may have its libraries beside its `bin`. */

@@ -44,6 +44,8 @@ export interface ProgramJob {
   readonly hasNetwork?: boolean
   /** A unix socket, to which it inherits one connection. It can open none itself. */
   readonly socket?: string
+  /** The host name that it sees, of at most 64 bytes. Without `CAP_SYS_ADMIN` it sees the machine's name. */
+  readonly hostname?: string | undefined
 }
 
 /** The environment variable with the descriptor of the connection to `ProgramJob.socket`. */
