@@ -98,6 +98,8 @@ export interface MountRestore extends BackupRun {
   readonly Snapshot: string
   /** The path or the volume that receives the data. */
   readonly Into: string
+  /** While its node is down: when the leader first saw that. */
+  readonly DownAtMs?: number
 }
 
 /** Work for one node. Volumes that share a task have runs with the same id on all targets, and are copied once. */

@@ -7,7 +7,7 @@ const maxRepeats = 3
 /** The first repeat starts at once. Each further repeat waits this much longer. */
 const repeatStepMs = 15_000
 /** How long a repeat waits for a node that is down. That is enough for a reboot. */
-const maxOutageMs = 600_000
+export const maxOutageMs = 600_000
 /** After the last repeat of a trial restore, the next attempt waits this long. */
 const restMs = 1_800_000
 

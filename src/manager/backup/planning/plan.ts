@@ -44,7 +44,7 @@ import type { VolumeUse } from '#model/volumes/users.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { planDumps } from './dumps.ts'
 import { isAbandoned, isBackingOff, withInterruption } from './interruptions.ts'
-import { withoutInterruption } from './interruptions.ts'
+import { maxOutageMs, withoutInterruption } from './interruptions.ts'
 import { isStateDue } from './state-backups.ts'
 
 /** What the leader knows. */
@@ -319,15 +319,24 @@ function afterFreeingSpace(
   return withResult(subject, run, { Result: 'failed', Error }, nowMs)
 }
 
-/** Stores how the restores of included mounts have ended. Their reports change no list. */
+/** Stores how the restores of included mounts have ended. Their reports change no list. A node that is down is waited for. */
 function endRestores({ catalog, nowMs, recordOf }: BackupPlanInput): Change[] {
   return repositoriesOf(catalog).flatMap(({ Restore: run, ...body }): Change[] => {
     if (run === undefined) return []
     const record = recordOf(run.Node, runRecordKey(run, body))
-    const isLost = (nodeById(catalog, run.Node)?.state ?? 'down') === 'down'
+    const node = nodeById(catalog, run.Node)
+    const isDown = node?.state === 'down'
+    const { DownAtMs = nowMs, ...resumed } = run
+    const isLost = node === undefined || (isDown && Math.abs(nowMs - DownAtMs) > maxOutageMs)
     const isLate = Math.abs(nowMs - run.StartedAtMs) > maxRunMs
-    if (record === undefined && !isLost && !isLate) return []
-    const silence = isLost ? 'its node was lost' : 'its node has not reported a result'
+    if (record === undefined && !isLost && !isLate) {
+      if (isDown === (run.DownAtMs !== undefined)) return []
+      const Restore = isDown ? { ...run, DownAtMs } : resumed
+      return [updateRepository(catalog, { ...body, Restore })]
+    }
+    const silence = isLost
+      ? `its node was lost, and ${run.Into} may hold only a part of the backup`
+      : 'its node has not reported a result'
     const result =
       record?.Result === 'succeeded'
         ? ({ Result: 'succeeded', Failures: 0 } as const)

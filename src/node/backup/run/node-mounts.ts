@@ -1,13 +1,16 @@
 // Finds the folder of an included bind mount or per-node volume, and restores a backup into it.
-import { realpath, rename, stat } from 'node:fs/promises'
+import { hash } from 'node:crypto'
+import { readFile, realpath, rename, stat } from 'node:fs/promises'
+import { join } from 'node:path'
 import type { MountRestore } from '#model/backup/repository.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../../containers/engine-volumes.ts'
-import { syncFileSystem } from '../../copy/programs.ts'
+import { emptyFolder, syncFileSystem } from '../../copy/programs.ts'
 import { fillFolder, requireEmptyFolder } from '../../transfer/bound-folder.ts'
-import { copyPath } from '../../transfer/transfer-files.ts'
+import { copyPath, unlessMissing } from '../../transfer/transfer-files.ts'
 import { classifyFolder, setAside } from '../../volumes/set-aside.ts'
-import { volumePaths } from '../../volumes/volume-files.ts'
+import { replaceFile, volumePaths } from '../../volumes/volume-files.ts'
+import { identifyFolder } from '../../volumes/volume-folder.ts'
 import { restoreInto } from '../restore.ts'
 import { repeatInterrupted } from './repeat.ts'
 import { createScratch, requireEngine, runFault } from './run-context.ts'
@@ -40,42 +43,71 @@ export async function folderOfMount(source: string, context: BackupContext): Pro
   return folder
 }
 
+/** As long as the leader waits for a node that is down. */
+const patience = { patienceMs: 600_000 }
+
 /**
  * Restores a backup while no container writes to its place. The data of a volume is set aside. A folder
- * of the operator must be empty, because meshd removes nothing from it.
+ * of the operator must be empty, because meshd removes nothing from it but the files of this restore.
+ *
+ * A note on the disk tells the next daemon that this restore is done, or which folder it has begun to fill.
  *
  * @throws MeshError. Unless the last step has failed, nothing has changed then.
  */
 export async function restoreMount(
   item: RunItem,
-  { Into, Snapshot: snapshot }: MountRestore,
+  { ID, Into, Snapshot: snapshot }: MountRestore,
   context: BackupContext,
 ): Promise<void> {
   const { signal, clock } = context
   const { volumes } = requireEngine(context)
-  const dataRoot = await volumes.dataRoot()
-  if (!Into.startsWith('/')) await volumes.create(Into, {})
-  const folder = await folderOfMount(Into, context)
+  // After a reboot, the engine may start later than the daemon.
+  const patiently = <T>(work: () => Promise<T>) => repeatInterrupted(context, work, patience)
+  const dataRoot = await patiently(() => volumes.dataRoot())
+  const note = join(dataRoot, `meshd-restore-${hash('sha256', Into)}`)
+  const noted = (await readFile(note, 'utf8').catch(unlessMissing(''))).trim()
+  if (noted === `${ID} done`) return
+  if (!Into.startsWith('/')) await patiently(() => volumes.create(Into, {}))
+  const folder = await patiently(() => folderOfMount(Into, context))
+  const filling = `${ID} ${await identifyFolder(folder)}`
   const paths = volumePaths(dataRoot, Into)
   // A link or a mount point is not renamed, because the data would leave its disk.
   const isReplaced = folder === paths.data && (await classifyFolder(paths)) === 'plain'
   const requireUnused = async (): Promise<void> => {
-    const user = (await volumes.usersOf([Into])).find(({ isWriter }) => isWriter || isReplaced)
+    const users = await patiently(() => volumes.usersOf([Into]))
+    const user = users.find(({ isWriter }) => isWriter || isReplaced)
     if (user !== undefined)
       throw runFault(`container ${user.name} uses ${Into}`, dataRemedies.stopContainer)
-    if (!isReplaced) await requireEmptyFolder(folder, 'its node')
   }
   await requireUnused()
-  const restored = await repeatInterrupted(context, async () => {
-    const scratch = await createScratch(context, Into, 'restored')
-    const request = { snapshot, folder: scratch, idRange: idRangeOf(dataRoot), signal }
-    await restoreInto(context.open(item), { ...request, isOfMount: true, onProgress: () => {} })
-    return scratch
-  })
+  if (noted.startsWith(`${ID} `)) {
+    if (noted !== filling)
+      throw runFault(`${Into} is not the folder that was half filled; is its disk mounted?`)
+    // After a power cut, a file may have its size and time without its content.
+    await emptyFolder(folder, signal)
+    await syncFileSystem(`${folder}/`, signal)
+    await replaceFile(note, '')
+  }
+  if (!isReplaced) await requireEmptyFolder(folder, 'its node')
+  const restored = await createScratch(context, Into, 'restored')
+  const request = { snapshot, folder: restored, idRange: idRangeOf(dataRoot), signal }
+  await patiently(() =>
+    restoreInto(context.open(item), { ...request, isOfMount: true, onProgress: () => {} }),
+  )
   await syncFileSystem(restored, signal)
   await requireUnused()
-  if (!isReplaced) return fillFolder(restored, folder, signal)
-  await setAside(paths, copyPath(paths, 'kept', clock.nowMs()), signal)
-  await rename(restored, folder)
-  await syncFileSystem(folder, signal)
+  if (isReplaced) {
+    await setAside(paths, copyPath(paths, 'kept', clock.nowMs()), signal)
+    await rename(restored, folder)
+    await syncFileSystem(folder, signal)
+  } else {
+    await requireEmptyFolder(folder, 'its node')
+    await replaceFile(note, filling)
+    await fillFolder(restored, folder, signal).catch(async (error: unknown) => {
+      // The folder is empty again, so any later file in it is the operator's.
+      await replaceFile(note, '')
+      throw error
+    })
+  }
+  await replaceFile(note, `${ID} done`)
 }

@@ -172,6 +172,25 @@ describe('an included mount', () => {
     const { Backups, Outcomes } = cluster.repository('/srv@n2')
     assert.deepEqual([use(), Backups, Outcomes.restore?.Result], [null, body.Backups, 'succeeded'])
   })
+
+  test('is restored on a node that is down for a while, but not for more than 10 minutes', () => {
+    const cluster = started(['/srv'], include)
+    cluster.reportRun('/srv@n2')
+    const body = cluster.repository('/srv@n2')
+    const run = { ID: 'r', Node: cluster.node(2), StartedAtMs: cluster.nowMs, Into: '/srv' }
+    const Restore = { ...run, Action: 'restore', Folder: body.Name, Snapshot: 's' } as const
+    cluster.put('backup-repository', `offsite/${body.Name}`, { ...body, Restore })
+    for (const state of ['down', 'ready', 'down'] as const) {
+      cluster.setNodeState(2, state)
+      cluster.settle()
+      cluster.settle(9 * minute)
+      assert.equal(cluster.repository('/srv@n2').Restore?.ID, 'r')
+    }
+    cluster.settle(2 * minute)
+    const { Restore: left, Outcomes } = cluster.repository('/srv@n2')
+    assert.deepEqual([left, Outcomes.restore?.Result], [undefined, 'failed'])
+    assert.match(Outcomes.restore?.Error ?? '', /was lost, and \/srv may hold only a part/)
+  })
 })
 
 test('one run serves the targets that are due within a minute, and no other', () => {
