@@ -62,19 +62,24 @@ export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (con
   checkPlatform(catalog, checkedName(Name), Platform)
   const located = await context.deps.blobs.locate(Blobs)
   const Missing = [...new Set(Blobs)].filter((blob) => !located.has(blob))
-  sendJson(request, 200, { Missing })
+  const kept = await context.deps.blobs.store.listUploads()
+  const Offsets = Object.fromEntries(
+    kept.filter((it) => Missing.includes(it.Digest)).map((it) => [it.Digest, it.bytes]),
+  )
+  sendJson(request, 200, { Missing, Offsets })
 }
 
-/** `POST /mesh/image-blobs/{digest}`. The body is the blob, compressed with Zstandard. */
+/** `POST /mesh/image-blobs/{digest}`. The body is the blob, compressed with Zstandard, from the byte `offset` on. */
 export const uploadBlob: ApiHandler<'POST /mesh/image-blobs/{}'> = async (context, request) => {
   context.requireManager()
   const { blobs, clock } = context.deps
   const { req, res } = request
   const Digest = decode(digest, request.reference, 'digest')
+  const offset = decode(z.coerce.number().int().min(0), request.query.get('offset') ?? 0, 'offset')
   if (blobs.store.writeCount >= maxUploads)
     throw unavailable('this manager receives too many layers', undefined, 'push again in a moment')
   const body = failOnStall(req.iterator({ destroyOnReturn: false }), clock)
-  await blobs.store.write({ Digest }, body).catch((error: unknown) => {
+  await blobs.store.upload(Digest, offset, body).catch((error: unknown) => {
     // The client reads the error while it is still sending, and then closes the connection.
     res.once('finish', () => req.resume())
     throw toApiError(context, error)

@@ -103,9 +103,10 @@ export class MeshClient implements Disposable {
     return this.call('POST /networks/create', { body: { ...network, CheckDuplicate: true } })
   }
 
-  /** Sends a blob that is compressed with Zstandard. An error of `upload` fails the call. */
-  async uploadBlob(digest: string, upload: Readable): Promise<void> {
-    await this.http.call({ method: 'POST', path: `/mesh/image-blobs/${digest}`, upload })
+  /** Sends a blob that is compressed with Zstandard, from the byte `offset` on. An error of `upload` fails the call. */
+  async uploadBlob(digest: string, upload: Readable, offset = 0): Promise<void> {
+    const query = offset > 0 ? { offset } : {}
+    await this.http.call({ method: 'POST', path: `/mesh/image-blobs/${digest}`, query, upload })
   }
 
   /** Downloads a backup of the catalog. It contains all secrets of the cluster. */

@@ -61,7 +61,8 @@ export class BlobKeeper implements AsyncDisposable {
     const images = this.#deps.view().catalog.list('image')
     if (images !== this.#images) this.#nextRepairMs = 0
     this.#images = images
-    if (this.#passCount++ === 0) await store.removePartials()
+    this.#passCount++
+    await store.removePartials()
     const sizes = await store.list()
     for (const times of [usedAtMs, this.#releasedAtMs])
       for (const digest of times.keys()) if (!sizes.has(digest)) times.delete(digest)

@@ -36,6 +36,18 @@ const minSpareBytes = 2 * reserveBytes + 2 * syncStepBytes
 const maxSpareBytes = 2 * 1024 ** 3
 
 const partialSuffix = '.partial'
+/** The file of an upload is `HEX.UUID.partial`. */
+const uploadPattern = /^([0-9a-f]{64})\..*\.partial$/
+/** How long the file of an interrupted upload stays. */
+const keepUploadMs = 3_600_000
+
+/** The file of an upload that is running or was interrupted. Nothing has checked its content. */
+interface PartialUpload {
+  readonly name: string
+  readonly Digest: string
+  readonly bytes: number
+  readonly writtenAtMs: number
+}
 
 /** `HEX-SIZE`: the name of a blob's file, and its form in a request to another node. */
 export const blobName = ({ Digest, Size }: ImageBlob): string =>
@@ -91,8 +103,60 @@ export class BlobStore {
    *
    * @throws MeshError `image/damaged` or `image/no-space`, or the error of `stored` or of the disk.
    */
-  async write(expected: ExpectedBlob, stored: AsyncIterable<Buffer>): Promise<ImageBlob> {
-    const partial = randomUUID() + partialSuffix
+  write(expected: ExpectedBlob, stored: AsyncIterable<Buffer>): Promise<ImageBlob> {
+    return this.#write(randomUUID() + partialSuffix, expected, stored)
+  }
+
+  /**
+   * Like `write`, but it keeps what has arrived if `rest` fails. It copies the first `offset` bytes from an earlier
+   * upload, whose connection may still be open. The digest covers those bytes too, so a power cut cannot falsify them.
+   *
+   * @throws As `write`. After `image/damaged`, the next upload must start at the first byte.
+   */
+  async upload(Digest: string, offset: number, rest: AsyncIterable<Buffer>): Promise<void> {
+    const list = async () => (await this.listUploads()).filter((it) => it.Digest === Digest)
+    const earlier = (await list()).at(-1)
+    const directory = this.#directory
+    let isInterrupted = false
+    async function* whole(): AsyncGenerator<Buffer> {
+      const range = { end: offset - 1, highWaterMark: blobChunkBytes }
+      if (earlier && offset > 0) yield* createReadStream(join(directory, earlier.name), range)
+      try {
+        yield* rest
+      } catch (error) {
+        isInterrupted = true
+        throw error
+      }
+    }
+    try {
+      if (offset > (earlier?.bytes ?? 0))
+        throw imageFault('image/damaged', `the first ${offset} bytes of ${Digest} are missing`)
+      const name = `${Digest.slice('sha256:'.length)}.${randomUUID()}${partialSuffix}`
+      await this.#write(name, { Digest }, whole(), () => isInterrupted)
+    } finally {
+      for (const { name } of (await list()).slice(0, isInterrupted ? -1 : Infinity))
+        await this.#removePartial(name)
+    }
+  }
+
+  /** Lists the unfinished uploads, the largest last. */
+  async listUploads(): Promise<PartialUpload[]> {
+    const uploads: PartialUpload[] = []
+    for (const name of await this.#fileNames()) {
+      const hex = uploadPattern.exec(name)?.[1]
+      const file = hex && (await ifExists(stat(join(this.#directory, name))))
+      if (file)
+        uploads.push({ name, Digest: `sha256:${hex}`, bytes: file.size, writtenAtMs: file.mtimeMs })
+    }
+    return uploads.toSorted((left, right) => left.bytes - right.bytes)
+  }
+
+  async #write(
+    partial: string,
+    expected: ExpectedBlob,
+    stored: AsyncIterable<Buffer>,
+    isKept = () => false,
+  ): Promise<ImageBlob> {
     const path = join(this.#directory, partial)
     this.#partials.add(partial)
     try {
@@ -104,7 +168,7 @@ export class BlobStore {
       await this.#syncDirectory(this.#directory)
       return blob
     } catch (error) {
-      await rm(path, { force: true })
+      if (!isKept()) await rm(path, { force: true })
       throw noSpaceCodes.includes(codeOf(error)) ? this.#noSpace('it is full') : error
     } finally {
       this.#partials.delete(partial)
@@ -148,12 +212,16 @@ export class BlobStore {
     return rm(this.#pathOf(blob), { force: true })
   }
 
-  /** Removes the files that an earlier daemon was writing when it ended. */
+  /** Removes the files that an earlier daemon was writing when it ended, and the uploads that were given up. */
   async removePartials(): Promise<void> {
-    for (const name of await this.#fileNames()) {
-      if (name.endsWith(partialSuffix) && !this.#partials.has(name))
-        await rm(join(this.#directory, name), { force: true })
-    }
+    for (const name of await this.#fileNames())
+      if (name.endsWith(partialSuffix) && !uploadPattern.test(name)) await this.#removePartial(name)
+    for (const { name, writtenAtMs } of await this.listUploads())
+      if (this.#deps.clock.nowMs() - writtenAtMs > keepUploadMs) await this.#removePartial(name)
+  }
+
+  async #removePartial(name: string): Promise<void> {
+    if (!this.#partials.has(name)) await rm(join(this.#directory, name), { force: true })
   }
 
   async space(): Promise<StoreSpace> {

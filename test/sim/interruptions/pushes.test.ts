@@ -106,9 +106,9 @@ async function push(cluster: ImageCluster, line?: FaultyLine): Promise<void> {
 /** Each returns its line, and the most bytes that may cross it. */
 const phases = {
   'upload to a manager': async (cluster, fault) => {
-    const line = new FaultyLine(cluster, fault, 1.2 * layerBytes)
+    const line = new FaultyLine(cluster, fault, 1.7 * layerBytes)
     await push(cluster, line)
-    return [line, 3 * layerBytes]
+    return [line, 2.7 * layerBytes]
   },
   'copy to the only other manager that is up': async (cluster, fault) => {
     const line = new FaultyLine(cluster, fault, 1.5 * layerBytes)

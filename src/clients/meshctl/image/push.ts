@@ -1,13 +1,15 @@
 // Pushes one image from the local engine to the cluster.
+import { once } from 'node:events'
 import { createReadStream, rmSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { pipeline } from 'node:stream'
+import { pipeline, Readable } from 'node:stream'
 import { createZstdCompress } from 'node:zlib'
 import { humanBytes } from '#model/formats/units.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { ImagePlatform } from '#model/responses/images.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { printWarnings, type Session } from '../session/session.ts'
 import { decodersOf, findArchivedImage, unpackArchive, type UnpackedFile } from './archive.ts'
@@ -23,12 +25,12 @@ export interface PinnedImage {
 
 const chunkBytes = 256 * 1024
 const retryDelayMs = 2000
-/** A push fails if no further layer arrives for this long after an interruption. That is enough for a reboot. */
+/** A push fails if nothing more arrives for this long after an interruption. That is enough for a reboot. */
 const maxOutageMs = 300_000
 
 /**
  * Uploads the blobs that the cluster lacks, and gives the image its name there. After an interruption it goes on
- * with the blobs that are still missing, also through another manager.
+ * with the bytes that are still missing. Another manager needs an unfinished blob from its start.
  *
  * @throws CommandError or ClientError. The cluster then shows nothing of the push.
  */
@@ -84,10 +86,11 @@ async function repeatInterrupted<T>(
 type ExportedImage = NonNullable<Awaited<ReturnType<typeof findArchivedImage>>>
 
 class BlobUpload implements AsyncDisposable {
-  /** What has succeeded at least once: the offer, and the digest of each upload. */
+  /** What has succeeded at least once: the offer, each upload, and each part of an upload. */
   readonly steps = new Set<string>()
   readonly #folders = new AsyncDisposableStack()
   #exported: ExportedImage | null = null
+  #offsets: Readonly<Record<string, number>> = {}
   readonly #session: Session
   readonly #name: string
   readonly #local: LocalImage
@@ -134,6 +137,7 @@ class BlobUpload implements AsyncDisposable {
   async #missingOf(Blobs: readonly string[]): Promise<ReadonlySet<string>> {
     const offer = { Name: this.#name, Platform: platformOf(this.#local), Blobs }
     const result = await this.#session.client.call('POST /mesh/images/validate', { body: offer })
+    this.#offsets = result.Offsets ?? {}
     return new Set(result.Missing)
   }
 
@@ -155,6 +159,16 @@ class BlobUpload implements AsyncDisposable {
 
   /** Returns the number of bytes that were sent. The manager checks the content. */
   async #upload(digest: string, file: UnpackedFile): Promise<number> {
+    const offset = this.#offsets[digest] ?? 0
+    if (offset > 0) this.steps.add(`${digest} ${offset}`)
+    return this.#uploadFrom(offset, digest, file).catch((error: unknown) => {
+      // A power cut may have damaged the kept bytes, or another version of zstd may have produced them.
+      if (offset === 0 || refusalOf(error)?.code !== 'image/damaged') throw error
+      return this.#uploadFrom(0, digest, file)
+    })
+  }
+
+  async #uploadFrom(offset: number, digest: string, file: UnpackedFile): Promise<number> {
     const decoders = await decodersOf(file)
     const source = createReadStream(file.path, { highWaterMark: chunkBytes })
     const compressed = createZstdCompress({ chunkSize: chunkBytes })
@@ -162,12 +176,21 @@ class BlobUpload implements AsyncDisposable {
     source.on('data', () =>
       this.#progress.showUpload(labelOf(digest), source.bytesRead, file.bytes),
     )
-    let sentBytes = 0
-    compressed.on('data', (chunk: Buffer) => (sentBytes += chunk.length)).pause()
+    let bytes = 0
+    async function* rest(): AsyncGenerator<Buffer> {
+      for await (const chunk of compressed as AsyncIterable<Buffer>) {
+        const start = Math.max(0, offset - bytes)
+        bytes += chunk.length
+        if (start < chunk.length) yield chunk.subarray(start)
+      }
+    }
+    const body = Readable.from(rest(), { objectMode: false }).on('error', () => {})
     try {
-      await this.#session.client.uploadBlob(digest, compressed)
+      // The manager would close a connection that stays idle while the kept bytes are skipped.
+      await once(body, 'readable')
+      await this.#session.client.uploadBlob(digest, body, offset)
       this.steps.add(digest)
-      return sentBytes
+      return bytes - offset
     } finally {
       compressed.destroy()
     }

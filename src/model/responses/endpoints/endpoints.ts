@@ -205,8 +205,8 @@ export interface Endpoints extends DataEndpoints {
 
   'GET /mesh/images': { query: Stale & { copies?: Flag }; response: images.ApiImage[] }
   'POST /mesh/images/validate': { body: images.ImageOffer; response: images.MissingBlobs }
-  /** The body is the blob, compressed with Zstandard. */
-  'POST /mesh/image-blobs/{}': { response: EmptyResult }
+  /** The body is the blob, compressed with Zstandard, without its first `offset` bytes. */
+  'POST /mesh/image-blobs/{}': { query: { offset?: number }; response: EmptyResult }
   /** It returns once a majority of the managers has copied the blobs. */
   'POST /mesh/images/{*}/push': { body: { Config: string }; response: images.ImagePushResult }
   'DELETE /mesh/images/{*}': { response: images.ImageRemoval }

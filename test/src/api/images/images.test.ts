@@ -91,7 +91,7 @@ test('a push that is cut off shows nothing, and keeps its complete layers', asyn
   await waitFor('the upload has begun', () => cluster.nodes[0].files().length === 3)
   body.destroy(new Error('cut off'))
   await assert.rejects(upload, /cut off/)
-  await waitFor('the partial file is removed', () => cluster.nodes[0].files().length === 2)
+  await waitFor('the upload has ended', () => cluster.nodes[0].blobs.store.writeCount === 0)
   const lacking = new RegExp(`lacks the layer ${blobOf(top).Digest}`)
   await assert.rejects(
     client.call('POST /mesh/images/{*}/push', 'app', {
@@ -106,6 +106,48 @@ test('a push that is cut off shows nothing, and keeps its complete layers', asyn
       .Missing,
     Blobs.slice(2),
   )
+  await cluster.nodes[0].pass()
+  assert.equal(cluster.nodes[0].files().length, 3)
+  cluster.skip(2 * 3_600_000)
+  await cluster.nodes[0].pass()
+  assert.equal(cluster.nodes[0].files().length, 2, 'the part of a layer has expired')
+})
+
+test('an upload continues after the bytes that have arrived, and the digest covers those too', async () => {
+  await using cluster = await startImageCluster()
+  const { client } = cluster
+  const [{ blobs, files }] = cluster.nodes
+  const content = randomBytes(1000)
+  const frame = zstdCompressSync(content)
+  const { Digest } = blobOf(content)
+  const offer = { body: { Name: 'app', Platform, Blobs: [Digest] } }
+  const kept = async () => (await client.call('POST /mesh/images/validate', offer)).Offsets
+  /** Returns a function that cuts the connection. */
+  async function send(part: Buffer, offset: number) {
+    const body = new PassThrough()
+    const upload = client.uploadBlob(Digest, body, offset)
+    body.write(part)
+    const hasArrived = async () => (await kept())?.[Digest] === offset + part.length
+    await waitFor('the part has arrived', hasArrived)
+    return () => (body.destroy(new Error('cut off')), assert.rejects(upload, /cut off/))
+  }
+  const idle = () => waitFor('the uploads have ended', () => blobs.store.writeCount === 0)
+  const finish = () => client.uploadBlob(Digest, Readable.from([frame.subarray(600)]), 600)
+
+  const cutDamaged = await send(Buffer.from(frame.subarray(0, 600)).fill(0, 500), 0)
+  await cutDamaged()
+  await idle()
+  await assert.rejects(finish(), refusal(400, /does not match its digest/))
+  assert.deepEqual(await kept(), {})
+  await assert.rejects(finish(), refusal(400, /the first 600 bytes .* are missing/))
+
+  // The manager has not yet noticed the end of the first connection.
+  const cutFirst = await send(frame.subarray(0, 300), 0)
+  const cutSecond = await send(frame.subarray(300, 600), 300)
+  await Promise.all([cutFirst(), cutSecond()])
+  await idle()
+  await finish()
+  assert.deepEqual([files().length, await blobs.store.list()], [1, new Map([[Digest, 1000]])])
 })
 
 test('an upload stops before it takes the spare space, also while the client is sending', async () => {
