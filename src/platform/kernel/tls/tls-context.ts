@@ -6,6 +6,8 @@ const SSL_CTRL_CHAIN_CERT = 89
 const SSL_CTRL_SET_MIN_PROTO_VERSION = 123
 const TLS1_3_VERSION = 0x304n
 const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2n
+const SSL_OP_NO_TX_CERTIFICATE_COMPRESSION = 1n << 33n
+const SSL_OP_NO_RX_CERTIFICATE_COMPRESSION = 1n << 34n
 const SSL_VERIFY_PEER = 1
 /** Selects `SSL_CTX_add1_chain_cert`. */
 const addsReference = 1n
@@ -33,6 +35,12 @@ export class SslContext {
     assert(calls !== null, 'node:ffi is available wherever io_uring is used')
     this.calls = calls
     this.#context = calls.SSL_CTX_new(calls.TLS_method())
+    // A client would compress its chain anew in each handshake (RFC 8879), with Brotli at its highest
+    // level. That costs more than the rest of the handshake. Not offering it spares older peers too.
+    calls.SSL_CTX_set_options(
+      this.#context,
+      SSL_OP_NO_TX_CERTIFICATE_COMPRESSION | SSL_OP_NO_RX_CERTIFICATE_COMPRESSION,
+    )
   }
 
   /** Creates an `SSL`, which the caller must free. */

@@ -187,3 +187,21 @@ test('rejects a malformed key and the key of another certificate', { skip }, asy
     /cannot use the TLS key/,
   )
 })
+
+test('does not offer to take a compressed certificate', { skip }, async () => {
+  const member = await cluster.member()
+  const pair = createPair(contextOf(member), contextOf(member))
+  const compressCertificate = 27
+  pair.client.handshake()
+  const hello = Buffer.alloc(65_536)
+  const length = pair.client.readCiphertext(hello, 0, hello.length)
+  // The extensions follow the headers, the random, the session id, the suites and the methods.
+  let at = 44 + hello.readUInt8(43)
+  at += 2 + hello.readUInt16BE(at)
+  at += 1 + hello.readUInt8(at) + 2
+  const types: number[] = []
+  for (; at < length; at += 4 + hello.readUInt16BE(at + 2)) types.push(hello.readUInt16BE(at))
+  assert.equal(at, length)
+  assert.ok(types.length > 3 && !types.includes(compressCertificate), types.join())
+  freeAll(pair)
+})
