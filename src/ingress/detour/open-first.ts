@@ -1,11 +1,17 @@
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
-import type { ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
+import {
+  handshakeTimedOut,
+  type ChannelHandler,
+  type SecureChannel,
+} from '../tls/secure-channel.ts'
 import type { Way } from './signal.ts'
 
 /** Receives the events of the channel that opens first, or `onClosed` if none does. */
-export interface FirstChannelHandler extends Omit<ChannelHandler, 'onOpen'> {
+export interface FirstChannelHandler extends Omit<Required<ChannelHandler>, 'onOpen'> {
   onOpen(peer: PeerIdentity, channel: SecureChannel, way: Way): void
+  /** The handshake on one of the ways has missed its time limit. */
+  onHandshakeTimeout(): void
 }
 
 export interface OpenFirstOptions {
@@ -14,6 +20,11 @@ export interface OpenFirstOptions {
   readonly ways: readonly Way[]
   /** How long a way is tried alone, unless it fails earlier. */
   readonly delayMs: number
+  /**
+   * The same once the direct way has its TCP connection. The peer is then probably only slow, and a
+   * detour would cost it a further handshake.
+   */
+  readonly connectedDelayMs: number
   /** It must not call the handler before it returns. */
   connect(way: Way, handler: ChannelHandler): SecureChannel
 }
@@ -30,6 +41,11 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
   const attempts = new Set<SecureChannel>()
   let failure: string | null = null
   let cancelDelay: (() => void) | undefined
+  let { delayMs } = options
+  const delayNext = (): void => {
+    cancelDelay?.()
+    if (waiting.length > 0) cancelDelay = afterRunning(options.clock, delayMs, startNext)
+  }
   const cancel = (): void => {
     cancelDelay?.()
     for (const attempt of attempts) attempt.destroy()
@@ -42,9 +58,16 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
       if (attempts.size === 0) handler.onClosed(failure ?? 'no relay reaches it')
       return
     }
-    if (waiting.length > 0) cancelDelay = options.clock.after(options.delayMs, startNext)
+    delayNext()
     const channel: SecureChannel = options.connect(way, {
       ...handler,
+      onConnected: () => {
+        if (way === 'direct') {
+          delayMs = options.connectedDelayMs
+          delayNext()
+        }
+        return handler.onConnected()
+      },
       onOpen: (peer) => {
         attempts.delete(channel)
         cancel()
@@ -52,7 +75,8 @@ export function openFirst(options: OpenFirstOptions, handler: FirstChannelHandle
       },
       onClosed: (reason) => {
         if (!attempts.delete(channel)) return handler.onClosed(reason)
-        if (way === 'direct') failure = reason
+        if (reason === handshakeTimedOut) handler.onHandshakeTimeout()
+        if (way === 'direct') [failure, delayMs] = [reason, options.delayMs]
         startNext()
       },
     })

@@ -476,6 +476,7 @@ export class IngressWorker {
     this.#onRoutesChanged()
     this.#tunnelServer.recheckPeers()
     this.#detours.recheckPeers()
+    this.#listenForPeers()
     this.#dialPeers()
     this.#deps.send({ kind: 'applied', version: table.version })
   }
@@ -530,6 +531,8 @@ export class IngressWorker {
 
   #listenForPeers(): void {
     if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
+    // Without a table, this node would refuse each peer after the handshake, and the peer would dial again.
+    if (this.#routes.table === null) return
     this.#isListeningForPeers = true
     this.#detours.dialer.setCallable(true)
     const spec = { ...this.#dataPath, reusePort: this.#options.isShared }

@@ -7,7 +7,7 @@ import {
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
 import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
 import { assert } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { plainHost } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
@@ -32,6 +32,8 @@ import {
   channelProtocolOf,
   channelProtocols,
   handshakeRefusals,
+  handshakeTimedOut,
+  handshakeTimeoutMs,
   maxInboundConnections,
   openTimeoutMs,
   tunnelProtocol,
@@ -108,10 +110,17 @@ export class NodeTlsChannels implements SecureChannels {
     // OpenSSL would reject a delegated certificate. `#authenticate` verifies the peer.
     const socket = connect({ ...options, rejectUnauthorized: false, ...transportOf(to) })
     const channel = new NodeTlsChannel(socket)
-    const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
-      socket.destroy(new Error('timed out'))
-    })
-    socket.once('close', cancelTimeout)
+    const failAfter = (timeoutMs: number, reason: string): (() => void) =>
+      afterRunning(this.#clock, timeoutMs, () => socket.destroy(new Error(reason)))
+    let cancelTimeout = failAfter(openTimeoutMs, 'timed out')
+    const onConnected = (): void => {
+      cancelTimeout()
+      if (socket.destroyed) return
+      cancelTimeout = failAfter(handler.onConnected?.() ?? handshakeTimeoutMs, handshakeTimedOut)
+    }
+    if (socket.connecting) socket.once('connect', onConnected)
+    else queueMicrotask(onConnected)
+    socket.once('close', () => cancelTimeout())
     socket.once('secureConnect', () => {
       cancelTimeout()
       const peer = this.#authenticate(socket)
@@ -178,7 +187,7 @@ export class NodeTlsChannels implements SecureChannels {
       refuse(`no handshake: ${handshakeRefusals.evicted}`),
     )
     if (leave === null) return !refuse(handshakeRefusals.full)
-    const cancelTimeout = this.#clock.after(acceptTimeoutMs, () =>
+    const cancelTimeout = afterRunning(this.#clock, acceptTimeoutMs, () =>
       refuse('no handshake: timed out'),
     )
     let key = ''
@@ -227,6 +236,8 @@ export class NodeTlsChannels implements SecureChannels {
     return {
       ...serverTlsOptions(this.#requireIdentity(), { alpn: channelProtocols }),
       rejectUnauthorized: false,
+      // `#admit` has the real limit, which does not count a pause of this thread.
+      handshakeTimeout: 120_000,
     }
   }
 

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto'
 import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
 import { assert } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
+import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
 import { certificateChain, memberCipherSuites, trustOf } from '#mesh/identity/tls-options.ts'
@@ -27,6 +27,8 @@ import {
   channelProtocolOf,
   channelProtocols,
   handshakeRefusals,
+  handshakeTimedOut,
+  handshakeTimeoutMs,
   maxInboundConnections,
   openTimeoutMs,
   tunnelProtocol,
@@ -101,7 +103,7 @@ export class OpenSslChannels implements SecureChannels {
   ): SecureChannel {
     const channel = this.#open(handler, {
       offered: protocol,
-      timeoutMs: openTimeoutMs,
+      onConnected: () => handler.onConnected?.() ?? handshakeTimeoutMs,
       onClosed: () => {},
       onPeer: (peer) => {
         if ('refused' in peer) channel.fail(peer.refused)
@@ -156,7 +158,7 @@ export class OpenSslChannels implements SecureChannels {
     }
     const channel = this.#open(handshakeHandler, {
       offered: null,
-      timeoutMs: acceptTimeoutMs,
+      onConnected: () => acceptTimeoutMs,
       onClosed: () => {
         endHandshake()
         this.#inboundCount -= 1
@@ -177,7 +179,8 @@ export class OpenSslChannels implements SecureChannels {
     options: {
       /** The protocol that a client offers. Null for a server. */
       readonly offered: ChannelProtocol | null
-      readonly timeoutMs: number
+      /** Returns the time limit for the handshake. */
+      readonly onConnected: () => number
       readonly onPeer: (peer: PeerIdentity | PeerRefused, protocol: ChannelProtocol) => void
       readonly onClosed: () => void
     },
@@ -185,20 +188,24 @@ export class OpenSslChannels implements SecureChannels {
     assert(this.#context !== null, 'channels need an identity')
     const session = new TlsSession(this.#context, options.offered === null)
     if (options.offered !== null) session.offerProtocols([options.offered])
+    let cancelTimeout: (() => void) | undefined
     const channel = new OpenSslChannel(this.#loop, session, handler, {
+      onConnected: () => {
+        const reason = options.offered === null ? 'timed out' : handshakeTimedOut
+        cancelTimeout = afterRunning(this.#clock, options.onConnected(), () => channel.fail(reason))
+      },
       onHandshake: () => {
-        cancelTimeout()
+        cancelTimeout?.()
         options.onPeer(
           this.#authenticate(session),
           channelProtocolOf(session.protocol) ?? tunnelProtocol,
         )
       },
       onClosed: () => {
-        cancelTimeout()
+        cancelTimeout?.()
         options.onClosed()
       },
     })
-    const cancelTimeout = this.#clock.after(options.timeoutMs, () => channel.fail('timed out'))
     return channel
   }
 
@@ -232,6 +239,7 @@ const maxChunkBytes = slabBytes - headroom - recordOverheadBytes
 const handshakeBytes = 4096
 
 interface ChannelObserver {
+  onConnected(): void
   /** The TLS handshake is complete. The observer must still authenticate the peer. */
   onHandshake(): void
   /** The channel has closed, for any reason. */
@@ -334,6 +342,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     if (this.#isClosed) return
     this.#conn = conn
     this.#isConnected = true
+    if (!this.#isEstablished) this.#observer.onConnected()
     const preface = this.#preface
     if (preface !== undefined) this.#loop.send(conn, this.#loop.wrap(preface), 0, preface.length)
     this.#handshake()
@@ -356,7 +365,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   onDrained(): void {}
 
   onClosed(_conn: Conn, cause: CloseCause): void {
-    if (this.#close()) this.#handler.onClosed(cause)
+    if (this.#close()) this.#handler.onClosed(cause === 'timed-out' ? 'timed out' : cause)
   }
 
   get isWaiting(): boolean {

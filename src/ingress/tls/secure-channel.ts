@@ -12,8 +12,12 @@ export const packetProtocol = 'mesh-packet/1'
 /** The protocols that the data path accepts. A dialer offers exactly one of them. */
 export const channelProtocols = [tunnelProtocol, bulkProtocol, packetProtocol] as const
 export type ChannelProtocol = (typeof channelProtocols)[number]
-/** The time limit for an outbound connection and its handshake. */
+/** The time limit for an outbound TCP connection. The kernel accepts at once, however busy the peer is. */
 export const openTimeoutMs = 2000
+/** The default time limit for the handshake on that connection. */
+export const handshakeTimeoutMs = 4000
+/** The close reason after that time. */
+export const handshakeTimedOut = 'the handshake timed out'
 /** The time limit for the handshake of an inbound connection. */
 export const acceptTimeoutMs = 5000
 /** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
@@ -52,7 +56,13 @@ export interface SecureChannel {
 
 /** Receives the events of a `SecureChannel`. */
 export interface ChannelHandler {
-  /** The peer is the expected node. This is the first event of an outbound channel. */
+  /**
+   * An outbound channel has its TCP connection.
+   *
+   * @returns The time limit for the handshake. Default: `handshakeTimeoutMs`.
+   */
+  onConnected?(): number
+  /** The peer is the expected node. No data comes before this on an outbound channel. */
   onOpen(peer: PeerIdentity): void
   /** The data is the first `length` bytes, by default all. It is valid only during the call. */
   onBytes(bytes: Uint8Array, length?: number): void

@@ -2,6 +2,7 @@ import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
+import { TimeoutBackoff } from '#mesh/base/timeout-backoff.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
@@ -11,6 +12,7 @@ import { PeerWays } from '../detour/peer-ways.ts'
 import type { Way } from '../detour/signal.ts'
 import {
   bulkProtocol,
+  handshakeTimeoutMs,
   tunnelProtocol,
   wrongNodePrefix,
   type ChannelHandler,
@@ -22,6 +24,7 @@ import type { Peer } from '#wire/tables/route-table.ts'
 import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { BulkDialer } from './bulk-setup.ts'
+import type { DialQueue, DialTurn } from './dial-queue.ts'
 import { goawayTask, relayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 
@@ -36,6 +39,7 @@ export interface PeerLinkDeps {
   >
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
+  readonly dials: DialQueue
   /** How long a tunnel may be silent if its peer is not lost. */
   timeoutMs(): number
   /** Reports a change in whether the peer's data path responds, or in the way on which it does. */
@@ -59,8 +63,11 @@ const stalledMs = 3000
 /** If a third node could relay, the replacement starts earlier, because only the link may be down. */
 const stalledWithRelayMs = 2000
 /** How long one way is tried alone. After a stall, the first ways are likely to be silent too. */
-const nextWayMs = 500
-const nextWayAfterStallMs = 150
+const wayDelays = {
+  dial: { delayMs: 500, connectedDelayMs: 3000 },
+  stall: { delayMs: 150, connectedDelayMs: 1000 },
+  shorterWay: { delayMs: 500, connectedDelayMs: 500 },
+} as const
 /**
  * A node joins before its ingress listens, so failed dials to a new peer are normal for this long.
  */
@@ -76,6 +83,8 @@ const initialRedialMs = 200
  * Kept short: clients may be waiting, and a returning peer's dial reaches only one worker thread.
  */
 const maxRedialMs = 1000
+/** The same after a peer has closed a new tunnel unanswered, which has cost both sides a handshake. */
+const maxRedialAfterRefusalMs = 5000
 /** Tunnels are replaced after this time, long before their stream ids could run out. */
 const renewAfterMs = 12 * 3_600_000
 /**
@@ -83,6 +92,8 @@ const renewAfterMs = 12 * 3_600_000
  * retry.
  */
 const renewAtFraction = 0.8
+
+type DialCause = keyof typeof wayDelays
 
 /** What the route table says about a peer. */
 type PeerStatus = Pick<Peer, 'isDead' | 'isLost' | 'replacedTasks' | 'isOutboundOnly'>
@@ -108,6 +119,8 @@ interface PeerConnection {
   notAfterMs: number
   /** A replacement is being opened. This connection is used until that one responds. */
   isSuperseded: boolean
+  /** The reason for that is its silence. */
+  wasSilent: boolean
 }
 
 /**
@@ -124,6 +137,7 @@ export class PeerLink {
   readonly #connections = new Set<PeerConnection>()
   /** Replaced connections. They take no new streams and close after their last one. */
   readonly #retiring = new Set<PeerConnection>()
+  readonly #timeouts: TimeoutBackoff
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
@@ -146,6 +160,7 @@ export class PeerLink {
     this.#node = peer.node
     this.#address = peer.address
     this.#deps = deps
+    this.#timeouts = new TimeoutBackoff(deps.clock)
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
     // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
@@ -216,7 +231,7 @@ export class PeerLink {
     this.#cancelRedial = null
     // The peer may start to listen a moment later, so the back-off restarts at its shortest delay.
     this.#failures = 1
-    this.#scheduleRedial()
+    this.#scheduleRedial(maxRedialMs)
   }
 
   stop(): void {
@@ -232,16 +247,17 @@ export class PeerLink {
     this.#retiring.clear()
   }
 
-  #connect(delayMs = nextWayMs): void {
-    this.#connections.add(this.#open(this.ways.forDial(this.#status, this.#failures), delayMs))
+  #connect(cause: DialCause = 'dial'): void {
+    this.#connections.add(this.#open(() => this.ways.forDial(this.#status, this.#failures), cause))
   }
 
-  #open(ways: readonly Way[], delayMs: number): PeerConnection {
-    const { clock, random, detours } = this.#deps
+  /** @param ways - It is called when the dial starts. */
+  #open(ways: () => readonly Way[], cause: DialCause): PeerConnection {
+    const { clock, dials } = this.#deps
     const connection: PeerConnection = {
       tunnel: null,
-      cancelDial: () => {},
-      candidates: ways,
+      cancelDial: () => turn.release(),
+      candidates: [],
       way: 'direct',
       relay: null,
       hasResponded: false,
@@ -251,14 +267,36 @@ export class PeerLink {
       renewAtMs: clock.nowMs() + renewAfterMs,
       notAfterMs: Number.POSITIVE_INFINITY,
       isSuperseded: false,
+      wasSilent: false,
     }
+    const isRepeated = this.#failures > 1 || cause !== 'dial'
+    const turn = dials.add(isRepeated, (started) => this.#dial(connection, ways(), cause, started))
+    return connection
+  }
+
+  #dial(connection: PeerConnection, ways: readonly Way[], cause: DialCause, turn: DialTurn): void {
+    const { clock, random, detours } = this.#deps
+    const { delayMs, connectedDelayMs } = wayDelays[cause]
+    connection.candidates = ways
     const route = { node: this.#node, address: this.#address, affinity: random.below(256) }
     const connect = (way: Way, handler: ChannelHandler, protocol: ChannelProtocol): SecureChannel =>
       detours.connect({ ...route, way }, handler, protocol)
-    connection.cancelDial = openFirst(
-      { clock, ways, delayMs, connect: (way, handler) => connect(way, handler, tunnelProtocol) },
+    const cancel = openFirst(
       {
+        clock,
+        ways,
+        delayMs,
+        connectedDelayMs: this.#timeouts.scale(connectedDelayMs),
+        connect: (way, handler) => connect(way, handler, tunnelProtocol),
+      },
+      {
+        onConnected: () => {
+          turn.onConnected()
+          return this.#timeouts.scale(handshakeTimeoutMs)
+        },
+        onHandshakeTimeout: () => this.#timeouts.increase(),
         onOpen: ({ notAfterMs }, channel, way) => {
+          turn.release()
           const remainingMs = notAfterMs - clock.nowMs()
           connection.notAfterMs = notAfterMs
           const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
@@ -272,13 +310,17 @@ export class PeerLink {
         onWritten: () => connection.tunnel?.onWritten(),
         isWaiting: () => connection.tunnel?.isWaiting === true,
         onClosed: (reason) => {
+          turn.release()
           if (connection === this.#probe) this.#probe = null
           else if (connection.tunnel === null) this.#onLost(connection, reason)
           else connection.tunnel.onChannelClosed(reason)
         },
       },
     )
-    return connection
+    connection.cancelDial = () => {
+      cancel()
+      turn.release()
+    }
   }
 
   #startTunnel(
@@ -327,7 +369,7 @@ export class PeerLink {
   #probeShorterWays({ way, isSuperseded }: PeerConnection): void {
     if (way === 'direct' || isSuperseded || this.#probe !== null) return
     const ways = this.ways.forProbe(way, this.#status)
-    if (ways.length > 0) this.#probe = this.#open(ways, nextWayMs)
+    if (ways.length > 0) this.#probe = this.#open(() => ways, 'shorterWay')
   }
 
   #adoptProbe(probe: PeerConnection): void {
@@ -348,13 +390,14 @@ export class PeerLink {
     this.#failures += 1
     // The first loss may be a restart, so the peer is unreachable only if the redial fails too.
     if (this.#failures > 1) this.#reportStatus()
-    this.#scheduleRedial()
+    const isRefused = connection.tunnel !== null && !connection.hasResponded
+    this.#scheduleRedial(isRefused ? maxRedialAfterRefusalMs : maxRedialMs)
   }
 
-  #scheduleRedial(): void {
+  #scheduleRedial(maxMs: number): void {
     if (this.#cancelRedial !== null) return
     const { clock, random } = this.#deps
-    const retryMs = backoffMs(this.#failures - 2, initialRedialMs, maxRedialMs)
+    const retryMs = backoffMs(this.#failures - 2, initialRedialMs, maxMs)
     const delayMs = this.#failures === 1 ? 0 : jitterMs(retryMs, random)
     this.#cancelRedial = clock.after(delayMs, () => {
       this.#cancelRedial = null
@@ -394,20 +437,21 @@ export class PeerLink {
     const { tunnel } = connection
     if (tunnel === null || connection.isResponsive) return
     const forMs = silentMs(connection, this.#deps.clock.monotonicMs())
-    if (!this.#isStalled(connection)) {
-      if (forMs >= stalledWithRelayMs && this.ways.hasRelay) this.#replaceSilent(connection)
-      return
-    }
+    const isStalled = this.#isStalled(connection)
+    const limitMs = this.#timeouts.scale(this.ways.hasRelay ? stalledWithRelayMs : stalledMs)
+    const isDue = forMs >= limitMs || (isStalled && this.#status.isDead === true)
+    if (!isStalled) return isDue ? this.#replaceSilent(connection) : undefined
     if (this.#status.isLost === true) return tunnel.destroy('PING timed out, and the node is lost')
     if (forMs >= this.#deps.timeoutMs()) return tunnel.destroy('PING timed out')
-    this.#replaceSilent(connection)
+    if (isDue) this.#replaceSilent(connection)
     tunnel.abortDialsAnd(this.#status.replacedTasks ?? [])
   }
 
   #replaceSilent(connection: PeerConnection): void {
     if (connection.isSuperseded) return
     connection.isSuperseded = true
-    if (this.#currentConnections().length === 0) this.#connect(nextWayAfterStallMs)
+    connection.wasSilent = true
+    if (this.#currentConnections().length === 0) this.#connect('stall')
   }
 
   #leastQueued(hasCapacity: (tunnel: Tunnel) => boolean): Tunnel | undefined {
@@ -433,6 +477,9 @@ export class PeerLink {
   #onPong(connection: PeerConnection, sequence: number): void {
     if (sequence !== connection.pingSequence) return
     const wasReachable = this.isReachable
+    // It has answered before its replacement, so the peer was only slow.
+    if (connection.wasSilent && this.#connections.has(connection)) this.#timeouts.increase()
+    connection.wasSilent = false
     connection.pingedAtMs = null
     connection.isResponsive = true
     this.#quietUntilMs = 0

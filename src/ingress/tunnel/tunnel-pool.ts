@@ -5,6 +5,7 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
 import { parseAddress } from '#platform/io/loop.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import type { Way } from '../detour/signal.ts'
+import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
 /**
@@ -16,8 +17,8 @@ export class TunnelPool {
   readonly #links = new Map<NodeId, PeerLink>()
   readonly #addresses = new Map<NodeId, string>()
 
-  constructor(deps: PeerLinkDeps) {
-    this.#deps = deps
+  constructor(deps: Omit<PeerLinkDeps, 'dials'>) {
+    this.#deps = { ...deps, dials: new DialQueue(deps.clock) }
   }
 
   /**
@@ -93,6 +94,7 @@ export class TunnelPool {
   }
 
   stop(): void {
+    this.#deps.dials.clear()
     for (const link of this.#links.values()) link.stop()
     this.#links.clear()
   }

@@ -101,7 +101,6 @@ export class TunnelServer implements ChannelAcceptor {
     const { nodeId: peer, notAfterMs } = identity
     const reason = this.#refusalReason(peer)
     if (reason !== null) {
-      // Before its first table, a starting node knows no peer, and the peer dials again.
       // A node dials itself if a peer behind another router has the same private address.
       const { table } = this.#deps.routes
       if (table !== null && table.self !== peer) this.#deps.onRefused(peer, reason)

@@ -1,12 +1,17 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { nodeId } from '#mesh/base/ids.ts'
+import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { DialRequest } from '#ingress/upstream/local-dialer.ts'
+import { DialQueue } from '#ingress/tunnel/dial-queue.ts'
 import { PeerLink } from '#ingress/tunnel/peer-link.ts'
-import type { ChannelHandler, SecureChannel } from '#ingress/tls/secure-channel.ts'
+import {
+  handshakeTimedOut,
+  type ChannelHandler,
+  type SecureChannel,
+} from '#ingress/tls/secure-channel.ts'
 import { WindowPool } from '#ingress/tunnel/flow-control.ts'
 import { PeerStatsMap, type PeerStats } from '#ingress/stats/traffic-stats.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '#ingress/tunnel/tunnel-frame.ts'
@@ -69,13 +74,15 @@ class FakeChannel implements SecureChannel {
   }
 }
 
-/** Only the direct way exists. */
+/** Only the direct way exists, unless a test adds relays. */
 class FakeChannels {
   readonly channels: FakeChannel[] = []
   readonly callBack = null
   isResponsive = true
 
-  relaysTo = (): never[] => []
+  readonly relays: NodeId[] = []
+
+  relaysTo = (): NodeId[] => this.relays
   isDraining = (): boolean => false
 
   addRelay(): void {}
@@ -117,6 +124,7 @@ beforeEach(() => {
       onWayChanged: () => {},
       peers,
       windows: WindowPool.forWorker(),
+      dials: new DialQueue(clock),
       random: new SeededRandom(1),
       timeoutMs: () => 35_000,
       onStatus: (_, isReachable) => statuses.push(isReachable),
@@ -409,4 +417,55 @@ test('opens a flow only once a tunnel responds', async () => {
   assert.notEqual(link.dialFlow({ ...request, protocol: 'udp' }, noopDialHandler), null)
   await flushFrames()
   assert.equal(channel(0).opens, 1)
+})
+
+test('a handshake gets more time after each one that timed out', async () => {
+  const limits: (number | undefined)[] = []
+  for (let at = 0; at < 5; at++) {
+    limits.push(channel(at).handler.onConnected?.())
+    channel(at).handler.onClosed(handshakeTimedOut)
+    await advance(1000)
+  }
+  assert.deepEqual(limits, [4000, 8000, 16_000, 32_000, 32_000])
+})
+
+test('tries no detour at first while the peer has accepted the connection', async () => {
+  channels.relays.push(nodeId('3'.repeat(25)))
+  channel(0).handler.onClosed('ECONNREFUSED')
+  await advance(100)
+  channel(1).handler.onConnected?.()
+  await advance(2800)
+  assert.equal(channels.channels.length, 2)
+  await advance(400)
+  assert.equal(channels.channels.length, 3, 'another program may have accepted it')
+})
+
+test('redials rarely while the peer closes each tunnel after the handshake', async () => {
+  channels.isResponsive = false
+  let handled = 0
+  for (let tenth = 0; tenth < 300; tenth++) {
+    for (const { handler } of channels.channels.slice(handled)) {
+      handler.onOpen(peer)
+      handler.onClosed('closed by the peer')
+      handled += 1
+    }
+    await advance(100)
+  }
+  assert.ok(handled >= 8 && handled <= 18, `${handled} handshakes`)
+})
+
+test('waits longer before it replaces the tunnel of a peer that was only slow', async () => {
+  await silenceWithStream()
+  await advance(4100)
+  assert.equal(channels.channels.length, 2)
+  channel(0).handler.onBytes(encodeTunnelFrame(0, frameType.pong, encodeCount(2)))
+  channels.isResponsive = true
+  await open(1)
+  link.dial(request, noopDialHandler)
+  channel(1).handler.onBytes(encodeTunnelFrame(1, frameType.ready))
+  channels.isResponsive = false
+  await advance(5000)
+  assert.equal(channels.channels.length, 2)
+  await advance(3000)
+  assert.equal(channels.channels.length, 3)
 })
