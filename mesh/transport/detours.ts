@@ -32,6 +32,12 @@ export interface Detours {
    * `movedAtMs` is a wall-clock time, and connections from before it may not work any more.
    */
   onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void
+  /**
+   * Has the way to `node` checked every second, so that a failed link soon gets its detour.
+   *
+   * @returns A function that ends the checks.
+   */
+  watch(node: NodeId): () => void
   /** A new gossip connection to `node` is open. A router may have forgotten the earlier ones. */
   reportConnection(node: NodeId): void
   /** Calls `listener` when idle connections to a node may be dead, although they were not closed. */

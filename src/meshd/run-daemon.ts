@@ -325,6 +325,12 @@ async function startDataPlane(context: AfterControlPlane) {
   node.onIdentity((identity) => ingress.setIdentity(identity))
   scope.use(feedCredentials({ node, store, clock, apply: (it) => ingress.setEdgeCredentials(it) }))
   ingress.onPeerStatus((peer, isReachable) => store.setDataPath(peer, isReachable))
+  scope.defer(
+    // By the time that a suspect is dead, the routes must know whether its data path still responds.
+    node.watchMembers((members) => {
+      for (const { id, state } of members) if (state === 'suspect') detours.probe(id)
+    }),
+  )
   void stopped.promise.then(() => ingress.expectStop())
   ingress.onStopRequested(() => stopped.resolve(normalStop))
   usage.follow(ingress)

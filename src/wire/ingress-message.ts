@@ -29,7 +29,7 @@ import { maxAccessTextLength } from './access-text.ts'
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 8
+export const controlRevision = 9
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -76,6 +76,8 @@ export type ToIngress =
   | { readonly kind: 'access-text-taken' }
   /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
   | { readonly kind: 'daemon-addresses'; readonly control: HostPort; readonly gossip: HostPort }
+  /** The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now. */
+  | { readonly kind: 'probe-peer'; readonly node: NodeId }
   /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
   | {
       readonly kind: 'detour-request'
@@ -280,6 +282,7 @@ const table = z.object({
       isDead: z.boolean().exactOptional(),
       isLost: z.boolean().exactOptional(),
       isOutboundOnly: z.boolean().exactOptional(),
+      isAlwaysProbed: z.boolean().exactOptional(),
       isDraining: z.boolean().exactOptional(),
       replacedTasks: z.array(z.string()).exactOptional(),
     }),
@@ -323,6 +326,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('address-added') }),
+  z.object({ kind: z.literal('probe-peer'), node }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   z.object({ kind: z.literal('access-text-taken') }),
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),

@@ -123,6 +123,7 @@ class MemberAgent extends Agent {
       return undefined
     }
     const socket = this.#connect({ host, port })
+    if (detours !== undefined) socket.once('close', detours.watch(expectedNode))
     let isReached = false
     socket.once('connect', () => (isReached = true))
     socket.once('close', () => {

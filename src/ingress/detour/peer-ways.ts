@@ -88,10 +88,11 @@ export class PeerWays {
    * Returns the ways for a new tunnel, in the order in which to try them.
    *
    * @param failures - The attempts that have failed since a tunnel last responded.
+   * @param isStarting - The peer has never responded and refuses the connection, so its ingress is probably not up yet.
    */
-  forDial({ isDead, isOutboundOnly }: WayHints, failures: number): Way[] {
+  forDial({ isDead, isOutboundOnly }: WayHints, failures: number, isStarting: boolean): Way[] {
     const triesAll = failures % unlikelyPeriod === unlikelyPeriod - 1
-    const skipsDetours = isDead === true && failures >= unlikelyPeriod && !triesAll
+    const skipsDetours = (isDead === true || isStarting) && failures >= unlikelyPeriod && !triesAll
     const skipsDirect = isOutboundOnly === true && this.#current !== 'direct' && !triesAll
     if (skipsDirect) return this.relays()
     if (skipsDetours) return ['direct']

@@ -113,6 +113,11 @@ export class Overlay {
     return this.#peers.get(peer.nodeId)?.accept(channel, peer.notAfterMs) ?? null
   }
 
+  /** Whether packets were recently exchanged with `node`. */
+  hasLanes(node: NodeId): boolean {
+    return this.#peers.get(node)?.hasLanes ?? false
+  }
+
   /** Replaces all lanes. Call it after this node's certificate has changed. */
   renew(): void {
     for (const lanes of this.#peers.values()) lanes.retireAll()

@@ -65,6 +65,10 @@ export class PeerLanes implements LaneOwner {
     this.#bulkFlows = new BulkFlows(peer.isFollower, () => this.#dialledLane(bulkIndex))
   }
 
+  get hasLanes(): boolean {
+    return this.#lanes.size > 0
+  }
+
   /** Queues a valid IPv4 frame, the first `length` bytes. Returns false if its lane is full. */
   send(bytes: Uint8Array, length: number): boolean {
     const hash = flowHash(bytes, 0)

@@ -240,6 +240,8 @@ export class IngressMain {
         return this.#deps.accessFile?.acknowledge()
       case 'daemon-addresses':
         return this.#pool.setDaemonAddresses(message)
+      case 'probe-peer':
+        return this.#pool.probePeer(message.node)
       case 'detour-request':
         return this.#pool.findDetour(message.id, message.node, message.port)
       case 'retire':

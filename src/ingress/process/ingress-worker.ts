@@ -155,6 +155,7 @@ export class IngressWorker {
       ...tunnelDeps,
       random,
       detours: this.#detours.dialer,
+      hasLanes: (node) => this.#overlay.hasLanes(node),
       onWayChanged: (node) => this.#overlay.renewPeer(node),
       timeoutMs: () => tunnelTimeoutMs(routes.table),
       onReachable: () => routes.notifyWaiters(),
@@ -246,6 +247,8 @@ export class IngressWorker {
       case 'rebalance':
         this.#tunnelServer.requestRedial()
         return this.#overlay.renew()
+      case 'probe-peer':
+        return this.#tunnelPool.probe(message.node)
       case 'detour':
         return this.#detours.receive(message.message)
       case 'finish':
@@ -394,6 +397,7 @@ export class IngressWorker {
       clock,
       random,
       connect: (address, node, lane) => {
+        this.#tunnelPool.probe(node)
         const way = this.#tunnelPool.wayTo(node)
         const route = { node, address, way, affinity: random.below(256) }
         return this.#detours.dialer.connect(route, lane, packetProtocol)

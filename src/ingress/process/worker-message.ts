@@ -23,7 +23,15 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 export type ToWorker =
   | Extract<
       ToIngress,
-      { kind: 'identity' | 'networks' | 'networks-changed' | 'drain' | 'access-text-taken' }
+      {
+        kind:
+          | 'identity'
+          | 'networks'
+          | 'networks-changed'
+          | 'drain'
+          | 'probe-peer'
+          | 'access-text-taken'
+      }
     >
   | RoutesMessage
   | EdgeCredentialsMessage

@@ -183,6 +183,11 @@ export class WorkerPool {
     else worker.handle.post({ kind: 'detour', message: { kind: 'find', id, node, port } })
   }
 
+  /** Makes the workers check their idle tunnels to `node` now. */
+  probePeer(node: NodeId, workers: readonly PoolWorker[] = this.#workers): void {
+    for (const { handle } of workers) handle.post({ kind: 'probe-peer', node })
+  }
+
   setIdentity(identity: TunnelIdentity): void {
     this.#identity = identity
     this.#broadcast({ kind: 'identity', identity })
@@ -395,12 +400,7 @@ export class WorkerPool {
       case 'listener-failed':
         return events.onListenerFailed(message.listener, message.error)
       case 'peer-status':
-        worker.peerStatus.set(
-          message.node,
-          message.isReachable ? (message.relay ?? 'direct') : null,
-        )
-        this.#reportPeerStatus(message.node)
-        return this.#completeGrowth()
+        return this.#onPeerStatus(worker, message)
       case 'detour':
         return this.#broker.receive(worker, message.message)
       case 'open-connections':
@@ -444,6 +444,17 @@ export class WorkerPool {
     if (version === 0 || version === this.#appliedByAll) return
     this.#appliedByAll = version
     this.#options.events.onApplied(version)
+  }
+
+  #onPeerStatus(worker: PoolWorker, status: Extract<FromWorker, { kind: 'peer-status' }>): void {
+    const { node } = status
+    const way = status.isReachable ? (status.relay ?? 'direct') : null
+    worker.peerStatus.set(node, way)
+    // The idle tunnels of the other workers would hide a failed link for a while.
+    const unaware = this.#workers.filter(({ peerStatus }) => peerStatus.get(node) === 'direct')
+    if (way !== 'direct') this.probePeer(node, unaware)
+    this.#reportPeerStatus(node)
+    this.#completeGrowth()
   }
 
   /** A peer is reachable if any worker reaches it. The way is that of the first such worker. */

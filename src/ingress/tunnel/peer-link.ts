@@ -40,6 +40,8 @@ export interface PeerLinkDeps {
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
   readonly dials: DialQueue
+  /** Whether this worker exchanges overlay packets with the peer. They take the way of its tunnels. */
+  hasLanes(node: NodeId): boolean
   /** How long a tunnel may be silent if its peer is not lost. */
   timeoutMs(): number
   /** Reports a change in whether the peer's data path responds, or in the way on which it does. */
@@ -92,11 +94,16 @@ const renewAfterMs = 12 * 3_600_000
  * retry.
  */
 const renewAtFraction = 0.8
+/** A link is not idle this long before a renewal. It is more than the time between its turns. */
+const renewMarginMs = 600_000
 
 type DialCause = keyof typeof wayDelays
 
 /** What the route table says about a peer. */
-type PeerStatus = Pick<Peer, 'isDead' | 'isLost' | 'replacedTasks' | 'isOutboundOnly'>
+type PeerStatus = Pick<
+  Peer,
+  'isDead' | 'isLost' | 'replacedTasks' | 'isOutboundOnly' | 'isAlwaysProbed'
+>
 
 /** One outbound TLS connection. `tunnel` is null until the handshake completes. */
 interface PeerConnection {
@@ -127,6 +134,9 @@ interface PeerConnection {
  * Maintains up to two outbound tunnels to one peer. It redials without limit, checks the tunnels
  * with PINGs, replaces them before certificates expire, and reports whether the peer is reachable.
  * A peer that cannot be dialled is reached by a detour, until the direct way works again.
+ *
+ * A link with a working direct tunnel and no traffic is idle. It has no timer and sends no PING until
+ * `probe` or a dial. TCP's keep-alive still closes its tunnel within 25 s of a failure.
  */
 export class PeerLink {
   readonly ways: PeerWays
@@ -141,9 +151,14 @@ export class PeerLink {
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
+  /** See `PeerWays.forDial`. */
+  #isStarting = false
   /** Null unless a redial is scheduled. */
   #cancelRedial: (() => void) | null = null
-  readonly #cancelPings: () => void
+  /** Null while the link is idle. */
+  #cancelPings: (() => void) | null = null
+  /** A stream or flow was opened since the last tick. */
+  #wasDialled = false
   /** An attempt on a shorter way. It replaces the current connections if it opens. */
   #probe: PeerConnection | null = null
   /** Null if the peer was reported unreachable, and undefined before the first report. */
@@ -163,9 +178,11 @@ export class PeerLink {
     this.#timeouts = new TimeoutBackoff(deps.clock)
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
-    // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
-    this.#cancelPings = deps.clock.every(pingPeriodMs, () => deps.loop.defer(() => this.#tick()))
     this.#connect()
+  }
+
+  get isIdle(): boolean {
+    return this.#cancelPings === null
   }
 
   get isReachable(): boolean {
@@ -187,7 +204,20 @@ export class PeerLink {
 
   setStatus(status: PeerStatus): void {
     this.#status = status
+    if (this.#isWatched) this.probe()
     for (const connection of this.#allConnections()) this.#handleSilence(connection)
+  }
+
+  /** Sends a PING now if the link is idle. The link is checked every second until it is idle again. */
+  probe(): void {
+    if (!this.isIdle || this.#isStopped) return
+    const { clock, loop } = this.#deps
+    // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
+    this.#cancelPings = clock.every(pingPeriodMs, () => loop.defer(() => this.#tick()))
+    for (const connection of this.#connections) {
+      connection.tunnel?.sampleActivity()
+      if (connection.tunnel !== null) this.#ping(connection)
+    }
   }
 
   /** Opens a stream on the least loaded tunnel. Returns null if no tunnel can take one. */
@@ -226,6 +256,8 @@ export class PeerLink {
 
   /** The peer has connected to this node, so it is up again. Skips the remaining back-off. */
   notifyInbound(): void {
+    // It may have restarted, or have replaced its own tunnel on a failed link.
+    this.probe()
     if (this.#cancelRedial === null) return
     this.#cancelRedial()
     this.#cancelRedial = null
@@ -236,7 +268,7 @@ export class PeerLink {
 
   stop(): void {
     this.#isStopped = true
-    this.#cancelPings()
+    this.#cancelPings?.()
     this.#cancelRedial?.()
     this.#probe?.cancelDial()
     for (const connection of this.#allConnections()) {
@@ -248,7 +280,10 @@ export class PeerLink {
   }
 
   #connect(cause: DialCause = 'dial'): void {
-    this.#connections.add(this.#open(() => this.ways.forDial(this.#status, this.#failures), cause))
+    this.probe()
+    this.#connections.add(
+      this.#open(() => this.ways.forDial(this.#status, this.#failures, this.#isStarting), cause),
+    )
   }
 
   /** @param ways - It is called when the dial starts. */
@@ -381,7 +416,9 @@ export class PeerLink {
   #onLost(connection: PeerConnection, reason: string): void {
     this.#retiring.delete(connection)
     if (!this.#connections.delete(connection) || this.#isStopped) return
+    this.probe()
     const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
+    this.#isStarting = this.#quietUntilMs > 0 && /^(?:refused|ECONNREFUSED)$/.test(reason)
     // The private address of an outbound-only peer may belong to another machine on this network.
     const isWrongNode = reason.startsWith(wrongNodePrefix)
     const isReported = isWrongNode ? this.#status.isOutboundOnly !== true : !isStarting
@@ -406,7 +443,9 @@ export class PeerLink {
   }
 
   #tick(): void {
-    if (this.#isStopped) return
+    if (this.#isStopped || this.isIdle) return
+    if (!this.#wasDialled && this.#becomeIdle()) return
+    this.#wasDialled = false
     const nowMs = this.#deps.clock.monotonicMs()
     for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) continue
@@ -419,6 +458,27 @@ export class PeerLink {
     const wallClockMs = this.#deps.clock.nowMs()
     if (this.#currentConnections().some(({ renewAtMs }) => wallClockMs >= renewAtMs)) this.renew()
     if ([...this.#connections].some(({ tunnel }) => tunnel !== null)) this.#reportStatus()
+  }
+
+  /** Whether the daemon needs to know at once that the peer's data path has failed. */
+  get #isWatched(): boolean {
+    const { isDead, isLost, isAlwaysProbed } = this.#status
+    return isDead === true || isLost === true || isAlwaysProbed === true
+  }
+
+  /** Stops the timer if there is nothing to check. Returns whether it did. */
+  #becomeIdle(): boolean {
+    if (this.#isWatched || this.#retiring.size > 0 || this.#deps.hasLanes(this.#node)) return false
+    const renewsAfterMs = this.#deps.clock.nowMs() + renewMarginMs
+    for (const { tunnel, way, pingedAtMs, isSuperseded, renewAtMs } of this.#connections) {
+      if (tunnel === null || tunnel.openStreams + tunnel.openFlows > 0) return false
+      if (way !== 'direct' || pingedAtMs !== null || isSuperseded) return false
+      if (renewAtMs < renewsAfterMs) return false
+    }
+    if (!this.isReachable) return false
+    this.#cancelPings?.()
+    this.#cancelPings = null
+    return true
   }
 
   #onPingMissed(connection: PeerConnection): void {
@@ -455,6 +515,8 @@ export class PeerLink {
   }
 
   #leastQueued(hasCapacity: (tunnel: Tunnel) => boolean): Tunnel | undefined {
+    this.#wasDialled = true
+    this.probe()
     return [...this.#connections]
       .filter((connection) => this.#isUsable(connection))
       .flatMap(({ tunnel }) => (tunnel !== null && hasCapacity(tunnel) ? [tunnel] : []))
@@ -492,6 +554,11 @@ export class PeerLink {
     this.#probeShorterWays(connection)
     this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
+    for (const { tunnel, wasSilent } of isFirst ? this.#retiring : []) {
+      // These dials can go on the new tunnel, before their clients' time is up.
+      if (wasSilent) tunnel?.abortDialsAnd([])
+    }
+    if (!this.#wasDialled) this.#becomeIdle()
   }
 
   /** Called only after the new connection has responded, so no client waits for a handshake. */

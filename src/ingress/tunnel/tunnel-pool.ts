@@ -8,14 +8,20 @@ import type { Way } from '../detour/signal.ts'
 import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
+const idleProbePeriodMs = 1000
+
 /**
  * Keeps tunnels open to all peers, so that the first client for a peer does not wait for a
- * handshake.
+ * handshake. The idle links take turns at one PING a second, as SWIM's members do, so their cost
+ * does not grow with their number.
  */
 export class TunnelPool {
   readonly #deps: PeerLinkDeps
   readonly #links = new Map<NodeId, PeerLink>()
   readonly #addresses = new Map<NodeId, string>()
+  /** Null until the first peer, so that a single node is not woken. */
+  #cancelIdleProbes: (() => void) | null = null
+  #turn = 0
 
   constructor(deps: Omit<PeerLinkDeps, 'dials'>) {
     this.#deps = { ...deps, dials: new DialQueue(deps.clock) }
@@ -41,6 +47,13 @@ export class TunnelPool {
       this.#links.set(node, new PeerLink({ ...peer, address }, this.#deps))
     }
     for (const peer of peers) this.#links.get(peer.node)?.setStatus(peer)
+    if (peers.length > 0)
+      this.#cancelIdleProbes ??= this.#deps.clock.every(idleProbePeriodMs, () => this.#probeIdle())
+  }
+
+  /** See `PeerLink.probe`. */
+  probe(node: NodeId): void {
+    this.#links.get(node)?.probe()
   }
 
   /** `node` has connected to this node. See `PeerLink.notifyInbound`. */
@@ -97,5 +110,13 @@ export class TunnelPool {
     this.#deps.dials.clear()
     for (const link of this.#links.values()) link.stop()
     this.#links.clear()
+    this.#cancelIdleProbes?.()
+  }
+
+  #probeIdle(): void {
+    const idle = [...this.#links.values()].filter((link) => link.isIdle)
+    if (idle.length === 0) return
+    this.#turn = (this.#turn + 1) % idle.length
+    idle[this.#turn]?.probe()
   }
 }

@@ -1,5 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { Poller } from '#mesh/base/poller.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
 import type {
@@ -41,9 +42,14 @@ export interface TunnelServerDeps {
   onPeerConnected(peer: NodeId): void
 }
 
-/** The dialling side pings every second, so a tunnel that is silent this long is stalled. */
+/** The dialling side pings a tunnel with streams every second, so after this long it is stalled. */
 const stalledMs = 2500
+/** The dialling side may regard the tunnel as idle, so this side asks first. */
+const pingAfterMs = 1500
+/** An idle tunnel may be silent this long, which is more than the time between its turns. */
+const maxIdleMs = 300_000
 const sweepMs = 500
+const idleSweepMs = 10_000
 /**
  * Across all tunnels of the peer. Each stream costs a descriptor for its connection to the task.
  */
@@ -63,6 +69,11 @@ interface InboundTunnel {
   /** The tasks for which DRAIN was sent and DROPPED has not arrived yet. */
   readonly pendingDrains: Set<string>
   isStalled: boolean
+  /** It got a PING during the current silence. */
+  isPinged: boolean
+  /** Whether the last sweep found nothing that waits for the peer, and when a silence began to count. */
+  isIdle: boolean
+  idleUntilMs: number
 }
 
 /** Accepts tunnels from peers on the data-path port, and connects their streams to local tasks. */
@@ -75,7 +86,7 @@ export class TunnelServer implements ChannelAcceptor {
         ?.tunnel,
   )
   /** Null until the first tunnel, so that a standby or a single node is not woken. */
-  #cancelSweep: (() => void) | null = null
+  #sweeps: Poller | null = null
   #isShuttingDown = false
   #isRetired = false
 
@@ -132,10 +143,20 @@ export class TunnelServer implements ChannelAcceptor {
       tunnel,
       pendingDrains: new Set(),
       isStalled: false,
+      isPinged: false,
+      isIdle: false,
+      idleUntilMs: 0,
     }
     this.#tunnels.add(inbound)
-    // After a long iteration data may still be unread, so the sweep runs after the pending reads.
-    this.#cancelSweep ??= clock.every(sweepMs, () => loop.defer(() => this.#sweep()))
+    this.#sweeps ??= new Poller(clock, {
+      periodMs: sweepMs,
+      idlePeriodMs: idleSweepMs,
+      check: () => {
+        // After a long iteration data may still be unread, so the sweep runs after the pending reads.
+        loop.defer(() => this.#sweep())
+        return false
+      },
+    })
     if (relayed !== undefined) loop.defer(() => tunnel.drain(relayTask))
     if (this.#isRetired) loop.defer(() => tunnel.drain(goawayTask))
     return {
@@ -159,6 +180,7 @@ export class TunnelServer implements ChannelAcceptor {
    * Closes the tunnels of nodes that left the route table. Their certificates may still be valid.
    */
   recheckPeers(): void {
+    this.#sweeps?.wake()
     for (const { peer, tunnel } of this.#tunnels) {
       if (this.#deps.routes.isPeer(peer)) continue
       this.#deps.onRefused(peer, 'the node is no longer a member')
@@ -170,6 +192,7 @@ export class TunnelServer implements ChannelAcceptor {
    * Sends DRAIN for a task on every inbound tunnel. An OPEN for it that still arrives gets GONE.
    */
   drain(task: string): void {
+    this.#sweeps?.wake()
     for (const { tunnel, pendingDrains } of this.#tunnels) {
       pendingDrains.add(task)
       tunnel.drain(task)
@@ -208,7 +231,7 @@ export class TunnelServer implements ChannelAcceptor {
 
   destroyAll(): void {
     this.#isShuttingDown = true
-    this.#cancelSweep?.()
+    this.#sweeps?.stop()
     this.#bulkAcceptor.stop()
     for (const { tunnel } of this.#tunnels) tunnel.destroy('the ingress is shutting down')
   }
@@ -222,6 +245,7 @@ export class TunnelServer implements ChannelAcceptor {
 
   /** Returns how to reject an OPEN on this tunnel, or null to accept it. */
   #rejectionOf({ peer, notAfterMs }: InboundTunnel): 'refuse' | 'reset' | null {
+    this.#sweeps?.wake()
     if (this.#isShuttingDown || this.#deps.clock.nowMs() > notAfterMs) return 'refuse'
     let open = 0
     for (const inbound of this.#tunnels)
@@ -248,13 +272,18 @@ export class TunnelServer implements ChannelAcceptor {
     const { clock, routes } = this.#deps
     const nowMs = clock.monotonicMs()
     for (const inbound of this.#tunnels) {
-      const { peer, tunnel, isStalled: wasStalled } = inbound
+      const { peer, tunnel, pendingDrains, isIdle: wasIdle, isPinged: wasPinged } = inbound
+      const { isDead = false, isLost = false } = routes.peer(peer) ?? {}
       tunnel.sampleActivity()
-      const silentMs = nowMs - tunnel.lastActiveAtMs
+      const isUnused = tunnel.openStreams + tunnel.openFlows + pendingDrains.size === 0
+      inbound.isIdle = isUnused && !isDead && !isLost && nowMs - tunnel.lastActiveAtMs < maxIdleMs
+      if (inbound.isIdle || wasIdle) inbound.idleUntilMs = nowMs
+      if (!inbound.isIdle) this.#sweeps?.wake()
+      const silentMs = nowMs - Math.max(tunnel.lastActiveAtMs, inbound.idleUntilMs)
       inbound.isStalled = silentMs > stalledMs
+      inbound.isPinged = silentMs > pingAfterMs
       // With unacknowledged data, TCP retransmits instead of giving up after its keep-alive probes.
-      if (inbound.isStalled && !wasStalled) tunnel.ping(0)
-      const isLost = routes.peer(peer)?.isLost === true
+      if (inbound.isPinged && !wasPinged) tunnel.ping(0)
       if (silentMs <= (isLost ? stalledMs : tunnelTimeoutMs(routes.table))) continue
       this.#deps.onRefused(peer, isLost ? 'idle timeout, and the node is lost' : 'idle timeout')
       tunnel.destroy('idle timeout')

@@ -38,6 +38,7 @@ interface PeerWay {
 const grantTimeoutMs = 2500
 /** A way must last this long before connections move, because a detour may win while a peer starts. */
 const settleMs = 1000
+const probePeriodMs = 1000
 
 /**
  * The daemon's `Detours`. The ingress knows the way to each peer, and obtains the tokens. It is not
@@ -50,6 +51,9 @@ export class DaemonDetours implements Detours {
   readonly #requests = new Map<number, (grant: GrantMessage['grant']) => void>()
   readonly #listeners: Parameters<Detours['onChange']>[0][] = []
   readonly #staleListeners: ((node: NodeId) => void)[] = []
+  /** How many callers of `watch` each node has. */
+  readonly #watched = new Map<NodeId, number>()
+  #cancelProbes: (() => void) | null = null
   #ingress: DetourIngress | null = null
   #lastId = 0
 
@@ -142,6 +146,7 @@ export class DaemonDetours implements Detours {
   }
 
   reportFailure(target: DaemonPort, address: string): void {
+    this.probe(target.node)
     if (!this.isDirect(target.node)) return
     this.#ways.get(target.node)?.blocked.getOrInsert(target.port, { address, isProbing: false })
     this.#probeBlocked(target)
@@ -149,6 +154,26 @@ export class DaemonDetours implements Detours {
 
   onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void {
     this.#listeners.push(listener)
+  }
+
+  /** Makes the ingress check the way to `node` now. Without traffic, it does so only rarely. */
+  probe(node: NodeId): void {
+    this.#ingress?.send({ kind: 'probe-peer', node })
+  }
+
+  watch(node: NodeId): () => void {
+    this.#watched.set(node, (this.#watched.get(node) ?? 0) + 1)
+    this.#cancelProbes ??= this.#clock.every(probePeriodMs, () => {
+      for (const each of this.#watched.keys()) this.probe(each)
+    })
+    return () => {
+      const others = (this.#watched.get(node) ?? 0) - 1
+      if (others > 0) this.#watched.set(node, others)
+      else this.#watched.delete(node)
+      if (this.#watched.size > 0) return
+      this.#cancelProbes?.()
+      this.#cancelProbes = null
+    }
   }
 
   reportConnection(node: NodeId): void {

@@ -361,7 +361,10 @@ const isSilent = ({ isDead, isLost }: Peer): boolean => isDead === true && isLos
 /** Includes dead nodes, because the ingress checks whether their data path still responds. */
 function derivePeers(input: RouteInput): Peer[] {
   const { catalog, observed } = input.view
-  return nodesOf(catalog)
+  const nodes = nodesOf(catalog)
+  // Only this node can notice that its router has forgotten the tunnels on which it answers calls.
+  const isBehindRouter = nodes.some(({ id, mesh }) => id === input.self && mesh.OutboundOnly)
+  return nodes
     .filter((node) => node.id !== input.self)
     .map((node) => {
       const member = observed.members.get(node.id)
@@ -378,6 +381,7 @@ function derivePeers(input: RouteInput): Peer[] {
         address,
         ...(isDead && { isDead }),
         ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
+        ...((node.role === 'manager' || isBehindRouter) && { isAlwaysProbed: true }),
         ...(node.availability === 'drain' && { isDraining: true }),
         ...(health === 'lost' && { isLost: true }),
         ...(replacedTasks.length > 0 && { replacedTasks }),

@@ -170,6 +170,8 @@ export interface Peer {
   readonly isLost?: boolean
   /** It could not be dialled when it joined, so a call-back is tried first. */
   readonly isOutboundOnly?: boolean
+  /** Its tunnels get a PING every second even without traffic, because the daemons depend on the way. */
+  readonly isAlwaysProbed?: boolean
   /** Its availability is `drain`, so it relays only what no other node can. */
   readonly isDraining?: boolean
   /** Its tasks that were replaced before it is lost, by `mesh.reschedule`. Their streams are reset. */

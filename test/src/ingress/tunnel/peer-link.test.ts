@@ -104,6 +104,7 @@ let channels: FakeChannels
 let statuses: boolean[]
 let failures: string[]
 let reachableEvents: number
+let hasLanes: boolean
 let link: PeerLink
 let peers: PeerStatsMap
 
@@ -114,6 +115,7 @@ beforeEach(() => {
   statuses = []
   failures = []
   reachableEvents = 0
+  hasLanes = false
   peers = new PeerStatsMap()
   link = new PeerLink(
     { node: peer.nodeId, address: { host: '127.0.0.1', port: 1 } },
@@ -121,6 +123,7 @@ beforeEach(() => {
       loop,
       clock,
       detours: channels,
+      hasLanes: () => hasLanes,
       onWayChanged: () => {},
       peers,
       windows: WindowPool.forWorker(),
@@ -264,6 +267,7 @@ test('keeps a tunnel whose PONG is queued behind data, but opens no new streams 
 test('closes a silent tunnel at once when the peer is lost', async () => {
   await open(0)
   channels.isResponsive = false
+  link.probe()
   await advance(2100)
   assert.equal(channel(0).isDestroyed, false)
   link.setStatus({ isDead: true, isLost: true })
@@ -468,4 +472,45 @@ test('waits longer before it replaces the tunnel of a peer that was only slow', 
   assert.equal(channels.channels.length, 2)
   await advance(3000)
   assert.equal(channels.channels.length, 3)
+})
+
+const countPings = (): number => peers.of(peer.nodeId).pings
+
+test('an idle link sends a PING only when it is probed, and stays reachable', async () => {
+  await open(0)
+  await advance(20_000)
+  assert.deepEqual([countPings(), link.isIdle, link.isReachable], [1, true, true])
+  link.probe()
+  await advance(5000)
+  assert.deepEqual([countPings(), link.isIdle, statuses], [2, true, [true]])
+})
+
+for (const [name, use] of Object.entries({
+  'a stream': () => link.dial(request, noopDialHandler),
+  'a flow': () => link.dialFlow({ ...request, protocol: 'udp' }, noopDialHandler),
+  'overlay packets': () => ((hasLanes = true), link.probe()),
+  'a manager': () => link.setStatus({ isAlwaysProbed: true }),
+  'a dead daemon': () => link.setStatus({ isDead: true }),
+})) {
+  test(`a link with ${name} sends a PING every second`, async () => {
+    await open(0)
+    await advance(5000)
+    use()
+    await advance(5000)
+    assert.equal(countPings(), 7)
+  })
+}
+
+test('the first dial on an idle link that was cut moves on as soon as a detour responds', async () => {
+  await open(0)
+  channels.relays.push(nodeId('3'.repeat(25)))
+  await advance(5300)
+  channels.isResponsive = false
+  const dialFailures: string[] = []
+  link.dial(request, { onOpen: () => {}, onFailed: ({ kind }) => dialFailures.push(kind) })
+  await advance(2200)
+  assert.deepEqual([channels.channels.length, dialFailures], [3, []])
+  channels.isResponsive = true
+  await open(2)
+  assert.deepEqual([dialFailures, link.isReachable], [['failed'], true])
 })

@@ -141,8 +141,31 @@ test('reports a peer whose tunnel it accepted', () => {
   assert.deepEqual(connectedPeers, [peerNode])
 })
 
-test('closes a tunnel after ten seconds of silence and reports why', async () => {
+test('leaves an idle tunnel alone for minutes, and then closes it unless it answers', async () => {
+  const silent = acceptTunnel()
+  const answering = acceptTunnel()
+  await advance(295_000)
+  assert.deepEqual([silent.frameTypes, answering.frameTypes], [[], []])
+  while (!answering.frameTypes.includes(frameType.ping)) await advance(500)
+  answering.handler?.onBytes(encodeTunnelFrame(0, frameType.pong, encodeCount(0)))
+  await advance(11_000)
+  assert.deepEqual([silent.isDestroyed, answering.isDestroyed], [true, false])
+})
+
+test('the silence of an idle tunnel does not count once a drain waits for it', async () => {
   const channel = acceptTunnel()
+  await advance(60_000)
+  setPeer({ isDead: true })
+  server.drain('a')
+  await advance(2500)
+  assert.deepEqual([channel.isDestroyed, server.isDrainAcknowledged('a')], [false, false])
+  await advance(1500)
+  assert.equal(server.isDrainAcknowledged('a'), true)
+})
+
+test('closes a tunnel in use after ten seconds of silence and reports why', async () => {
+  const channel = acceptTunnel()
+  server.drain('a')
   await advance(9500)
   assert.equal(channel.isDestroyed, false)
   await advance(1500)
@@ -161,6 +184,7 @@ test('counts any frame as activity, not only PING', async () => {
 
 test('reads pending data before it checks for silence after a stall', async () => {
   const channel = acceptTunnel()
+  server.drain('a')
   clock.advance(60_000)
   channel.handler?.onBytes(ping)
   await flushFrames()

@@ -103,3 +103,13 @@ test('idle connections are stale after a detour returns, and after a new gossip 
   detours.reportConnection(relay)
   assert.deepEqual(stale, [peer, relay])
 })
+
+test('the way to a node is probed every second while the daemon has connections to it', () => {
+  const stops = [detours.watch(peer), detours.watch(peer)]
+  for (const stop of stops) {
+    clock.advance(2000)
+    stop()
+  }
+  clock.advance(5000)
+  assert.equal(sent.filter(({ kind }) => kind === 'probe-peer').length, 4)
+})
