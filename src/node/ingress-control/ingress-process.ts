@@ -25,6 +25,8 @@ export interface IngressSettings extends StartupSettings {
   readonly user?: UserIds | null
   /** How many workers start without waiting for load. Default: 1. */
   readonly minWorkers?: number
+  /** The process starts its first worker thread only when it is activated. */
+  readonly isDeferred?: boolean
   readonly logFormat: 'json' | 'pretty'
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
   /** The node's name, for its log lines. */
@@ -169,6 +171,7 @@ export function ingressArguments(
     'publish-addr': settings.publishAddr,
     'data-path-port': String(settings.dataPathPort),
     'min-workers': String(settings.minWorkers ?? 1),
+    ...(settings.isDeferred === true && { 'first-worker': 'deferred' }),
     engine: settings.engine,
     'log-format': settings.logFormat,
     'log-level': settings.logLevel,

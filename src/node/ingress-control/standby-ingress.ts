@@ -25,7 +25,7 @@ const maxRetryMs = 60_000
 const stableUptimeMs = 60_000
 
 /**
- * Keeps a second ingress process loaded, so that a failover skips the second that a start takes.
+ * Keeps a second ingress process loaded, so that a failover only has to start a worker thread.
  *
  * The standby holds no socket, secret or route table. It receives all of them when it takes over,
  * so nothing in it can be stale. Keeping the listen sockets open across ingresses would be no
@@ -61,7 +61,7 @@ export class StandbyIngress {
 
   /** Starts a standby without delay, unless there is one. */
   startNow(): void {
-    if (!this.#isStopped && this.#process === null) this.#start()
+    if (!this.#isStopped && this.#process === null) this.#start(false)
   }
 
   /** Starts a standby if there is none, and waits up to `timeoutMs` for it to load. */
@@ -93,7 +93,7 @@ export class StandbyIngress {
   #scheduleStart(delayMs: number): void {
     if (this.#isStopped || this.#isScheduled || this.#process !== null) return
     this.#isScheduled = true
-    this.#cancelStart = this.#options.clock.after(delayMs, () => this.#start())
+    this.#cancelStart = this.#options.clock.after(delayMs, () => this.#start(true))
   }
 
   #unschedule(): void {
@@ -101,11 +101,12 @@ export class StandbyIngress {
     this.#isScheduled = false
   }
 
-  #start(): void {
+  /** @param isDeferred - It may wait for months, so it does without the memory of a worker thread. */
+  #start(isDeferred: boolean): void {
     this.#unschedule()
     const { clock, log } = this.#options
     const startedMs = clock.monotonicMs()
-    const process = spawnIngress(this.#options)
+    const process = spawnIngress({ ...this.#options, isDeferred })
     this.#process = process
     void process.exited.then((exit) => {
       if (this.#process !== process) return
