@@ -25,7 +25,6 @@ import { dialerAlpn, releaseAlpnPrefix, securedAlpn, securityProtocol } from './
 import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 import { linkDestroy, takeSocket } from './take-socket.ts'
-import { setReadTimeout } from './read-timeout.ts'
 
 /** A member renews long before this, so a new connection will present a newer certificate. */
 const expiringWithinMs = 3_600_000
@@ -168,7 +167,6 @@ export class ClusterTls implements ConnectionEncrypter {
     }
     if (!isMember(peer)) throw refuse(`node ${peer.nodeId} is not a member`)
     this.#peers.set(connection.timeline, new AuthenticatedPeer(socket, peer, identity()))
-    setReadTimeout(socket, clock)
     return { connection: new SecureMessageStream(connection, socket), remotePeer }
   }
 }

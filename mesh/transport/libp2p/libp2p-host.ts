@@ -8,6 +8,8 @@ import type {
   Libp2p,
   Logger,
   MultiaddrConnection,
+  StreamMuxer,
+  StreamMuxerFactory,
   Transport,
   Upgrader,
 } from '@libp2p/interface'
@@ -16,11 +18,14 @@ import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
+import { assert } from '../../base/assert.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { HostPort } from '../../base/host-port.ts'
 import type { DetourTicket } from '../detours.ts'
 import { hostsByFamily } from '../local-address.ts'
-import { keepAliveIntervalMs } from './read-timeout.ts'
+import { ReadTimeouts } from './read-timeout.ts'
 import { dialTimeoutMs } from './redialer.ts'
+import { SecureMessageStream } from './secure-message-stream.ts'
 
 /** Separates our identify and ping protocols from those of the public libp2p network. */
 const protocolPrefix = 'mesh'
@@ -37,6 +42,7 @@ export type Libp2pHost = Libp2p<{ identify: Identify; ping: Ping; pubsub: Gossip
 export interface Libp2pHostOptions {
   readonly libp2pPrivateKey: Uint8Array
   readonly listen: HostPort
+  readonly clock: Clock
   readonly encrypter: ConnectionEncrypter
   readonly topics: readonly string[]
   /** Called for each new TCP connection, before any data. Returning false rejects it. */
@@ -55,7 +61,7 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
     logger: silentLogger,
     transports: [(components) => withDetours(tcp({ dialOpts })(components), options)],
     connectionEncrypters: [() => options.encrypter],
-    streamMuxers: [yamux({ keepAliveInterval: keepAliveIntervalMs })],
+    streamMuxers: [() => withReadTimeouts(yamux({ enableKeepAlive: false })(), options.clock)],
     connectionManager: {
       maxConnections: 2000,
       // libp2p counts per address, but a whole cluster may be behind one NAT or on one machine.
@@ -68,7 +74,7 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       // Gossipsub opens streams sequentially, so a dead peer delays all others by this long.
       outboundStreamProtocolNegotiationTimeout: 2000,
     },
-    // The monitor would treat a slow peer as dead. `setReadTimeout` replaces it.
+    // The monitor would treat a slow peer as dead. `ReadTimeouts` replaces it.
     connectionMonitor: { enabled: false },
     connectionGater: {
       // Members use private and loopback addresses, which libp2p's default may deny.
@@ -81,6 +87,23 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       pubsub: gossipsub(gossipOptions(options.topics)),
     },
   })
+}
+
+/** Replaces the keep-alive of yamux, which pings every connection at a fixed period. */
+function withReadTimeouts(factory: StreamMuxerFactory, clock: Clock): StreamMuxerFactory {
+  const timeouts = new ReadTimeouts(clock)
+  const create = factory.createStreamMuxer.bind(factory)
+  factory.createStreamMuxer = (connection) => {
+    assert(connection instanceof SecureMessageStream, 'every connection has the TLS of the cluster')
+    const muxer = create(connection) as StreamMuxer & { ping(): Promise<number> }
+    // A ping fails only on a connection that is closing.
+    const sendPing = (): void => void muxer.ping().catch(() => {})
+    timeouts.add(connection.socket, sendPing)
+    // Yamux sizes its windows by the round-trip time.
+    queueMicrotask(sendPing)
+    return muxer
+  }
+  return factory
 }
 
 /** Lets a dial go to a relay instead. libp2p still knows the peer only by its own address. */

@@ -155,7 +155,7 @@ export class Libp2pTransport implements ClusterTransport {
       return ticket
     }
     const hostOptions = { libp2pPrivateKey, listen, topics, onInbound, takeTicket }
-    const host = await createHost({ ...hostOptions, encrypter: tls })
+    const host = await createHost({ ...hostOptions, clock: deps.clock, encrypter: tls })
     return new Libp2pTransport(options, deps, { host, tls, current, guard, tickets })
   }
 

@@ -2,26 +2,80 @@
 // network path is gone, and meanwhile the node would neither redial nor report the loss.
 
 import type { Socket } from 'node:net'
-import { Watchdog, type Clock } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 
-/** The period of yamux's keep-alive ping, which both ends send. */
-export const keepAliveIntervalMs = 5000
 const checkMs = 1000
-/** Two missed pings and a margin. */
-const readTimeoutMs = 12_000
+/** A connection that has sent something gets a ping after this long without a byte from the peer. */
+const pingAfterMs = 5000
+/** The same for an idle connection. It also keeps the mapping of a NAT router alive. */
+const idlePingAfterMs = 60_000
+/** The time for an answer. Any byte counts, so a busy peer that is slow to reply keeps its connection. */
+const pingTimeoutMs = 7000
+
+interface WatchedConnection {
+  readonly ping: () => void
+  bytesRead: number
+  /** The socket's count when the peer was last heard. */
+  bytesWritten: number
+  silentMs: number
+  /** The time since the first write, or else the first ping, that no byte from the peer has followed. */
+  unansweredMs: number
+  isPinged: boolean
+}
 
 /**
- * Destroys `socket` when it has received nothing for 12 s. A pause of this process does not count.
- *
- * Any byte resets the timeout, so a busy peer that is slow to reply keeps its connection. libp2p's
- * own connection monitor would close it.
- *
- * This adds a `data` listener, so the caller must attach its own in the same tick.
+ * Destroys a socket that has received nothing for 12 s after a write, or that does not answer the ping
+ * of an idle connection. Pings only where an answer is missing keep a node's cost nearly independent of
+ * the number of its peers. It counts checks and not time, so a pause of this process does not count.
  */
-export function setReadTimeout(socket: Socket, clock: Clock): void {
-  const watchdog = new Watchdog(clock, checkMs, (silentMs) => {
-    if (silentMs >= readTimeoutMs) socket.destroy(new Error('read timeout'))
-  })
-  socket.on('data', () => watchdog.feed())
-  socket.once('close', () => watchdog[Symbol.dispose]())
+export class ReadTimeouts {
+  readonly #clock: Clock
+  readonly #watched = new Map<Socket, WatchedConnection>()
+  #cancelChecks: (() => void) | null = null
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Watches `socket` until it closes. `ping` must make the peer send something. */
+  add(socket: Socket, ping: () => void): void {
+    if (socket.destroyed) return
+    const counts = { bytesRead: -1, bytesWritten: 0, silentMs: 0, unansweredMs: 0 }
+    this.#watched.set(socket, { ...counts, ping, isPinged: false })
+    this.#cancelChecks ??= this.#clock.every(checkMs, () => {
+      for (const [each, watched] of this.#watched) check(each, watched)
+    })
+    socket.once('close', () => {
+      this.#watched.delete(socket)
+      if (this.#watched.size > 0) return
+      this.#cancelChecks?.()
+      this.#cancelChecks = null
+    })
+  }
+}
+
+function check(socket: Socket, watched: WatchedConnection): void {
+  const { bytesRead, bytesWritten } = socket
+  if (bytesRead !== watched.bytesRead) {
+    // A write of the same period is probably a reply, which needs no answer.
+    Object.assign(watched, {
+      bytesRead,
+      bytesWritten,
+      silentMs: 0,
+      unansweredMs: 0,
+      isPinged: false,
+    })
+    return
+  }
+  watched.silentMs += checkMs
+  if (watched.isPinged || bytesWritten !== watched.bytesWritten) watched.unansweredMs += checkMs
+  if (watched.unansweredMs >= pingAfterMs + pingTimeoutMs) {
+    socket.destroy(new Error('read timeout'))
+  } else if (
+    !watched.isPinged &&
+    (watched.unansweredMs >= pingAfterMs || watched.silentMs >= idlePingAfterMs)
+  ) {
+    watched.isPinged = true
+    watched.ping()
+  }
 }

@@ -5,8 +5,8 @@ import { AbstractMessageStream, type SendResult } from '@libp2p/utils'
 
 /** Adapts a `TLSSocket` to libp2p's `MessageStream`, so that the muxer can run over it. */
 export class SecureMessageStream extends AbstractMessageStream {
+  readonly socket: TLSSocket
   readonly #inner: MessageStream
-  readonly #socket: TLSSocket
 
   constructor(inner: MessageStream, socket: TLSSocket) {
     super({
@@ -16,7 +16,7 @@ export class SecureMessageStream extends AbstractMessageStream {
       maxReadBufferLength: inner.maxReadBufferLength,
     })
     this.#inner = inner
-    this.#socket = socket
+    this.socket = socket
     socket.on('data', (chunk: Buffer) => this.onData(chunk))
     socket.on('drain', () => this.safeDispatchEvent('drain'))
     socket.on('error', (error) => inner.abort(error))
@@ -42,34 +42,34 @@ export class SecureMessageStream extends AbstractMessageStream {
   override sendData(data: Parameters<AbstractMessageStream['sendData']>[0]): SendResult {
     this.#corkUntilNextTick()
     // One contiguous write. A separate write of the small muxer header would double the cost.
-    const canSendMore = this.#socket.write(data.subarray())
+    const canSendMore = this.socket.write(data.subarray())
     return { sentBytes: data.byteLength, canSendMore }
   }
 
   /** Coalesces the writes of one tick into one TLS record and one system call. */
   #corkUntilNextTick(): void {
-    if (this.#socket.writableCorked > 0) return
-    this.#socket.cork()
-    process.nextTick(() => this.#socket.uncork())
+    if (this.socket.writableCorked > 0) return
+    this.socket.cork()
+    process.nextTick(() => this.socket.uncork())
   }
 
   override sendReset(error: Error): void {
-    this.#socket.destroy()
+    this.socket.destroy()
     this.#inner.abort(error)
   }
 
   override sendPause(): void {
-    this.#socket.pause()
+    this.socket.pause()
   }
 
   override sendResume(): void {
-    this.#socket.resume()
+    this.socket.resume()
   }
 
   override async close(options?: AbortOptions): Promise<void> {
-    if (!this.#socket.closed) {
-      const closed = once(this.#socket, 'close', options)
-      this.#socket.destroySoon()
+    if (!this.socket.closed) {
+      const closed = once(this.socket, 'close', options)
+      this.socket.destroySoon()
       await closed
     }
     await this.#inner.close(options)

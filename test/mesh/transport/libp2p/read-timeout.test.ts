@@ -14,15 +14,17 @@ import { TestCluster } from '../../identity/test-cluster.ts'
 /** Starts a TCP proxy to `port`. After `cut`, it drops all data without closing the connections. */
 async function startProxy(port: number) {
   const ends: Socket[] = []
+  let chunks = 0
   const server = createServer((near) => {
     const far = connect(port, '127.0.0.1')
     near.pipe(far).pipe(near)
-    for (const end of [near, far]) ends.push(end.on('error', () => {}))
+    for (const end of [near, far]) ends.push(end.on('error', () => {}).on('data', () => chunks++))
   })
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   return {
     address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    chunks: () => chunks,
     cut: () => ends.forEach((end) => end.unpipe().pause()),
     [Symbol.dispose]() {
       server.close()
@@ -42,12 +44,13 @@ async function start(identity: NodeIdentity, checks: FakeClock): Promise<Libp2pT
   return transport
 }
 
-test('both ends close a connection that receives nothing, and keep one with sparse traffic', async () => {
+test('both ends close a connection that receives nothing, and keep one with sparse traffic', async (t) => {
   const checks = new FakeClock()
   const cluster = new TestCluster()
   const dialer = await cluster.member()
   const listener = await cluster.member()
   const transports = [await start(dialer, checks), await start(listener, checks)] as const
+  t.after(() => Promise.all(transports.map((each) => each.stop())))
   const [one, other] = transports
   const eachHas = (connections: number): void => {
     for (const transport of transports) assert.equal(transport.connected().length, connections)
@@ -68,8 +71,23 @@ test('both ends close a connection that receives nothing, and keep one with spar
   assert.equal(requests, 4)
   eachHas(1)
 
-  proxy.cut()
+  // An idle connection is silent for a minute. Its ping then gets an answer.
+  await checks.run(50_000)
+  const before = proxy.chunks()
+  await checks.run(12_000)
+  await eventually(() => assert.ok(proxy.chunks() >= before + 2))
+  await one.request(listener.nodeId, '/test/1', new Uint8Array(1), 5000)
   await checks.run(20_000)
+  eachHas(1)
+
+  one.setTargets([])
+  proxy.cut()
+  one.send(listener.nodeId, '/test/1', new Uint8Array(1))
+  await eventually(async () => {
+    await checks.run(1000)
+    assert.equal(one.connected().length, 0)
+  })
+  assert.equal(other.connected().length, 1, 'the idle end has not asked yet')
+  await checks.run(75_000)
   await eventually(() => eachHas(0))
-  await Promise.all(transports.map((each) => each.stop()))
 })
