@@ -27,6 +27,8 @@ export interface MemberEntry {
   readonly suspectedBy: Set<NodeId>
   /** Monotonic time at which a suspect is probed again. */
   nextProbeMs: number
+  /** Monotonic time before which it gets no message that only corrects it. */
+  nextCorrectionMs: number
   /** Whether the last probe failed. Cleared by the next ack, like `isRedialRefused`. */
   isPingLost: boolean
   /** Whether a TCP redial got `ECONNREFUSED`, which means that the process is gone. */
@@ -91,6 +93,7 @@ export class MemberTable {
       isReportedDead: false,
       suspectedBy: new Set(),
       nextProbeMs: nowMs,
+      nextCorrectionMs: nowMs,
       isPingLost: false,
       isRedialRefused: false,
       missedUdpAcks: 0,

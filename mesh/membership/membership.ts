@@ -109,6 +109,7 @@ export class Membership {
     this.#handler = new MessageHandler({
       ...shared,
       removed: this.#removed,
+      health: this.#health,
       prober: this.#prober,
       merge: this.#merge,
     })
@@ -150,7 +151,7 @@ export class Membership {
 
   /** The monotonic time at which a tick next has work to do, unless another input arrives first. It is `Infinity` for the only member. */
   get dueMs(): number {
-    const gossipMs = this.#broadcasts.hasUnsent ? 0 : this.#nextGossipMs
+    const gossipMs = this.#hasUrgentGossip ? 0 : this.#nextGossipMs
     const isAlone = this.#table.inState('alive').length <= 1
     const broadcastMs = this.#broadcasts.length === 0 || isAlone ? Infinity : gossipMs
     if (this.#isLeaving) return broadcastMs
@@ -158,7 +159,7 @@ export class Membership {
     if (this.#table.activeCount <= 1 && !hasInactive && !this.#isWaiting) return Infinity
     const suspects = this.#table.inState('suspect').map((suspect) => {
       if (suspect.check === 'due') return 0
-      const checkMs = suspect.check === 'done' ? Infinity : this.#options.probeTimeoutMs
+      const checkMs = suspect.check === 'done' ? Infinity : this.#checkMs
       const expiresAtMs = suspect.sinceMs + Math.min(checkMs, this.#suspicionMs(suspect))
       return this.#prober.isProbing(suspect.id)
         ? expiresAtMs
@@ -220,6 +221,11 @@ export class Membership {
   /** Whether a deadline runs that a pause of this process must extend. */
   get #isWaiting(): boolean {
     return this.#prober.dueMs < Infinity || this.#table.inState('suspect').length > 0
+  }
+
+  /** The time that an accused member has to answer this node's ping. */
+  get #checkMs(): number {
+    return this.#options.probeTimeoutMs * this.#health.latencyFactor
   }
 
   #tick(nowMs: number): void {
@@ -312,7 +318,7 @@ export class Membership {
       }
       this.#checkAccusation(suspect, nowMs)
       if (nowMs < suspect.nextProbeMs || this.#prober.isProbing(suspect.id)) continue
-      suspect.nextProbeMs = nowMs + this.#merge.suspectProbePeriodMs()
+      suspect.nextProbeMs = nowMs + this.#merge.suspectProbePeriodMs() * this.#health.latencyFactor
       this.#prober.start(suspect, nowMs)
     }
   }
@@ -321,8 +327,8 @@ export class Membership {
   #checkAccusation(suspect: MemberEntry, nowMs: number): void {
     if (suspect.check === 'due') {
       suspect.check = 'pinged'
-      this.#prober.pingOnce(suspect)
-    } else if (nowMs >= suspect.sinceMs + this.#options.probeTimeoutMs) {
+      this.#prober.pingOnce(suspect, nowMs)
+    } else if (nowMs >= suspect.sinceMs + this.#checkMs) {
       this.#merge.finishCheck(suspect)
     }
   }
@@ -331,7 +337,8 @@ export class Membership {
     const { suspicionMult, suspicionMaxMult, probePeriodMs, expectedConfirmations } = this.#options
     if (suspect.isPingLost && suspect.isRedialRefused) return this.#options.refusedSuspicionMs
     const members = this.#table.activeCount
-    const minMs = suspicionMinMs({ mult: suspicionMult, probePeriodMs, members })
+    const mult = suspicionMult * this.#health.latencyFactor
+    const minMs = suspicionMinMs({ mult, probePeriodMs, members })
     if (suspect.isReportedDead) return minMs
     const others = this.#table.inState('alive').length - 1
     return suspicionTimeoutMs({
@@ -342,10 +349,15 @@ export class Membership {
     })
   }
 
+  /** In a slow cluster, a new update waits for the next round, and shares its packets with others. */
+  get #hasUrgentGossip(): boolean {
+    return this.#broadcasts.hasUnsent && this.#health.latencyFactor === 1
+  }
+
   #tickGossip(nowMs: number): void {
     if (this.#broadcasts.length === 0) return
-    if (nowMs < this.#nextGossipMs && !this.#broadcasts.hasUnsent) return
-    this.#nextGossipMs = nowMs + this.#options.gossipPeriodMs
+    if (nowMs < this.#nextGossipMs && !this.#hasUrgentGossip) return
+    this.#nextGossipMs = nowMs + this.#options.gossipPeriodMs * this.#health.latencyFactor
     this.#gossip([], this.#options.gossipFanout)
   }
 
@@ -360,7 +372,7 @@ export class Membership {
     this.#nextReconnectMs = nowMs + periodMs / 2 + this.#random.below(periodMs)
     const inactive = this.#table.inState('dead', 'left')
     const target = inactive.length === 0 ? undefined : inactive[this.#random.below(inactive.length)]
-    if (target !== undefined) this.#prober.pingOnce(target)
+    if (target !== undefined) this.#prober.pingOnce(target, nowMs)
   }
 
   #onConnection(node: NodeId, event: 'up' | 'down' | 'refused', nowMs: number): void {
@@ -369,7 +381,7 @@ export class Membership {
     const isInactive = entry.state === 'dead' || entry.state === 'left'
     if (event === 'up') {
       entry.isRedialRefused = false
-      if (isInactive) this.#prober.pingOnce(entry)
+      if (isInactive) this.#prober.pingOnce(entry, nowMs)
       return
     }
     if (isInactive) return

@@ -1,6 +1,7 @@
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { EffectQueue, Recipient } from './effect-queue.ts'
+import type { LocalHealth } from './local-health.ts'
 import {
   toStatement,
   toUpdates,
@@ -9,6 +10,7 @@ import {
   type RemovedNodes,
 } from './member-table.ts'
 import { isStatement, type MemberUpdate, type SwimMessage } from './message.ts'
+import type { MembershipOptions } from './options.ts'
 import type { Prober } from './prober.ts'
 import { duplicateAckText, relayedAckText, type MemberSigner } from './signatures.ts'
 import type { StateMerge } from './state-merge.ts'
@@ -21,6 +23,8 @@ export interface MessageHandlerDeps {
   readonly merge: StateMerge
   readonly effects: EffectQueue
   readonly signer: MemberSigner
+  readonly health: LocalHealth
+  readonly options: MembershipOptions
 }
 
 /**
@@ -48,7 +52,18 @@ export class MessageHandler {
     if (message.kind === 'ping' && message.target === this.#deps.self)
       return this.#ack(message, replyTo, corrections, nowMs)
     this.#dispatch(message, replyTo, nowMs)
-    if (corrections.length > 0) effects.send(replyTo, { kind: 'gossip' }, corrections)
+    if (corrections.length > 0 && this.#mayCorrect(sender.id, nowMs))
+      effects.send(replyTo, { kind: 'gossip' }, corrections)
+  }
+
+  /** A slow member reads a backlog of outdated messages, and each correction can cause another. */
+  #mayCorrect(member: NodeId, nowMs: number): boolean {
+    const { table, health, options } = this.#deps
+    const entry = table.get(member)
+    if (entry === undefined || health.latencyFactor === 1) return true
+    if (nowMs < entry.nextCorrectionMs) return false
+    entry.nextCorrectionMs = nowMs + options.probePeriodMs * health.latencyFactor
+    return true
   }
 
   #ack(
@@ -75,7 +90,7 @@ export class MessageHandler {
       case 'ping-request':
         return prober.relay(replyTo, { ...message, requester: message.sender.id }, nowMs)
       case 'ack':
-        return this.#recordAck(prober.onAck(message, replyTo.over), replyTo, nowMs)
+        return this.#recordAck(prober.onAck(message, replyTo.over, nowMs), replyTo, nowMs)
       case 'nack':
         return prober.onNack(message.seq, message.subject)
       case 'ping':

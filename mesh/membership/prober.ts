@@ -29,6 +29,8 @@ interface Probe {
   /** The sequence number of the ping requests. An ack with it needs the target's signature. */
   readonly relaySeq: number
   readonly target: NodeId
+  /** The target's incarnation at the start. */
+  readonly incarnation: number
   directUntilMs: number
   endsAtMs: number
   isIndirect: boolean
@@ -64,6 +66,8 @@ export class Prober {
   readonly #deps: ProberDeps
   readonly #probes = new Map<NodeId, Probe>()
   readonly #relays = new Map<number, Relay>()
+  /** The latest pings without an ack over UDP, by sequence number. They outlast their probes. */
+  readonly #unacked = new Map<number, { readonly target: NodeId; readonly sentMs: number }>()
 
   constructor(deps: ProberDeps) {
     this.#deps = deps
@@ -82,6 +86,7 @@ export class Prober {
       seq,
       relaySeq: this.#nextSeq(),
       target: entry.id,
+      incarnation: entry.incarnation,
       directUntilMs: nowMs + health.scale(options.probeTimeoutMs),
       endsAtMs: nowMs + health.scale(options.probePeriodMs),
       isIndirect: false,
@@ -89,15 +94,20 @@ export class Prober {
       relayCount: 0,
       nacks: 0,
     })
+    this.#startTiming(seq, entry, nowMs)
     // UDP is tried even while it is blocked, to detect when it works again.
     this.#ping(entry, seq, byDatagram(entry))
     if (entry.isUdpBlocked) this.#ping(entry, seq, byStream(entry))
   }
 
   /** Pings a member that is not alive, without a deadline. If it runs, it refutes in its ack. */
-  pingOnce(entry: MemberEntry): void {
+  pingOnce(entry: MemberEntry, nowMs: number): void {
     const seq = this.#nextSeq()
+    this.#startTiming(seq, entry, nowMs)
     this.#ping(entry, seq, byDatagram(entry))
+    // Every node does this for each accusation, which a slow cluster cannot afford twice.
+    if (entry.state === 'suspect' && !entry.isUdpBlocked && this.#deps.health.latencyFactor > 1)
+      return
     this.#ping(entry, seq, byStream(entry))
   }
 
@@ -146,9 +156,18 @@ export class Prober {
   }
 
   /** Returns the member that the ack proves alive, or null if it matches no probe or relay. */
-  onAck({ seq, subject, proof = '' }: Ack, over: Recipient['over']): MemberEntry | null {
+  onAck(
+    { seq, subject, proof = '' }: Ack,
+    over: Recipient['over'],
+    nowMs: number,
+  ): MemberEntry | null {
     const entry = this.#deps.table.get(subject)
     if (entry === undefined) return null
+    const ping = this.#unacked.get(seq)
+    if (ping?.target === subject && over === 'datagram') {
+      this.#unacked.delete(seq)
+      this.#deps.health.recordAck(subject, nowMs - ping.sentMs, nowMs)
+    }
     const relay = this.#relays.get(seq)
     if (relay?.target === subject) return this.#forwardAck(relay, entry, proof)
     const probe = this.#probes.get(subject)
@@ -188,7 +207,7 @@ export class Prober {
       target: request.target,
       requester,
       requesterSeq: request.seq,
-      nackAtMs: nowMs + options.nackAfterMs,
+      nackAtMs: nowMs + options.nackAfterMs * this.#deps.health.latencyFactor,
       endsAtMs: nowMs + options.probePeriodMs * options.healthLevels,
       isNacked: false,
     })
@@ -208,6 +227,12 @@ export class Prober {
     const to = { over: 'datagram', address, member: self } as const
     effects.send(to, { kind: 'ping', seq, target: self })
     return seq
+  }
+
+  #startTiming(seq: number, entry: MemberEntry, nowMs: number): void {
+    this.#unacked.set(seq, { target: entry.id, sentMs: nowMs })
+    const [oldest = seq] = this.#unacked.keys()
+    if (this.#unacked.size > this.#deps.options.maxProbes) this.#unacked.delete(oldest)
   }
 
   #ping(entry: MemberEntry, seq: number, to: Recipient): void {
@@ -245,8 +270,11 @@ export class Prober {
       return false
     }
     this.#probes.delete(probe.target)
+    // It has refuted a suspicion meanwhile. To accuse it again would keep a slow member busy for ever.
+    if (entry.incarnation > probe.incarnation && probe.incarnation > 0) return false
     entry.isPingLost = true
-    if (entry.isRedialRefused) return true
+    if (entry.isRedialRefused || entry.suspectedBy.size > this.#deps.options.expectedConfirmations)
+      return true
     this.#deps.health.penalize(probe.relayCount > 0 ? probe.relayCount - probe.nacks : 1)
     return true
   }
@@ -259,6 +287,9 @@ export class Prober {
   #probeIndirectly(probe: Probe, entry: MemberEntry): void {
     const { table, options, effects, random, self } = this.#deps
     probe.isIndirect = true
+    // Several members miss it, so the fault is not this node's link. If it is only slow, the pings
+    // and signatures for all of their relays would keep it from refuting.
+    if (entry.suspectedBy.size > options.expectedConfirmations && entry.missedUdpAcks === 0) return
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
       const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const

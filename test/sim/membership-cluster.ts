@@ -6,11 +6,12 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import type { Seed } from '#mesh/membership/message.ts'
 import type { MembershipOptions } from '#mesh/membership/options.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
-import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
+import { MembershipDriver, type MembershipDriverDeps } from '#mesh/node/gossip/membership-driver.ts'
 import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
 import { MemoryNetwork, type MemoryHost } from '../support/fakes/memory-network.ts'
 import type { NetworkFaults } from '../support/fakes/memory-transport.ts'
 import { fakeRecordSigner } from '../support/fakes/record-signer.ts'
+import { CpuBudget, cpuCostsMs } from './cpu-budget.ts'
 import { MachineClock } from './raft/machine-clock.ts'
 
 /** One running member of a `MembershipCluster`. */
@@ -18,6 +19,8 @@ export interface SimulatedMember {
   readonly id: NodeId
   readonly driver: MembershipDriver
   readonly host: MemoryHost
+  /** Null without `cpuShare`. */
+  readonly cpu: CpuBudget | null
 }
 
 /** The member `by` saw the member `of` in `state`. */
@@ -42,6 +45,8 @@ export interface MembershipClusterOptions {
   /** With false, there are no TCP connections, and only probes detect a crash. */
   readonly connections?: boolean
   readonly membership?: Partial<MembershipOptions>
+  /** The share of a core that each member starts with. Without one, work takes no time. */
+  readonly cpuShare?: number
   /** Returns false while this direction is blocked. */
   readonly passes?: (from: NodeId, to: NodeId) => boolean
 }
@@ -106,23 +111,26 @@ export class MembershipCluster {
     const known = (this.#seeds.find((seed) => seed.id === id) as Seed).meta
     const meta = address === undefined ? known : { ...known, gossipAddress: address }
     const host = this.network.attach(id, meta.gossipAddress)
-    const clock = new MachineClock(this.clock, (act) => act())
+    const { cpuShare } = this.#options
+    const cpu = cpuShare === undefined ? null : new CpuBudget(this.clock, this.#random, cpuShare)
+    const clock = new MachineClock(this.clock, (act) => (cpu === null ? act() : cpu.run(act)))
     this.#clocks.get(id)?.end()
     this.#clocks.set(id, clock)
     const { membership, connections = true } = this.#options
     const driver = new MembershipDriver(
       {
-        datagrams: this.#metered(host, clock),
+        datagrams: this.#metered(host, clock, cpu),
         transport: host.transport,
         clock: withWallClock(clock, clockMs),
         random: this.#random,
         signer: fakeRecordSigner(id),
         log: silentLog,
         eventLoopDelayMs: null,
+        ...(cpu !== null && withCosts(host, cpu)),
       },
       { self: id, meta, ...(membership !== undefined && { membership }) },
     )
-    this.#running.set(id, { id, driver, host })
+    this.#running.set(id, { id, driver, host, cpu })
     host.transport.onConnection((node, event) => driver.connectionEvent(node, event))
     driver.watch((members) => this.#observe(id, members))
     driver.join(this.#seeds)
@@ -166,17 +174,19 @@ export class MembershipCluster {
     return null
   }
 
-  #metered({ node, datagrams }: MemoryHost, clock: MachineClock): Datagrams {
+  #metered({ node, datagrams }: MemoryHost, clock: MachineClock, cpu: CpuBudget | null): Datagrams {
     const unread: (() => void)[] = []
     this.#unread.set(node, unread)
     return {
       send: (to, packet) => {
         this.sentBytes += packet.length + cipherOverheadBytes
         this.sentPackets++
+        cpu?.charge(cpuCostsMs.send)
         datagrams.send(to, packet)
       },
       onPacket: (listener) => {
         datagrams.onPacket((from, packet) => {
+          if (cpu?.isFull === true) return
           const read = (): void => clock.whenRunning(() => listener(from, packet))
           if (clock.isPaused) unread.push(read)
           else read()
@@ -188,6 +198,35 @@ export class MembershipCluster {
   #observe(by: NodeId, members: readonly Member[]): void {
     const atMs = this.clock.monotonicMs()
     for (const { id: of, state } of members) this.observations.push({ by, of, state, atMs })
+  }
+}
+
+/** Returns the dependencies of a driver whose frames and signatures take CPU time. */
+function withCosts(
+  { node, transport }: MemoryHost,
+  cpu: CpuBudget,
+): Pick<MembershipDriverDeps, 'signer' | 'transport' | 'eventLoopDelayMs'> {
+  const signer = fakeRecordSigner(node)
+  const costing =
+    <Args extends unknown[], Result>(costMs: number, action: (...args: Args) => Result) =>
+    (...args: Args): Result => {
+      cpu.charge(costMs)
+      return action(...args)
+    }
+  return {
+    eventLoopDelayMs: () => cpu.sampleDelayMs(),
+    signer: {
+      sign: costing(cpuCostsMs.send, signer.sign.bind(signer)),
+      isSignedBy: costing(cpuCostsMs.signature, signer.isSignedBy.bind(signer)),
+    },
+    transport: {
+      connected: () => transport.connected(),
+      request: (...args) => transport.request(...args),
+      onRequest: (protocol, handler) => transport.onRequest(protocol, handler),
+      send: costing(cpuCostsMs.send, transport.send.bind(transport)),
+      onFrame: (protocol, listener) =>
+        transport.onFrame(protocol, (from, frame) => cpu.run(() => listener(from, frame))),
+    },
   }
 }
 
