@@ -112,6 +112,12 @@ export class RecordSet {
     return this.#logs.get(writer)?.hasGap === true
   }
 
+  /** Whether merging `range` would change nothing, because all of its versions have arrived. */
+  isKnown({ node, epoch, through, isComplete }: VersionRange): boolean {
+    const mark = this.#logs.get(node)?.highWaterMark
+    return !isComplete && mark?.epoch === epoch && through <= mark.through
+  }
+
   /** Sets one of this node's records. A null value deletes it. */
   publish(key: string, value: Json, nowMs: number): PublishResult {
     const { maxKeyBytes, maxValueBytes } = this.#options

@@ -73,6 +73,8 @@ const groupsPerRequest = 8
  * The loss of a writer's last broadcast leaves no visible gap, so its high-water mark is repeated.
  */
 const markDelaysMs = [400, 1200]
+/** With more peers, gossipsub delivers each broadcast on several ways, and a mark costs them all. */
+const maxPeersForTwoMarks = 8
 
 /**
  * Runs a `RecordSet` on the transport. It broadcasts this node's changes with a signature, merges
@@ -204,10 +206,11 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     transport.publish(recordsTopic, Buffer.concat([signer.sign(payload), payload]))
   }
 
-  /** Repeats the high-water mark twice after the last broadcast of a burst. */
+  /** Repeats the high-water mark after the last broadcast of a burst. */
   #repeatMarkLater(): void {
     for (const cancel of this.#cancelMarks) cancel()
-    this.#cancelMarks = markDelaysMs.map((delayMs) =>
+    const isLarge = this.#deps.transport.connected().length > maxPeersForTwoMarks
+    this.#cancelMarks = markDelaysMs.slice(isLarge ? 1 : 0).map((delayMs) =>
       this.#deps.clock.after(delayMs, () => {
         const { through } = this.#published
         for (const mark of this.#records.localChangesSince(through, maxPublishedRecordsBytes)) {
@@ -224,6 +227,8 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     const payload = bytes.subarray(signatureBytes)
     const range = decodePublishedRecords(payload)
     if (isRefused(range)) return log.debug({ ...range }, 'dropped a malformed record broadcast')
+    // Most broadcasts repeat a high-water mark, and the signature is most of their cost.
+    if (this.#records.isKnown(range)) return
     // An unknown writer may just have joined. The repair fetches its records once it is in the
     // catalog.
     const isAuthentic = signer.isSignedBy(range.node, payload, signature)

@@ -2,6 +2,8 @@
 
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { TokenBucket } from '#mesh/base/rate-limit.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import { maxReportedDetours, type IngressStatus, type Observed } from '#model/observed.ts'
 import type { IngressSupervisor } from './ingress-supervisor.ts'
 import { closedPortReasons } from './port-status.ts'
@@ -9,6 +11,8 @@ import { closedPortReasons } from './port-status.ts'
 const checkPeriodMs = 1000
 /** Consecutive failed checks before a peer is reported, so that a late PONG causes no gossip. */
 const minFailures = 3
+/** Every node verifies each change of the record, so a link that flaps is reported only this often. */
+const pathChanges = { burst: 6, perSecond: 0.1 }
 
 export interface IngressStatusDeps {
   readonly clock: Clock
@@ -31,20 +35,23 @@ export function watchIngressStatus(
 ): () => void {
   const { publishAddr } = deps
   const dataPath = new DataPathMonitor(deps.observed, (node) => ingress.relayTo(node))
+  const changes = new TokenBucket(pathChanges.burst, pathChanges.perSecond)
+  let paths = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
   const report = (): void => {
     deps.onStatus({
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
       portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
-      unreachablePeers: dataPath.unreachablePeers,
-      detours: dataPath.detours,
+      ...paths,
     })
   }
   ingress.onStatusChange(report)
   report()
   return deps.clock.every(checkPeriodMs, () => {
     dataPath.check()
+    const found = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
+    if (!jsonEqual(found, paths) && changes.take(deps.clock.monotonicMs())) paths = found
     report()
   })
 }

@@ -1,5 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { TokenBucket } from '#mesh/base/rate-limit.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -17,6 +18,8 @@ const recordKey = 'node/incarnation'
 
 /** A node that answers for this long without a new record has no daemon, or its gossip is blocked. */
 const confirmTimeoutMs = 10_000
+/** Each refuted suspicion raises the incarnation, and every node verifies each record. */
+const announcements = { burst: 4, periodMs: 10_000 }
 
 /**
  * Distrusts the task records of a node from when it is silent until it has confirmed them, because a
@@ -32,6 +35,8 @@ export class TaskConfirmation implements Disposable {
   /** The distrusted nodes. Those that answer again have a function that cancels their timeout. */
   readonly #distrusted = new Map<NodeId, (() => void) | null>()
   readonly #unsubscribes: readonly (() => void)[]
+  readonly #announcements = new TokenBucket(announcements.burst, 1000 / announcements.periodMs)
+  #cancelAnnouncement: (() => void) | null = null
   #revision: Revision<ObservedKey> | undefined
 
   constructor(deps: TaskConfirmationDeps) {
@@ -46,6 +51,7 @@ export class TaskConfirmation implements Disposable {
   [Symbol.dispose](): void {
     for (const unsubscribe of this.#unsubscribes) unsubscribe()
     for (const cancel of this.#distrusted.values()) cancel?.()
+    this.#cancelAnnouncement?.()
   }
 
   #onRecords(records: readonly DiscoveryRecord[]): void {
@@ -70,10 +76,17 @@ export class TaskConfirmation implements Disposable {
   }
 
   #announce(): void {
-    const { node, store } = this.#deps
+    const { node, store, clock } = this.#deps
     const incarnation = store.view.observed.members.get(node.self)?.incarnation
     if (incarnation === undefined) return
     if (this.#announced.get(node.self)?.incarnation === incarnation) return
+    if (!this.#announcements.take(clock.monotonicMs())) {
+      this.#cancelAnnouncement ??= clock.after(announcements.periodMs, () => {
+        this.#cancelAnnouncement = null
+        this.#announce()
+      })
+      return
+    }
     this.#announced.set(node.self, { epoch: 0, incarnation })
     node.publish(recordKey, incarnation)
   }

@@ -24,6 +24,7 @@ class Cluster {
   readonly managers = [idOf(0)]
   readonly drivers: DiscoveryDriver<string>[] = []
   readonly hosts: MemoryHost[] = []
+  verifications = 0
   readonly #random = new SeededRandom(5)
 
   constructor(nodes: number) {
@@ -36,6 +37,7 @@ class Cluster {
     const self = idOf(at)
     const host = this.network.attach(self, `n${at}:1`)
     this.hosts[at] = host
+    const signer = fakeRecordSigner(self, this.managers)
     this.drivers[at] = new DiscoveryDriver<string>(
       {
         transport: host.transport,
@@ -43,7 +45,13 @@ class Cluster {
         random: this.#random,
         log: silentLog,
         isMember: (node) => !this.removed.has(node),
-        signer: fakeRecordSigner(self, this.managers),
+        signer: {
+          ...signer,
+          isSignedBy: (...args) => {
+            this.verifications++
+            return signer.isSignedBy(...args)
+          },
+        },
       },
       { self, epoch: this.clock.nowMs() },
     )
@@ -231,4 +239,13 @@ test('a manager supplies the records of a crashed writer to a restarted node', a
   cluster.start(1, [idOf(0), idOf(2)])
   await cluster.clock.run(1000)
   assert.deepEqual(cluster.valuesAt(1, 2), { x: 1 })
+})
+
+test('each node verifies a change once, and none of the marks that follow it', async () => {
+  const cluster = new Cluster(3)
+  await cluster.clock.run(3000)
+  cluster.verifications = 0
+  cluster.driver(0).publish('task/1', { state: 'running' })
+  await cluster.clock.run(3000)
+  assert.equal(cluster.verifications, 2)
 })

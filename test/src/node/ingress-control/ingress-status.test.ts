@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DataPathMonitor } from '#node/ingress-control/ingress-status.ts'
+import { DataPathMonitor, watchIngressStatus } from '#node/ingress-control/ingress-status.ts'
+import type { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('reports a live peer after three failed checks in a row, and no dead one', () => {
@@ -35,4 +37,27 @@ test('reports a detour that lasts, also across a late PONG, until the way is dir
     return monitor.detours[peer] === relay ? 'r' : '.'
   })
   assert.equal(reported.join(''), '....rrrrr...r.')
+})
+
+test('a link that flaps changes the record rarely, and its last state is reported', () => {
+  const cluster = new FakeCluster()
+  const peer = cluster.addNode('peer')
+  const clock = new FakeClock()
+  const ingress = { portConflicts: [], bindStates: [], relayTo() {}, onStatusChange() {} }
+  const reports: string[] = []
+  watchIngressStatus(ingress as unknown as IngressSupervisor, {
+    clock,
+    publishAddr: '0.0.0.0',
+    observed: () => cluster.view.observed,
+    onStatus: ({ unreachablePeers = [] }) => {
+      if (unreachablePeers.join() !== reports.at(-1)) reports.push(unreachablePeers.join())
+    },
+  })
+  for (let second = 0; second < 200; second++) {
+    cluster.dataPath.set(peer, second % 4 === 0)
+    clock.advance(1000)
+  }
+  assert.ok(reports.length > 6 && reports.length <= 27, `${reports.length} of 100 changes`)
+  clock.advance(11_000)
+  assert.equal(reports.at(-1), peer)
 })

@@ -124,3 +124,10 @@ test('a node publishes each of its own incarnations once', () => {
   for (const incarnation of [5, 5, 6]) observer.setMember('alive', incarnation, self)
   assert.deepEqual(observer.published, [5, 6])
 })
+
+test('a node that refutes many suspicions publishes few incarnations, and the last one', () => {
+  for (let incarnation = 1; incarnation <= 50; incarnation++)
+    observer.setMember('alive', incarnation, self)
+  observer.clock.advance(10_000)
+  assert.deepEqual(observer.published, [1, 2, 3, 4, 50])
+})
