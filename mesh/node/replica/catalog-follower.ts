@@ -2,6 +2,7 @@ import { unreachable } from '../../base/assert.ts'
 import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { afterRunning } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
+import { TimeoutBackoff } from '../../base/timeout-backoff.ts'
 import { CatalogView } from '../../catalog/catalog-view.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
@@ -11,6 +12,8 @@ import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
 
 const feedTimeoutMs = 5000
+/** Each switch costs a snapshot, so the limit grows up to this if the managers are only slow. */
+const maxFeedTimeoutMs = 15_000
 /**
  * After this long without a feed, managers that the catalog does not list are tried too. All listed
  * ones may have been replaced.
@@ -46,6 +49,7 @@ export class CatalogFollower {
   /** All objects of the view, for `snapshot`. */
   readonly #objects = new Map<string, StoredObject>()
   readonly #watchers = new Watchers<CatalogDelta>()
+  readonly #timeouts: TimeoutBackoff
   #stream: FrameStream | null = null
   #partial: PartialDelta | null = null
   #lastManager: NodeId | null = null
@@ -59,6 +63,7 @@ export class CatalogFollower {
   /** @param saved - The result of `snapshot` before a restart. */
   constructor(deps: CatalogFollowerDeps, saved: CatalogDelta | null = null) {
     this.#deps = deps
+    this.#timeouts = new TimeoutBackoff(deps.clock)
     this.#lastMessageMs = deps.clock.monotonicMs()
     if (saved !== null) this.#apply({ ...saved, reset: true })
     this.#retryAfter(0)
@@ -165,7 +170,9 @@ export class CatalogFollower {
 
   #restartTimeout(stream: FrameStream): void {
     this.#cancelTimeout()
-    this.#cancelTimeout = afterRunning(this.#deps.clock, feedTimeoutMs, () => {
+    const timeoutMs = Math.min(this.#timeouts.scale(feedTimeoutMs), maxFeedTimeoutMs)
+    this.#cancelTimeout = afterRunning(this.#deps.clock, timeoutMs, () => {
+      this.#timeouts.increase()
       this.#abandon(stream, 'no heartbeat from the manager')
     })
   }

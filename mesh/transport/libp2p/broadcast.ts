@@ -105,7 +105,9 @@ export class Broadcast {
     if (this.#hasStream(node)) return void this.#missed.delete(node)
     const missed = (this.#missed.get(node) ?? 0) + 1
     this.#missed.set(node, missed)
-    if (missed % reidentifyAfterChecks === 0) this.#reidentify(node)
+    // After 5, 10 and 20 checks, and then every 20, because the peer may only be slow.
+    const round = missed / reidentifyAfterChecks
+    if (round === 1 || round === 2 || round % 4 === 0) this.#reidentify(node)
   }
 
   #hasStream(node: NodeId): boolean {

@@ -24,7 +24,7 @@ import type { HostPort } from '../../base/host-port.ts'
 import type { DetourTicket } from '../detours.ts'
 import { hostsByFamily } from '../local-address.ts'
 import { ReadTimeouts } from './read-timeout.ts'
-import { dialTimeoutMs } from './redialer.ts'
+import { maxDialTimeoutMs } from './redialer.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 
 /** Separates our identify and ping protocols from those of the public libp2p network. */
@@ -67,10 +67,10 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       // libp2p counts per address, but a whole cluster may be behind one NAT or on one machine.
       inboundConnectionThreshold: Infinity,
       maxIncomingPendingConnections: 1000,
-      dialTimeout: dialTimeoutMs,
-      addressDialTimeout: dialTimeoutMs,
-      inboundUpgradeTimeout: dialTimeoutMs,
-      inboundStreamProtocolNegotiationTimeout: 2000,
+      dialTimeout: maxDialTimeoutMs,
+      addressDialTimeout: maxDialTimeoutMs,
+      inboundUpgradeTimeout: maxDialTimeoutMs,
+      inboundStreamProtocolNegotiationTimeout: 20_000,
       // Gossipsub opens streams sequentially, so a dead peer delays all others by this long.
       outboundStreamProtocolNegotiationTimeout: 2000,
     },

@@ -12,6 +12,7 @@ import type { NodeId } from '../../base/ids.ts'
 import type { DriverDeps } from '../../base/log.ts'
 import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
+import { TimeoutBackoff } from '../../base/timeout-backoff.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import type { Detours, DetourTicket } from '../detours.ts'
@@ -88,6 +89,8 @@ export class Libp2pTransport implements ClusterTransport {
   readonly #tickets: Map<string, DetourTicket>
   /** Connections whose way may not work any more. They are replaced like those with old certificates. */
   readonly #outdated = new WeakSet<Connection>()
+  /** For opening streams. A new connection starts with the usual limit. */
+  readonly #timeouts = new WeakMap<Connection, TimeoutBackoff>()
   #isStopped = false
 
   private constructor(
@@ -107,7 +110,7 @@ export class Libp2pTransport implements ClusterTransport {
     this.#redialer = new Redialer({
       ...deps,
       self: options.identity.nodeId,
-      dial: (target) => this.#dial(target),
+      dial: (target, timeoutMs) => this.#dial(target, timeoutMs),
       isConnected: (node) => this.#peers.has(node),
       onRefused: (node) => this.#emitConnection(node, 'refused'),
     })
@@ -228,13 +231,19 @@ export class Libp2pTransport implements ClusterTransport {
   async openStream(to: NodeId, protocol: string): Promise<FrameStream> {
     const connection = this.#peers.pick(to)
     if (connection === undefined) throw unreachablePeer(to, protocol, 'not connected')
+    const timeouts = this.#timeouts.getOrInsertComputed(
+      connection,
+      () => new TimeoutBackoff(this.#deps.clock),
+    )
+    const signal = AbortSignal.timeout(timeouts.scale(openTimeoutMs))
     try {
       const stream = await connection.newStream(protocol, {
-        signal: AbortSignal.timeout(openTimeoutMs),
+        signal,
         maxOutboundStreams: maxStreamsPerProtocol,
       })
       return new FramedStream(stream, to, this.#deps.log)
     } catch (error) {
+      if (signal.aborted) timeouts.increase()
       throw unreachablePeer(to, protocol, errorMessage(error))
     }
   }
@@ -368,7 +377,7 @@ export class Libp2pTransport implements ClusterTransport {
 
   async #dialReplacement(node: NodeId): Promise<void> {
     const target = this.#targets.find((each) => each.node === node)
-    if (target !== undefined && !this.#isStopped) await this.#dial(target, true)
+    if (target !== undefined && !this.#isStopped) await this.#dial(target, dialTimeoutMs, true)
   }
 
   /**
@@ -382,7 +391,7 @@ export class Libp2pTransport implements ClusterTransport {
     }
   }
 
-  async #dial(target: DialTarget, force = false): Promise<DialOutcome> {
+  async #dial(target: DialTarget, timeoutMs: number, force = false): Promise<DialOutcome> {
     const { detours } = this.#deps
     const { node, peerId, isOutboundOnly = false } = target
     const port = { node, port: 'gossip' } as const
@@ -394,7 +403,7 @@ export class Libp2pTransport implements ClusterTransport {
       const address = await resolveAddress(target.address)
       // Without this signal, a dial can wait in libp2p's queue indefinitely.
       await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
-        signal: AbortSignal.timeout(dialTimeoutMs),
+        signal: AbortSignal.timeout(timeoutMs),
         force,
       })
       return 'connected'

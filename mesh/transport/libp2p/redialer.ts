@@ -1,5 +1,5 @@
 import { backoffMs, jitterMs } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
+import { withTimeout, type Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import type { DialTarget } from '../transport.ts'
@@ -9,6 +9,8 @@ import type { DialTarget } from '../transport.ts'
  * cluster.
  */
 export const dialTimeoutMs = 10_000
+/** The limit doubles with each dial that has used it up, so that a slow handshake can finish. */
+export const maxDialTimeoutMs = 40_000
 const initialDelayMs = 200
 const maxDelayMs = 5000
 /**
@@ -29,7 +31,7 @@ export type DialOutcome = 'connected' | 'refused' | 'failed'
 
 export interface RedialerDeps {
   readonly self: NodeId
-  readonly dial: (target: DialTarget) => Promise<DialOutcome>
+  readonly dial: (target: DialTarget, timeoutMs: number) => Promise<DialOutcome>
   readonly isConnected: (node: NodeId) => boolean
   readonly onRefused: (node: NodeId) => void
   readonly clock: Clock
@@ -39,6 +41,8 @@ export interface RedialerDeps {
 interface Entry {
   target: DialTarget
   failures: number
+  /** The dials since the last connection that have used up their time. */
+  timeouts: number
   isDialing: boolean
   /** The connection was just lost. The next dial ignores the concurrency limit. */
   isLost: boolean
@@ -98,6 +102,7 @@ export class Redialer {
     const entry = this.#entries.get(node)
     if (entry === undefined) return
     entry.failures = 0
+    entry.timeouts = 0
     entry.cancelTimer?.()
     entry.cancelTimer = null
     this.#retryAllIfIsolated(entry)
@@ -132,7 +137,14 @@ export class Redialer {
         this.#schedule(existing, 0)
       return
     }
-    const entry = { target, failures: 0, isDialing: false, isLost: false, cancelTimer: null }
+    const entry = {
+      target,
+      failures: 0,
+      timeouts: 0,
+      isDialing: false,
+      isLost: false,
+      cancelTimer: null,
+    }
     this.#entries.set(node, entry)
     const delayMs = this.#deps.self < node ? 0 : yieldMs
     if (!this.#deps.isConnected(node)) this.#schedule(entry, delayMs)
@@ -164,10 +176,18 @@ export class Redialer {
     entry.isDialing = true
     entry.isLost = false
     this.#dials++
-    const outcome = await this.#deps.dial(entry.target)
+    const { clock } = this.#deps
+    const timeoutMs = backoffMs(entry.timeouts, dialTimeoutMs, maxDialTimeoutMs)
+    const dueMs = clock.monotonicMs() + timeoutMs
+    const dial = this.#deps.dial(entry.target, timeoutMs)
+    // The peer may be frozen, so a long dial does not keep the others waiting.
+    await (entry.timeouts === 0 ? dial : withTimeout(clock, dialTimeoutMs, dial, () => {}))
     this.#dials--
-    entry.isDialing = false
     this.#dialNext()
+    const outcome = await dial
+    entry.isDialing = false
+    // Timers may fire a little early.
+    if (clock.monotonicMs() >= dueMs - initialDelayMs) entry.timeouts++
     if (this.#entries.get(node) !== entry) return
     if (outcome === 'refused') this.#deps.onRefused(node)
     if (this.#deps.isConnected(node)) return

@@ -196,3 +196,25 @@ test('heartbeats advance the index of an unchanged projection', async () => {
   follower.stop()
   await cluster.stop()
 })
+
+test('a worker waits longer for each manager in a row that is silent', async () => {
+  const cutOff = new Set<string>()
+  const cluster = await feedingCluster(managers, cutOff)
+  const follower = follow(cluster)
+  const waitsMs: number[] = []
+  for (let round = 0; round < 2; round++) {
+    assert.ok(await cluster.runUntil(() => follower.manager() !== null))
+    await cluster.clock.run(1000)
+    const current = follower.manager()
+    cutOff.add(managers.find((name) => idOf(name) === current) ?? '')
+    const startMs = cluster.clock.monotonicMs()
+    assert.ok(await cluster.runUntil(() => follower.manager() !== current, 20_000))
+    waitsMs.push(cluster.clock.monotonicMs() - startMs)
+  }
+  assert.deepEqual(
+    waitsMs.map((ms) => ms > 6000),
+    [false, true],
+  )
+  follower.stop()
+  await cluster.stop()
+})

@@ -143,3 +143,22 @@ test('dials nothing after stop', async () => {
   await clock.run(60_000)
   assert.deepEqual(dials, [])
 })
+
+test('a dial gets more time after each one that has used its time up', async () => {
+  const clock = new FakeClock()
+  const limits: number[] = []
+  const redialer = new Redialer({
+    self: middle,
+    dial: (_, timeoutMs) => {
+      limits.push(timeoutMs)
+      return new Promise((resolve) => clock.after(timeoutMs, () => resolve('failed')))
+    },
+    isConnected: () => false,
+    onRefused: () => {},
+    clock,
+    random: new SeededRandom(1),
+  })
+  redialer.setTargets([target(large)])
+  await clock.run(80_000)
+  assert.deepEqual(limits, [10_000, 20_000, 40_000, 40_000])
+})
