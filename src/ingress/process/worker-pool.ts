@@ -5,6 +5,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
+import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
@@ -371,8 +372,16 @@ export class WorkerPool {
 
   /** A hung worker serves no client and frees no port, so it is terminated and thereby replaced. */
   #watch(worker: PoolWorker): Watchdog {
-    return new Watchdog(this.#options.clock, watchdogTickMs, (silentMs) => {
-      if (silentMs !== hangTimeoutMs) return
+    const { clock } = this.#options
+    let isStarved: (() => boolean) | undefined
+    let limitMs = hangTimeoutMs
+    return new Watchdog(clock, watchdogTickMs, (silentMs) => {
+      if (silentMs === hangTimeoutMs / 2) {
+        isStarved = watchStarvation(clock, 'self')
+        limitMs = hangTimeoutMs
+      }
+      if (silentMs !== limitMs) return
+      if (isStarved?.() === true) return void (limitMs += hangTimeoutMs)
       this.#options.log.error({ silentMs }, 'an ingress worker is hung; terminating it')
       worker.handle.terminate()
     })

@@ -20,6 +20,7 @@ import {
 } from '#wire/ingress-message.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { nativeSockets, peerProcessOf } from '#platform/io/node/node-socket.ts'
+import { watchStarvation } from '#platform/runtime/starvation.ts'
 import type { Confinement } from '#platform/kernel/confinement.ts'
 
 export interface IngressLinkOptions extends DriverDeps {
@@ -87,6 +88,8 @@ export class IngressLink {
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
   #isKilled = false
+  /** Set from the first warning of a silence until its end. */
+  #isStarved: (() => boolean) | null = null
   #isWritingAccess = false
   #busyMs = 0
   #cancelPause = (): void => {}
@@ -116,7 +119,7 @@ export class IngressLink {
     this.#watchdog = watchForHang(options.clock, options.hangTimeoutMs ?? defaultHangTimeoutMs, {
       onSilent: () => this.#setSilent(true),
       onSuspect: () => this.#warnSilent(),
-      onHung: () => this.#killHung(),
+      onHung: () => (this.#isStarved?.() === true ? this.#watchdog.feed() : this.#killHung()),
     })
     socket.on('data', (chunk: Buffer) => {
       this.#receive(chunk)
@@ -222,6 +225,7 @@ export class IngressLink {
   }
 
   #warnSilent(): void {
+    this.#isStarved ??= watchStarvation(this.#options.clock, this.pid)
     const message = 'the ingress is not responding; it will be killed if this continues'
     this.#options.log.warn({ pid: this.pid }, message)
   }
@@ -279,6 +283,7 @@ export class IngressLink {
   #receive(chunk: Buffer): void {
     this.lastMessageAtMs = this.#options.clock.monotonicMs()
     this.#watchdog.feed()
+    this.#isStarved = null
     this.#setSilent(false)
     const payloads = this.#splitter.push(chunk)
     if (isRefused(payloads)) return this.#fail(payloads.refused)

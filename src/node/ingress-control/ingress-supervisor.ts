@@ -15,6 +15,7 @@ import type { Confinement } from '#platform/kernel/confinement.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { LogTail } from '#platform/runtime/log/log-tail.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
+import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
 import {
@@ -458,12 +459,15 @@ export class IngressSupervisor {
       child.kill()
       throw error
     }
-    using limit = deadline(clock, startTimeoutMs)
-    while (!limit.isExpired && child.exitStatus === null) {
-      const link = await this.#connect()
-      if (link !== null) return this.#attach(link)
-      await sleep(clock, connectRetryMs)
-    }
+    const isStarved = watchStarvation(clock, child.pid)
+    do {
+      using limit = deadline(clock, startTimeoutMs)
+      while (!limit.isExpired && child.exitStatus === null) {
+        const link = await this.#connect()
+        if (link !== null) return this.#attach(link)
+        await sleep(clock, connectRetryMs)
+      }
+    } while (child.exitStatus === null && isStarved())
     child.kill()
     throw new MeshError({ code: 'ingress/not-started', exit: child.exitStatus })
   }

@@ -1,6 +1,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
+import { watchStarvation } from '#platform/runtime/starvation.ts'
 import {
   cleanExitStatuses,
   spawnIngress,
@@ -64,11 +65,14 @@ export class StandbyIngress {
     if (!this.#isStopped && this.#process === null) this.#start(false)
   }
 
-  /** Starts a standby if there is none, and waits up to `timeoutMs` for it to load. */
+  /** Starts a standby if there is none, and waits up to `timeoutMs` for it to load, or longer while it gets no CPU time. */
   async load(timeoutMs: number): Promise<void> {
     this.startNow()
     if (this.#process === null) return
-    await withTimeout(this.#options.clock, timeoutMs, this.#process.loaded, () => {})
+    const { clock } = this.#options
+    const { pid, loaded } = this.#process
+    const isStarved = watchStarvation(clock, pid)
+    while (await withTimeout(clock, timeoutMs, loaded, isStarved));
   }
 
   /**
