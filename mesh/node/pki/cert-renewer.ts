@@ -13,6 +13,8 @@ const initialRetryMs = 1000
 const maxRetryMs = 60_000
 /** Longer than an election or a manager restart. */
 const disconnectedMs = 5000
+/** After this many, a disconnected node takes the certificate anyway, in case peers refuse its own. */
+const maxRedundantReplies = 5
 
 /** All nodes learn of a new issuer at once. A random delay spreads their requests. */
 const maxIssuerDelayMs = 3000
@@ -38,6 +40,8 @@ export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' |
   readonly isConnected: () => boolean
   /** Sends a renewal request to a manager. Resolves with null if no manager is known. */
   readonly request: (reason: RenewalReason) => Promise<RenewalReply | null>
+  /** Whether the reply states nothing that the node does not have already. */
+  readonly isRedundant: (reply: RenewalIssued) => boolean
   readonly onIssued: (reply: RenewalIssued) => Promise<void>
   /** Called once, if a manager replies that this node was removed. */
   readonly onRemoved: () => void
@@ -54,6 +58,8 @@ export class CertRenewer {
   readonly #deps: CertRenewerDeps
   readonly #checks: Poller
   #failures = 0
+  /** Since the node was last connected. */
+  #redundantReplies = 0
   #notBeforeMs = 0
   #issuerNotBeforeMs: number | null = null
   #disconnectedAtMs: number | null
@@ -85,6 +91,7 @@ export class CertRenewer {
     const { clock, isConnected } = this.#deps
     const nowMs = clock.monotonicMs()
     this.#disconnectedAtMs = isConnected() ? null : (this.#disconnectedAtMs ?? nowMs)
+    if (this.#disconnectedAtMs === null) this.#redundantReplies = 0
     if (this.#isStopped || this.#isRequesting || nowMs < this.#notBeforeMs) return true
     const reason = this.#renewalReason(nowMs)
     if (reason !== null) void this.#attempt(reason)
@@ -136,6 +143,13 @@ export class CertRenewer {
     const { log, onIssued, onRemoved } = this.#deps
     switch (reply.kind) {
       case 'issued':
+        // The cause may be an overload, and a new certificate would replace the tunnels to all peers.
+        if (
+          reason === 'disconnected' &&
+          this.#deps.isRedundant(reply) &&
+          this.#redundantReplies++ < maxRedundantReplies
+        )
+          return true
         await onIssued(reply)
         log.info({ trigger: reason, role: reply.role }, 'certificate renewed')
         return true

@@ -46,6 +46,10 @@ export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
     hasOtherIssuer: createIssuerCheck(deps),
     isConnected: () => roles.isConnected,
     request: (reason) => sendRequest(reason, nextManager, deps),
+    // A manager's certificate also shows since when it has its role.
+    isRedundant: ({ role, caCertificatesPem }) =>
+      [role, roles.identity.role, roles.startedRole].every((each) => each === 'worker') &&
+      caCertificatesPem.join('') === roles.identity.caCertificatesPem.join(''),
     onIssued: (reply) => roles.applyRenewal(reply),
   })
 }
