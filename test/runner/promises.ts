@@ -10,6 +10,7 @@ export const promises: Readonly<Record<string, string>> = {
   'the move of a volume': 'a volume moves to another node with its task',
   'the restart of a daemon': 'restarting a daemon after SIGKILL or SIGUSR2 breaks no connection',
   'a short outage': 'a short outage of a node ends no connection and no task',
+  'an overload ends by itself': 'a cluster that was starved of CPU time becomes quiet',
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'a volume has a home and one writer': 'a task starts on its own data',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',
