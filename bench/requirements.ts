@@ -67,6 +67,7 @@ const needs = {
   proposals: [],
   idle: [...engines, ...history],
   footprint: history,
+  nodes: [...namespaces, ...history, 'busybox', 'curl'],
   failover: [],
   'lost-node': [],
   'silent-node': [],

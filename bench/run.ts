@@ -17,6 +17,7 @@ import { measureIngress } from './ingress.ts'
 import { measureDetour } from './link/measure-detour.ts'
 import { measureLink } from './link/measure-link.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
+import { measureManyNodes } from './nodes.ts'
 import { measureOpenLoop } from './open-loop.ts'
 import { measureOverlay } from './overlay.ts'
 import { measureProposals } from './proposals.ts'
@@ -33,6 +34,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   idle: (options) => measureIdle({ rounds: 15, seconds: 300, warmSeconds: 60, ...options }),
   footprint: (options) =>
     measureFootprint({ rounds: 15, seconds: 30, warmSeconds: 45, ...options }),
+  nodes: (options) => measureManyNodes({ seconds: 60, warmSeconds: 60, ...options }),
   failover: measureFailover,
   'lost-node': measureLostNode,
   'silent-node': measureSilentNode,
