@@ -35,7 +35,7 @@ export class FramedSocket extends Duplex {
   readonly #untaken = new Fifo<number>()
   #untakenBytes = 0
   /** `data` is null for the end. */
-  #write: { data: Buffer | null; readonly done: () => void } | null = null
+  #write: { data: Buffer | null; readonly done: (error?: Error) => void } | null = null
   #onFinished: (() => void) | null = null
 
   readonly #header = Buffer.alloc(headerBytes)
@@ -86,6 +86,10 @@ export class FramedSocket extends Duplex {
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#socket.destroy()
+    // A writer that waits for the window would otherwise never get its callback.
+    const waiting = this.#write
+    this.#write = null
+    if (waiting?.data) waiting.done(error ?? new StreamInterruptedError('the stream was closed'))
     done(error)
   }
 
@@ -93,8 +97,9 @@ export class FramedSocket extends Duplex {
     while (this.#write !== null) {
       const { data, done } = this.#write
       if (this.#socket.destroyed) {
+        if (data !== null) return this.#interrupt('the connection has closed')
         this.#write = null
-        return data === null ? done() : this.#interrupt('the connection has closed')
+        return done()
       }
       const available = Math.min(maxFrameBytes, this.#window.available(this.#clock.nowMs()))
       const bytes = Math.min(available, data?.length ?? 0)

@@ -148,6 +148,14 @@ test('a reader that pauses holds up only its own direction, and gets all data af
   assert.ok((await buffer(near)).equals(data))
 })
 
+test('a write that waits for the reader fails when the connection closes', async () => {
+  using network = new StreamNetwork()
+  const { near, far } = await openPair(network)
+  const written = new Promise((resolve) => far.write(Buffer.alloc(6 << 20), resolve))
+  near.destroy()
+  assert.ok((await written) instanceof StreamInterruptedError)
+})
+
 test('a connection that closes early is not taken for the end of the data', async () => {
   using network = new StreamNetwork()
   const { near, far } = await openPair(network)
