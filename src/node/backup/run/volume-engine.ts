@@ -3,6 +3,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Readable } from 'node:stream'
+import { json } from 'node:stream/consumers'
 import type Docker from 'dockerode'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { TrialCheck } from '#model/backup/repository.ts'
@@ -11,7 +13,7 @@ import { DockerCalls } from '../../containers/docker/calls.ts'
 import { lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
 import type { ContainerOwner } from '../../containers/docker/container-state.ts'
 import { limitsConfig } from '../../containers/docker/create-options.ts'
-import type { DockerClient } from '../../containers/docker/docker-client.ts'
+import { dial, type DockerClient, type Modem } from '../../containers/docker/docker-client.ts'
 import { readDockerLogOnce } from '../../containers/docker/log.ts'
 import { engineFault } from '../../containers/engine-fault.ts'
 import type { EngineVolumes } from '../../containers/engine-volumes.ts'
@@ -142,9 +144,12 @@ export class DockerVolumeEngine implements VolumeEngine {
     try {
       await calls.run((abortSignal) => container.start({ abortSignal }), 600_000)
       signal.throwIfAborted()
-      const exit = (await calls.runUntil(signal, (abortSignal) =>
-        container.wait({ abortSignal }),
-      )) as { StatusCode: number }
+      // `container.wait` has hung here, so this reads the response itself.
+      const path = `/containers/${container.id}/wait`
+      const exit = (await calls.runUntil(signal, async (abortSignal) => {
+        const wait = { path, method: 'POST', statusCodes: { 200: true }, isStream: true } as const
+        return json((await dial(this.#docker.modem as Modem, { ...wait, abortSignal })) as Readable)
+      })) as { StatusCode: number }
       const query = { stdout: true, stderr: true, follow: false, tail: 5, since: null, until: null }
       const lines = readDockerLogOnce({ container, isTerminal: false, calls, signal }, query)
       return [exit.StatusCode, lastLineOfLog(await Array.fromAsync(lines).catch(() => []))]

@@ -1,8 +1,15 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempDisposable } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import type { ContainerCreateOptions } from 'dockerode'
 import { getBody } from '#model/catalog-object.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
+import { DockerClient } from '#node/containers/docker/docker-client.ts'
+import { isUnreachable } from '#node/containers/engine-fault.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 
@@ -51,4 +58,23 @@ test('the container of a trial restore has the limits of its service, and none o
     NetworkMode: 'none',
     Binds: [],
   })
+})
+
+test('an engine that ends during the check of a trial restore gives no verdict', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'meshd-engine-'))
+  let isEnding = false
+  await using server = createServer(({ url = '' }, response) => {
+    if (url.includes('/containers/json')) return void response.end('[{"ImageID":"image"}]')
+    if (/\/start|force=/.test(url)) return void response.writeHead(204).end()
+    if (!url.includes('/wait')) return void response.end('{"ApiVersion":"1.41","Id":"c"}')
+    if (isEnding) response.socket?.end()
+    else response.end('{"StatusCode":3}')
+  }).listen(join(folder.path, 'socket'))
+  await once(server, 'listening')
+  const client = new DockerClient(join(folder.path, 'socket'))
+  const engine = new DockerVolumeEngine({ client, clock: systemClock, dataDir: '/' } as never)
+  const check = () => engine.check({ Env: [], mounts: [] } as never, new AbortController().signal)
+  assert.equal((await check())[0], 3)
+  isEnding = true
+  await assert.rejects(check(), isUnreachable)
 })
