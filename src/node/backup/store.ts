@@ -8,6 +8,7 @@ import QuickLRU from 'quick-lru'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { nodeById } from '#model/node.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
@@ -148,9 +149,10 @@ async function requireReadableConfig(folder: string): Promise<void> {
  * empty files of version 0.7, with which restic refuses to prune. No session may use the folder.
  */
 async function removeRemains(folder: string): Promise<void> {
-  const isCreated = ((await stat(join(folder, 'config')).catch(() => null))?.size ?? 0) > 0
-  const hasBackups = (await readdir(join(folder, 'snapshots')).catch(() => [])).length > 0
-  const hasData = (await readdir(join(folder, 'index')).catch(() => [])).length > 0
+  // An error of the disk must not pass for an empty repository, because no backup opens without the key.
+  const isCreated = ((await ifExists(stat(join(folder, 'config'))))?.size ?? 0) > 0
+  const hasBackups = ((await ifExists(readdir(join(folder, 'snapshots')))) ?? []).length > 0
+  const hasData = ((await ifExists(readdir(join(folder, 'index')))) ?? []).length > 0
   const keys = isCreated || hasBackups || hasData ? [] : ['-o', '-path', join(folder, 'keys/*')]
   const remains = ['(', '-empty', '-o', '-name', `*${uploadSuffix}`, ...keys, ')']
   const job = { access: 'change', write: [folder] } as const

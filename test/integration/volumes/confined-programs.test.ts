@@ -112,6 +112,21 @@ test(
   },
 )
 
+test('a store keeps the key of a repository whose files it cannot read', async (t) => {
+  shellIn(root, 'mkdir -p node-backups/sick/keys; cd node-backups/sick; echo key >keys/a')
+  // A link to itself stands in for an error of the disk.
+  shellIn(root, 'for name in config index snapshots; do ln -s $name node-backups/sick/$name; done')
+  standIn(t, 'rclone', '')
+  using network = new StreamNetwork()
+  const mesh = new FakeMesh(new FakeClock())
+  const streams = await network.add(mesh.self)
+  const view = { view: () => mesh.view(), watchView: () => () => {} }
+  const dataDir = join(root, 'node')
+  using _ = serveBackupStore({ ...view, streams, clock: systemClock, dataDir, log: silentLog })
+  await assert.rejects(streams.open(mesh.self, storeService, { repository: 'sick' }, signal))
+  assert.equal(shellIn(root, 'ls node-backups/sick/keys').trim(), 'a')
+})
+
 /** Returns the names of the commands that succeed. */
 async function succeeding(job: ProgramJob, commands: Record<string, string>): Promise<string[]> {
   const lines = Object.entries(commands).map(([name, it]) => `(${it}) >/dev/null && echo ${name}`)
