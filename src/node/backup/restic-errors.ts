@@ -1,7 +1,7 @@
 // Reads why restic has failed. Only a missing repository may be created, and only that means "no backup", so
 // whatever is not recognized exactly is an unknown failure.
 import * as z from 'zod'
-import { MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
@@ -58,9 +58,24 @@ const interruptionSigns = [
 export const soundsInterrupted = (text: string): boolean =>
   interruptionSigns.some((sign) => sign.test(text))
 
-/** Whether an error's text shows that a server is down, or cannot be found. */
+/** Whether an error's text shows that a server is down, also behind a forwarded port, or cannot be found. */
 export const soundsUnreachable = (text: string): boolean =>
-  /connection refused|no such host|Could not resolve hostname/i.test(text)
+  /connection refused|no such host|Could not resolve hostname|kex_exchange_identification|handshake failed: EOF/i.test(
+    text,
+  )
+
+/**
+ * Converts the error of a server that is down to an interruption, and returns any other error as it is. Use it
+ * once the server has responded, because a wrong address must fail at once.
+ */
+export const outageAsInterruption = (error: unknown): unknown =>
+  isFault(error, 'backup/failed') && soundsUnreachable(describeFault(error))
+    ? interruption(describeFault(error))
+    : error
+
+/** Whether ssh has ended. restic never connects again, and 0.14 still retries each pack for a minute. */
+export const hasLostSftp = (errors: string): boolean =>
+  /^\w+\(<.*\) returned error, retrying after .*: connection lost$/m.test(errors)
 
 const configRetry = /^(?:Stat|Load)\(<config\/.*\) returned error, retrying after \S+ (.*)\n/gm
 

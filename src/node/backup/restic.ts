@@ -25,7 +25,7 @@ import {
   interruption,
   isListIncomplete,
 } from './restic-errors.ts'
-import { soundsInterrupted, unreadableSnapshots } from './restic-errors.ts'
+import { hasLostSftp, soundsInterrupted, unreadableSnapshots } from './restic-errors.ts'
 import { maxDaemonPauseMs, type RepositoryLocks, type ResticLock } from './restic-locks.ts'
 
 /** One backup in a repository. */
@@ -452,17 +452,18 @@ export class Restic {
     const env = { ...access.env, RESTIC_PROGRESS_FPS: '1', TZ: 'UTC', TMPDIR: temporary.path }
     const stuck = new AbortController()
     let firstErrors = ''
+    // restic would repeat its requests on the dead connection for minutes.
+    const onCut = (): void =>
+      stuck.abort(interruption(`${explainAction(args[0])} because the connection was cut`))
     const onErrors = (text: string): void => {
+      if (hasLostSftp(text)) onCut()
       if (firstErrors.length > maxWatchedLength || !cannotOpen((firstErrors += text))) return
       const detail = describeErrors({ code: null, errors: firstErrors })
       const reason = explainFailure(args[0], 'failed', detail)
       const code = soundsInterrupted(detail) ? 'backup/interrupted' : 'backup/failed'
       stuck.abort(new MeshError({ code, reason }))
     }
-    // restic would repeat its requests on the dead stream for minutes.
-    access.cut?.addEventListener('abort', () =>
-      stuck.abort(interruption(`${explainAction(args[0])} because the connection was cut`)),
-    )
+    access.cut?.addEventListener('abort', onCut)
     const exit = await run(restic, [...cache, ...access.args, ...args], {
       env: { ...inheritedVariables(), ...env },
       job,

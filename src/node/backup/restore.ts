@@ -6,6 +6,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { hasEntries } from '../transfer/transfer-files.ts'
+import { outageAsInterruption } from './restic-errors.ts'
 import type { Restic } from './restic.ts'
 
 /** What to restore, and where. */
@@ -30,8 +31,12 @@ const failure = (reason: string): MeshError => new MeshError({ code: 'backup/fai
  * Restores a snapshot and verifies it.
  *
  * @throws MeshError if it does not fit this node, or as `Restic`. `folder` may then hold a part.
+ *   A target that is down counts as an interruption, so that its restart does not discard that part.
  */
-export async function restoreInto(restic: Restic, request: RestoreRequest): Promise<void> {
+export const restoreInto = (restic: Restic, request: RestoreRequest): Promise<void> =>
+  restore(restic, request).catch((error: unknown) => Promise.reject(outageAsInterruption(error)))
+
+async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   const { folder, idRange, signal, onProgress } = request
   const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
   if (snapshot === undefined) throw failure(`the target no longer has backup ${request.snapshot}`)

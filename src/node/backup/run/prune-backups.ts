@@ -5,6 +5,7 @@ import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { dataRemedies, unreadableRemedy } from '#model/remedies.ts'
+import { outageAsInterruption } from '../restic-errors.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
 import { runFault, type BackupContext, type RunItem } from './run-context.ts'
 
@@ -45,12 +46,15 @@ async function prune(
   const existing = new Set<string>()
   const reasons = new Map<string, string>()
   const onUnreadable = (id: string, reason: string): void => void reasons.set(id, reason)
+  // A server that has just taken the upload is probably restarting.
+  const classify = (cause: unknown) => (Upload === undefined ? outageAsInterruption(cause) : cause)
   for (const folder of new Set([current, ...foldersOf(item), ...(item.RecoveredFolders ?? [])])) {
     try {
       const listed = await context.open(item, folder).snapshots({ onUnreadable })
       existing.add(folder)
       for (const snapshot of listed) snapshots.push({ ...snapshot, folder })
-    } catch (error) {
+    } catch (cause) {
+      const error = classify(cause)
       if (!isFault(error, 'backup/no-repository')) errors.set(folder, error)
       if (folder !== current || Upload !== undefined) continue
       // The target has acknowledged the snapshot, and the next pruning looks for it again.
@@ -88,7 +92,7 @@ async function prune(
       })
       removed.push(...expired.map(({ id }) => id.slice(0, 8)))
     } catch (error) {
-      errors.set(folder, error)
+      errors.set(folder, classify(error))
     }
   }
   const Removed = [...removed, ...plan.dropped].slice(0, maxRemovedBackups)

@@ -4,6 +4,7 @@ import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
 import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
 import { findFullError, fullFault } from '../full-target.ts'
+import { outageAsInterruption } from '../restic-errors.ts'
 import type { Restic, ResticSummary } from '../restic.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
 import { requireEngine, type BackupContext, type RunItem } from './run-context.ts'
@@ -106,7 +107,11 @@ async function store(
     })
   }
   const progress = (): number => maxDoneBytes
-  const { id, bytes, error } = await repeatInterrupted(context, attempt, { progress })
+  const { id, bytes, error } = await repeatInterrupted(
+    context,
+    (isRepeat) => attempt(isRepeat).catch((cause) => Promise.reject(outageAsInterruption(cause))),
+    { progress },
+  )
   const stored = { ID: id.slice(0, 8), AtMs: timeMs, Bytes: bytes }
   return { Result: 'stored', ...stored, ...(error !== undefined && { Error: error }) }
 }

@@ -14,7 +14,7 @@ type FaultCode = 'backup/failed' | 'backup/interrupted' | 'backup/locked' | 'bac
 const ids = { 'r.3': 'cccccccc', 'r.2': 'bbbbbbbb', r: 'aaaaaaaa' }
 
 /** @param faults - By `CALL FOLDER`. */
-async function run(faults: Record<string, FaultCode>, isStale = false) {
+async function run(faults: Record<string, FaultCode>, isStale = false, reason = 'broken') {
   const item: RunItem = {
     Target: 't',
     Name: 'r',
@@ -34,7 +34,7 @@ async function run(faults: Record<string, FaultCode>, isStale = false) {
   const open = (_: RunItem, folder: keyof typeof ids) => {
     const call = async <T>(name: string, result: () => T): Promise<T> => {
       const code = faults[`${name} ${folder}`]
-      if (code !== undefined) throw new MeshError({ code, reason: 'broken' })
+      if (code !== undefined) throw new MeshError({ code, reason })
       return result()
     }
     const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
@@ -105,6 +105,15 @@ test('a lock that stays, or a target that stays silent, fails only the cleanup',
     assert.deepEqual([Result, Removed.includes('cccccccc')], ['succeeded', false])
     assert.match(Error, /was stored, but old ones were not removed/)
   }
+})
+
+test('a target that goes down after the upload does not unlist the backup', async () => {
+  const { Result, Removed } = await run(
+    { 'list r.3': 'backup/failed' },
+    false,
+    'connection refused',
+  )
+  assert.deepEqual([Result, Removed], ['succeeded', undefined])
 })
 
 test('a stale lock is removed', async () => {

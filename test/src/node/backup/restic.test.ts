@@ -109,6 +109,13 @@ test('a run that does not end is interrupted', async (t) => {
   await assert.rejects(resticOf(repository, { queryTimeoutMs: 50 }).exists(), /did not end/)
 })
 
+test('a run ends at once when its SFTP connection is lost', async (t) => {
+  const line =
+    'Load(<data/7573e36ba3>, 250, 366) returned error, retrying after 1s: connection lost'
+  fakeRestic(t, `echo '${line}' >&2; exec /bin/sleep 600`)
+  await assert.rejects(resticOf(repository).sizeOf('a'), /the connection was cut/)
+})
+
 test('an invalid snapshot does not hide the others', async (t) => {
   const valid = { id: 'a'.repeat(64), time: '2026-01-02T03:04:05Z', paths: ['/a'] }
   fakeRestic(t, `echo '${JSON.stringify([{ id: 'b'.repeat(64) }, valid])}'`)

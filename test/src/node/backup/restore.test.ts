@@ -3,6 +3,7 @@ import { mkdir, mkdtempDisposable, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 
@@ -39,4 +40,17 @@ test('a restore takes only a real folder _data or a regular file dump', async ()
       if (await isRestored(name, type)) accepted.push(`${type} ${name}`)
   }
   assert.deepEqual(accepted, ['folder _data', 'file dump'])
+})
+
+test('a target that is down interrupts a restore, and a target that denies access fails it', async () => {
+  const cases = {
+    'Connection refused': 'backup/interrupted',
+    'kex_exchange_identification: Connection closed': 'backup/interrupted',
+    'Access Denied': 'backup/failed',
+  }
+  for (const [reason, code] of Object.entries(cases)) {
+    const snapshots = () => Promise.reject(new MeshError({ code: 'backup/failed', reason }))
+    const restoring = restoreInto({ snapshots } as unknown as Restic, {} as never)
+    await assert.rejects(restoring, ({ fault }: MeshError) => fault.code === code)
+  }
 })
