@@ -200,7 +200,7 @@ export async function openTargetSession(
     input,
     output: theirs,
     onErrors(text) {
-      if (address.kind === 's3' && /Content-MD5/i.test(text) && !needsDigest(address)) {
+      if (address.kind === 's3' && digestRefusal.test(text) && !needsDigest(address)) {
         digestUrls.add(address.url)
         stop.abort()
       }
@@ -326,6 +326,9 @@ export const regionOf = (hostname: string): string | undefined =>
   /^s3[.-](?:dualstack\.)?([a-z]+-[a-z\d-]+)\.(?:(?:amazonaws|backblazeb2|wasabisys|ionoscloud)\.com(?:\.cn)?|scw\.cloud|io\.cloud\.ovh\.(?:net|us))$/.exec(
     hostname,
   )?.[1]
+
+/** rclone 1.73 leaves out the server's message (findings/rclone-drops-s3-error-message.sh). */
+const digestRefusal = /Content-MD5|PutObject.* InvalidRequest: *$/im
 
 /** The targets that have refused an upload without `Content-MD5`. The next session sends it. */
 const digestUrls = new Set<string>()
