@@ -168,7 +168,7 @@ const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
 export const slowTests: readonly string[] = Object.entries({
   fuzz: [''],
   sim: [''],
-  'mesh/node/consensus': ['disk-quota', 'election-backoff', 'removed-check'],
+  'mesh/node/consensus': ['consensus.test', 'disk-quota', 'election-backoff', 'removed-check'],
   'mesh/storage': ['wal-torn-writes'],
   runner: ['rotation'],
   'mesh/transport/control': ['join-client'],
@@ -229,7 +229,7 @@ export const slowTests: readonly string[] = Object.entries({
   ],
   'src/model/edge': ['label-cases'],
   'src/node': ['images/', 'state/incremental'],
-  'src/platform/io': ['chaos', 'node/node-loop'],
+  'src/platform/io': ['chaos', 'node/node-loop', 'uring/ring-loop'],
   support: ['linearizability/'],
   'tools/packaging': ['bundle'],
 }).flatMap(([folder, names]) => names.map((name) => `${folder}/${name}`))
@@ -303,7 +303,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/suites/stacks.test.ts': 'its long scenarios rotate one by one',
   'test/long/swarm.test.ts': 'it takes five minutes',
   'test/long/swarm/api.test.ts': 'it compares with the exact answers of Engine 28',
-  'test/long/volumes/interruptions.test.ts': 'it needs loop devices, and takes twenty minutes',
+  'test/long/volumes/interruptions.test.ts': 'it needs loop devices, and takes 25 minutes',
   'test/long/volumes/postgres-moves.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-outages.test.ts': 'it needs loop devices, and takes minutes',
   'test/long/volumes/postgres-restores.test.ts': 'it needs loop devices, and takes minutes',
