@@ -43,6 +43,8 @@ export async function startS3Server(options: TargetServerOptions = {}): Promise<
     'test-id,test-secret',
     '--config',
     '/dev/null',
+    // Tests replace files behind the server.
+    '--dir-cache-time=1ms',
   ]
   const ca = options.hasTls ? await createCertificate(root, host) : ''
   if (options.hasTls)

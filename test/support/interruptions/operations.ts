@@ -149,6 +149,8 @@ async function recovery(context: OperationContext): Promise<PreparedOperation> {
   await site.change()
   await site.backUp()
   await site.settle()
+  // The saved state is older than the last prune, so the new cluster also lists the backup that it removed.
+  const stored = await site.listBackups()
   await site.replaceCluster()
   const target = `node:${site.store.name}`
   const services = (): Promise<string> => ok(context.observer, 'service', 'ls', '-q')
@@ -164,7 +166,7 @@ async function recovery(context: OperationContext): Promise<PreparedOperation> {
     },
     async check() {
       await site.assertContent()
-      await site.assertBackups()
+      await site.assertBackups(stored)
     },
   }
 }

@@ -168,10 +168,19 @@ export class Site implements AsyncDisposable {
     this.database.assertOneServer()
   }
 
-  /** Restores every listed backup and compares it. The backup that was reported last must be listed. */
-  async assertBackups(): Promise<void> {
+  /** Returns `ID STATUS` for each backup of the database. */
+  listBackups(): Promise<string[]> {
+    return lines(this.managers[0].daemon, 'backup', 'ls', 'db', '--format={{.ID}} {{.Status}}')
+  }
+
+  /**
+   * Restores every listed backup and compares it. The backup that was reported last must be listed.
+   *
+   * @param earlierList - The list of a lost cluster, in place of this cluster's list.
+   */
+  async assertBackups(earlierList?: readonly string[]): Promise<void> {
     const [first] = this.managers
-    const listed = await lines(first.daemon, 'backup', 'ls', 'db', '--format={{.ID}} {{.Status}}')
+    const listed = earlierList ?? (await this.listBackups())
     assert.match(listed.join(), new RegExp(this.#lastBackup))
     for (const line of listed) {
       assert.match(line, / (good|verified)$/)
@@ -219,6 +228,8 @@ export class Site implements AsyncDisposable {
     for (const machine of others)
       machine.daemon.start(await joinLine(first, managers.includes(machine) ? 'manager' : 'worker'))
     await eventually(() => this.#assertAllReady(), settleTimeoutMs, 500)
+    // A node is listed as ready before its own API listens.
+    for (const { daemon } of others) await waitUntilUp(daemon)
     this.images.clear()
   }
 
