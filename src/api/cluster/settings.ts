@@ -145,11 +145,15 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ['access-log', AccessLogFormat ?? share, ''],
       ['network', edge.Network ?? '', ''],
       ['ping', edge.PingEntryPoint ?? '', ''],
+      ['default-rule', edge.DefaultRule ?? '', ''],
       ['acme', edge.Acme !== undefined, false],
       ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
     ]),
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
+    ),
+    ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
+      edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),
     ),
     // Only the names, because the definitions may hold hashes and tokens.
     ...entriesOf(edge.Dynamic).flatMap(([root, sections]) =>

@@ -9,12 +9,14 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { watchVacancies } from '#model/addresses/report.ts'
 import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/limits.ts'
 import {
-  canonicalEntryPoint,
+  findSettingOf08,
   isBuiltInEntryPoint,
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
+import { findDefaultsError } from '#model/edge/check-defaults.ts'
+import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
@@ -28,15 +30,17 @@ import { badRequest, conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
+import { requireVersion } from '../server/version-guards.ts'
+import {
+  defaultsSchema,
+  entryPointName,
+  findLiftedDefaults,
+  mergeDefaults,
+} from './entry-point-defaults.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
 const maxEntryPoints = 64
-
-const entryPointName = z
-  .string()
-  .regex(/^[\w-]{1,63}$/, 'must be letters, digits, - and _')
-  .transform(canonicalEntryPoint)
 
 const changeSchema = z.strictObject({
   Enabled: z.boolean().exactOptional(),
@@ -71,6 +75,10 @@ const changeSchema = z.strictObject({
   /** Merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
+  /** Merged into the current defaults, field by field. An empty or false value removes a field. */
+  EntryPointDefaults: z.record(z.string(), defaultsSchema).exactOptional(),
+  DefaultRule: z.string().max(1024).exactOptional(),
+  TraefikLabels: z.record(z.string(), z.string()).exactOptional(),
 })
 
 type SettingsChange = z.infer<typeof changeSchema>
@@ -82,12 +90,12 @@ type SettingsChange = z.infer<typeof changeSchema>
 export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const settings = storedEdgeSettings(catalog)
-  const { Dynamic = {}, ...withoutFile } = settings
+  const { Dynamic = {}, TraefikLabels, ...withoutFile } = settings
   const { caller, query, actor, res } = request
   if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer'))
     return sendJson(request, 200, withoutFile)
   const send = async (): Promise<void> => sendJson(request, 200, settings)
-  await (Object.keys(Dynamic).length > 0
+  await (Object.keys({ ...Dynamic, ...TraefikLabels }).length > 0
     ? context.deps.audit.record(actor, request, res, send)
     : send())
 }
@@ -101,12 +109,26 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   context.requireManager()
   const change = decode(changeSchema, await readJson(request.req), 'edge settings')
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
+  const ruleError = change.DefaultRule && findDefaultRuleError(change.DefaultRule)
+  if (ruleError) throw badRequest('the default rule is invalid', ruleError)
+  if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes)
+    throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
-    liftWarnings = checkLiftedRequirements(storedEdgeSettings(catalog), change.Dynamic)
+    const defaultsError = findDefaultsError(settings)
+    if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
+    const current = storedEdgeSettings(catalog)
+    // A node of 0.7 that has joined since must not keep an admin from changing other settings.
+    const isSet = change.EntryPointDefaults ?? change.DefaultRule ?? change.TraefikLabels
+    const feature = isSet === undefined ? null : findSettingOf08(settings)
+    if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })
+    liftWarnings = [
+      ...checkLiftedRequirements(current, change.Dynamic),
+      ...findLiftedDefaults(current, settings),
+    ]
     await context.write([createOrUpdate(catalog, edgeObject(settings))])
     return settings
   }
@@ -149,8 +171,14 @@ function applyChange(
   change: SettingsChange,
   catalog: CatalogReader,
 ): EdgeSettings {
-  const { EntryPoints: added, RemovedEntryPoints: removed, Acme: acmeChange, ...others } = change
-  const { Acme: currentAcme, AccessLogFormat, ...kept } = current
+  const {
+    EntryPoints: added,
+    RemovedEntryPoints: removed,
+    Acme: acmeChange,
+    EntryPointDefaults: defaults,
+    ...others
+  } = change
+  const { Acme: currentAcme, AccessLogFormat, EntryPointDefaults: _, ...kept } = current
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {
@@ -167,6 +195,7 @@ function applyChange(
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],
     ...(Acme && { Acme }),
+    ...mergeDefaults(current, defaults ?? {}, [...entryPoints.keys()]),
   }
 }
 

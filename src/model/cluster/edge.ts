@@ -106,7 +106,8 @@ function forgetRemovedServices(catalog: CatalogReader): void {
 /** The result keeps its identity across changes that the edge does not see, such as a new image. */
 export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, ports, template } = service
-  const edgeLabels = Object.entries(labels).filter(([label]) => isEdgeLabel(label))
+  // The default rule may read any label.
+  const edgeLabels = Object.entries(labels).filter(([label]) => label !== 'com.docker.stack.image')
   const input = {
     name,
     edgeLabels,

@@ -27,6 +27,12 @@ export const nodesOlderThan = (
     .filter((node) => isOlderRelease(meshVersionOf(node), version))
     .map(describeVersion)
 
+/** Whether a node has reported an earlier release than `version`. */
+export function isNodeOlderThan(catalog: CatalogReader, id: string, version: string): boolean {
+  const object = catalog.get('node', id)
+  return object !== undefined && isOlderRelease(meshVersionOf(typedBody('node', object)), version)
+}
+
 /**
  * Returns why a node of `version` cannot be a manager, or null. Once every manager runs a newer
  * release, the catalog may hold objects that the node would mishandle as the leader.

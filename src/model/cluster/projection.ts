@@ -4,10 +4,13 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
+import { findSettingOf08 } from '../edge/settings.ts'
+import { labelsNamedBy } from '../edge/traefik/default-rule.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
+import { isNodeOlderThan } from './node-versions.ts'
 import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
 import { dataView } from '../secrets/data-object.ts'
@@ -50,6 +53,8 @@ export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
+    labelsNamedBy(edgeSettingsOf(catalog)?.DefaultRule),
+    isNodeOlderThan(catalog, worker, '0.8'),
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
   ])
@@ -115,10 +120,15 @@ export function reduceCluster(object: StoredObject): StoredObject {
 
 /** Only the leader speaks ACME. The dynamic file may hold password hashes and tokens. */
 export function reduceEdge(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
-  const { Acme: _, Dynamic, ...settings } = typedBody('edge', object)
+  const stored = typedBody('edge', object)
+  const { Acme: _, Dynamic, TraefikLabels, ...settings } = stored
+  // A worker of 0.7 that joins or returns later would serve the routes without their guards.
+  const isTooOld = findSettingOf08(stored) !== null && isNodeOlderThan(catalog, worker, '0.8')
   return withBody(object, {
     ...settings,
+    ...(isTooOld && { Enabled: false }),
     ...(Dynamic && servesEdge(catalog, worker) && { Dynamic }),
+    ...(TraefikLabels && servesEdge(catalog, worker) && { TraefikLabels }),
   })
 }
 
@@ -159,10 +169,11 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)
   const { Spec, Endpoint, SpecVersion, Routing } = servingOf(service).body
+  const ruleLabels = labelsNamedBy(edgeSettingsOf(catalog)?.DefaultRule)
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
     isEdgeLabel(name)
       ? isNetworkLabel(name) || servesEdge(catalog, worker)
-      : name.startsWith('mesh.'),
+      : name.startsWith('mesh.') || (ruleLabels.includes(name) && servesEdge(catalog, worker)),
   )
   const networks = networksOfVersions(service)
   const Networks = networks.length === 0 ? undefined : networks

@@ -14,6 +14,7 @@ import type {
   TcpRoute,
   UdpRoute,
 } from './route-model.ts'
+import { redirectOf } from './router-defaults.ts'
 import { httpEntryPoint, httpsEntryPoint, httpsPortOf, type EdgeSettings } from './settings.ts'
 import type { ClientAuth } from './tls-requirement.ts'
 import type { EdgeUpstream } from './upstreams.ts'
@@ -37,6 +38,8 @@ export interface LinkedRouter {
   readonly tlsOptions?: NamedTlsOptions
   /** Only clients with such a certificate reach it. */
   readonly requiredCertificate?: ClientAuth
+  /** If it has guards among its middlewares, they come from its entry point. */
+  readonly hasOnlyInheritedGuards?: true
   /** An older service declares the same router, and that one is served. */
   readonly isDuplicate?: true
   /** It is not served, so that another stack's route stays in effect. */
@@ -146,14 +149,17 @@ export function hostsOf(matcher: Matcher): string[] {
 const isCertifiable = (name: string): boolean => isHostName(name) && /\.[a-z][^.]*$/.test(name)
 
 function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
-  return settings.EntryPoints.map(({ Name, Protocol, Port }) => ({
-    name: Name,
-    protocol: Protocol,
-    port: Port,
-    ...(settings.RedirectHttps &&
-      Name === httpEntryPoint && { redirectToHttpsPort: httpsPortOf(settings) }),
-    ...(Name === settings.PingEntryPoint && { ownsPing: true }),
-  }))
+  return settings.EntryPoints.map(({ Name, Protocol, Port }) => {
+    const to = redirectOf(settings, Name)
+    const port = settings.EntryPoints.find((one) => one.Name === to)?.Port ?? Number(to?.slice(1))
+    return {
+      name: Name,
+      protocol: Protocol,
+      port: Port,
+      ...(port > 0 && { redirectToHttpsPort: port }),
+      ...(Name === settings.PingEntryPoint && { ownsPing: true }),
+    }
+  })
 }
 
 const forbidden: RespondAction = { kind: 'respond', status: 403 }
@@ -181,7 +187,7 @@ function httpRoutes(linked: LinkedRouter, matcher: Matcher, settings: EdgeSettin
       ...cleartext,
       name: `${name}-redirect`,
       entryPoints: [httpEntryPoint],
-      middlewares: [redirectToHttps(httpsPortOf(settings))],
+      middlewares: [redirectToHttps(httpsPortOf(settings)), ...route.middlewares],
     }
     return [secure, redirect]
   }

@@ -1,5 +1,6 @@
 // Links the declarations of all services into the routes of the edge.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import { memoize } from '../catalog-object.ts'
 import { buildRoutes, type LinkedRouter } from './build-routes.ts'
 import { findCertificateGaps } from './certificate-gaps.ts'
 import {
@@ -16,15 +17,12 @@ import { MiddlewareRegistry } from './middleware-registry.ts'
 import { isGuard, type Middleware } from './middleware.ts'
 import { isKept } from './ownership.ts'
 import type { EdgeRoutes } from './route-model.ts'
-import {
-  canonicalEntryPoint,
-  httpsPortOf,
-  isBuiltInEntryPoint,
-  type EdgeSettings,
-} from './settings.ts'
+import { entryPointsFor, withDefaults } from './router-defaults.ts'
+import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
 import { resolveTakeovers } from './takeover.ts'
 import { requiredCertificateOf, TlsHosts } from './tls-hosts.ts'
+import { readTraefikLabels } from './traefik/labels.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
 /** The result of a compilation. It does not depend on tasks. */
@@ -53,6 +51,12 @@ interface LinkContext {
 const verifiedTransport = { skipsVerification: false }
 const unverifiedTransport = { skipsVerification: true }
 
+/** The labels of an imported Traefik count as part of the dynamic file, but keep their names. */
+export const importedDeclarationsOf: (settings: EdgeSettings) => Declarations = memoize(
+  ({ TraefikLabels: labels = {} }: EdgeSettings) =>
+    readTraefikLabels({ name: 'traefik', labels, ports: [] }).declarations,
+)
+
 /**
  * Compiles the edge. A problem affects only the service that has it, and routers that refer to that
  * service's objects. If two services define one name differently, the older one keeps it.
@@ -71,7 +75,16 @@ export function compileEdge(
   const report = (service: EdgeService, problem: string | null | undefined): void => {
     if (problem) problems.getOrInsert(service.id, []).push(problem)
   }
-  const declared = file.routers.map((router): OwnedRouter => [fileOwner, router])
+  const declared: OwnedRouter[] = []
+  const declare = (service: EdgeService, from: Pick<Declarations, 'routers' | 'ruleFields'>) => {
+    for (const router of from.routers) {
+      for (const one of withDefaults(router, settings, from.ruleFields))
+        declared.push([service, one])
+    }
+  }
+  const imported = importedDeclarationsOf(settings)
+  for (const one of imported.middlewares) middlewares.add(fileOwner, one)
+  for (const from of [file, imported]) declare(fileOwner, from)
   const backends: [EdgeService, BackendDeclaration][] = []
   for (const service of services) {
     if (lacksEnableLabel(service, settings)) {
@@ -81,7 +94,7 @@ export function compileEdge(
       for (const problem of declarations.problems) report(service, problem)
       for (const one of declarations.middlewares) report(service, middlewares.add(service, one))
       for (const backend of declarations.backends) backends.push([service, backend])
-      for (const router of declarations.routers) declared.push([service, router])
+      declare(service, declarations)
     }
   }
   for (const backend of file.backends) upstreams.addFromFile(backend)
@@ -152,10 +165,12 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
   const owners = new Map<string, OwnedRouter>()
   return declared.map((entry) => {
     const [service, router] = entry
-    const [owner, first] = owners.getOrInsert(`${router.protocol}/${router.name}`, entry)
+    const { protocol, name } = router.declared ?? router
+    const [owner, first] = owners.getOrInsert(`${protocol}/${name}`, entry)
     if (owner === service) return linkRouter(service, router, context)
     const renamed = { name: `${router.name}@${service.name}` }
-    if (isSameDeclaration(first, router)) {
+    const isSame = isSameDeclaration(first.declared ?? first, router.declared ?? router)
+    if (isSame && first.rule === router.rule) {
       return { ...linkRouter(service, router, context), ...renamed, isDuplicate: true }
     }
     const problem = `it is defined differently by the older service ${owner.name}`
@@ -169,7 +184,9 @@ function linkRouter(
   { settings, file, upstreams, middlewares }: LinkContext,
 ): LinkedRouter {
   const { entryPoints, problems } = resolveEntryPoints(service, router, settings)
+  if (router.warning !== undefined) problems.push(router.warning)
   const steps = middlewares.resolve(service, router)
+  const hasOnlyInheritedGuards = router.declared && !middlewares.isGuarded(service, router.declared)
   const tlsOptions =
     router.tlsOptions === undefined ? undefined : file.tlsOptions.get(router.tlsOptions)
   const requiredCertificate = requiredCertificateOf(router, file, settings)
@@ -183,6 +200,7 @@ function linkRouter(
     target,
     ...(tlsOptions && { tlsOptions }),
     ...(requiredCertificate && { requiredCertificate }),
+    ...(hasOnlyInheritedGuards && { hasOnlyInheritedGuards }),
   })
   const isGuarded =
     requiredCertificate !== undefined || typeof steps === 'string' || steps.some(isGuard)
@@ -258,10 +276,8 @@ function resolveEntryPoints(
 ): { entryPoints: string[]; problems: string[] } {
   const { protocol, entryPoints: wanted } = router
   const transport = protocol === 'udp' ? 'udp' : 'tcp'
-  const names = wanted.map(canonicalEntryPoint)
-  const entryPoints = settings.EntryPoints.filter(
-    ({ Name, Protocol }) => Protocol === transport && (names.length === 0 || names.includes(Name)),
-  ).map(({ Name }) => Name)
+  const names = wanted.map((name) => entryPointNamed(settings, name))
+  const entryPoints = entryPointsFor(router, settings)
   if (takesAllPorts(router) && !isKept(service, router)) {
     const own = entryPoints.filter((name) => !isBuiltInEntryPoint(name))
     const problem =

@@ -18,6 +18,15 @@ export interface Declarations {
   readonly middlewares: readonly MiddlewareDeclaration[]
   /** Sentences for the operator. They never hold a password hash. */
   readonly problems: readonly string[]
+  /** Present if a router has no rule of its own. */
+  readonly ruleFields?: RuleFields
+}
+
+/** What the template of the default rule can read, by Traefik's names. */
+export interface RuleFields {
+  readonly Name: string
+  readonly ContainerName: string
+  readonly Labels: Readonly<Record<string, string>>
 }
 
 /** The declarations of a service without labels. */
@@ -53,6 +62,12 @@ export interface RouterDeclaration {
   readonly backend: string
   /** Why the router must not forward. */
   readonly problem?: string
+  /** A problem with which the router is still served. */
+  readonly warning?: string
+  /** Its labels give no rule. */
+  readonly hasDefaultRule?: true
+  /** The router as its labels declare it, if the edge's defaults have been applied. */
+  readonly declared?: RouterDeclaration
 }
 
 /** A port of a service's tasks and how to speak to it. Traefik calls it a service. */

@@ -133,7 +133,8 @@ export class MiddlewareRegistry {
     }
     if (step?.kind !== 'forward-auth') return steps
     const url = parseHttpUrl(step.url)
-    const upstream = url && this.#upstreams.resolveAddress(url, owner, step.skipsVerification)
+    const user = owner === fileOwner ? null : owner
+    const upstream = url && this.#upstreams.resolveAddress(url, user, step.skipsVerification)
     if (typeof upstream === 'string') return upstream
     return upstream === null ? steps : [{ ...step, upstream: upstream.key }]
   }

@@ -55,8 +55,9 @@ export const shareLabelFor = (other: EdgeService): string =>
 export function fingerprintOf(declaration: RouterDeclaration | BackendDeclaration): number {
   const { protocol, name } = declaration
   if (!('rule' in declaration)) return hash32(`${protocol}/${name}`)
-  const { rule, priority, entryPoints, tls, backend } = declaration
-  return hash32(JSON.stringify([protocol, name, rule, priority, entryPoints, tls, backend]))
+  const { rule, priority, entryPoints, tls, backend } = declaration.declared ?? declaration
+  const ownName = declaration.declared?.name ?? name
+  return hash32(JSON.stringify([protocol, ownName, rule, priority, entryPoints, tls, backend]))
 }
 
 /** Whether the service had this declaration at its import. */

@@ -35,6 +35,48 @@ export interface EdgeSettings {
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */
   readonly Dynamic?: JsonObject
+  /** By the name of an entry point. Absent if no entry point has any. */
+  readonly EntryPointDefaults?: Readonly<Record<string, EntryPointDefaults>>
+  /** Traefik's `defaultRule`, a Go template. Empty or absent: the service's name is the host. */
+  readonly DefaultRule?: string
+  /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
+  readonly TraefikLabels?: Readonly<Record<string, string>>
+}
+
+/** What the HTTP routers of an entry point get from it. A stored field is never empty or false. */
+export interface EntryPointDefaults {
+  /** Another name by which routers may refer to it. */
+  readonly Alias?: string
+  /** Routers that name no entry point get only those with this field. */
+  readonly AsDefault?: boolean
+  /** They precede the router's. One without `@PROVIDER` is looked up in the router's provider. */
+  readonly Middlewares?: readonly string[]
+  /** Routers without a `tls` of their own use TLS. The next two fields imply it. */
+  readonly Tls?: boolean
+  /** The name of TLS options in the dynamic file, for those routers. */
+  readonly TlsOptions?: string
+  /** The names to certify in place of those routers' hosts, such as `*.example.com`. */
+  readonly Domains?: readonly string[]
+  /** Redirects all cleartext requests to HTTPS, on the port of this entry point or on `:PORT`. */
+  readonly RedirectTo?: string
+}
+
+/** Returns the defaults of the entry point with this name. */
+export const defaultsOf = (
+  { EntryPointDefaults: all = {} }: EdgeSettings,
+  name: string,
+): EntryPointDefaults => (Object.hasOwn(all, name) && all[name]) || {}
+
+/** Resolves the name by which a router refers to an entry point. */
+export const entryPointNamed = (settings: EdgeSettings, name: string): string =>
+  settings.EntryPoints.find(({ Name }) => defaultsOf(settings, Name).Alias === name)?.Name ??
+  canonicalEntryPoint(name)
+
+/** Names a setting that a node of 0.7 would ignore, or returns null. */
+export function findSettingOf08(settings: EdgeSettings): string | null {
+  if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
+  if (settings.DefaultRule) return 'a default rule'
+  return Object.keys(settings.TraefikLabels ?? {}).length > 0 ? "keeping Traefik's labels" : null
 }
 
 /** A port that the edge opens on each of its nodes. */

@@ -75,7 +75,9 @@ function hasGuardFor({ linked }: RouteReach, route: RouteReach): boolean {
   const { requiredCertificate: has, middlewares } = linked
   const wanted = route.linked.requiredCertificate
   if (!coversClientAuth(has, wanted)) return false
-  if (has?.isVerified === true || middlewares.some(isGuard)) return true
+  // The guards of an entry point do not stand for those that a router adds to them.
+  const isWeaker = linked.hasOnlyInheritedGuards && !route.linked.hasOnlyInheritedGuards
+  if (has?.isVerified === true || (middlewares.some(isGuard) && !isWeaker)) return true
   return wanted !== undefined && !route.linked.middlewares.some(isGuard)
 }
 

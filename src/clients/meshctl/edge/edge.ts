@@ -67,10 +67,13 @@ export async function inspectEdge(
       'AccessLogFormat',
       'Acme',
       'Constraints',
+      'DefaultRule',
       'Dynamic',
+      'EntryPointDefaults',
       'Limits',
       'Network',
       'PingEntryPoint',
+      'TraefikLabels',
     ],
   })
 }

@@ -4,6 +4,7 @@ import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import {
   canonicalEntryPoint,
   defaultEdgeSettings,
+  type EntryPointDefaults,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
 import { splitKeyValue } from '#model/formats/key-value.ts'
@@ -31,6 +32,11 @@ export const updateOptions = (): Option[] => [
     'Add an entry point, or change its port (default: web=80,websecure=443)',
   ),
   repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
+  repeatedOption('--entrypoint-opt <name.key=value>', 'Set a default of an entry point; see below'),
+  valueOption(
+    '--default-rule <template>',
+    "Rule for routers without one, as Traefik's defaultRule",
+  ),
   repeatedOption(
     '--trust <cidr>',
     'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
@@ -60,6 +66,21 @@ const dnsKeysHelp = Object.entries(acmeDnsKeys).map(
   ([key, [value, help]]) => `  ${key}=${value}\n      ${help}`,
 )
 
+/** The keys of `--entrypoint-opt`, each with its field, the form of its value, and its help. */
+const entryPointKeys = {
+  middlewares: ['Middlewares', 'LIST', "Run before each router's own, such as login@file"],
+  tls: ['Tls', 'BOOLEAN', 'Use TLS for routers without a tls label'],
+  'tls-options': ['TlsOptions', 'NAME', 'TLS options of the dynamic file for those routers'],
+  domains: ['Domains', 'LIST', 'Names to certify for those routers, such as *.example.com'],
+  'redirect-to': ['RedirectTo', 'NAME|:PORT', 'Redirect every cleartext request to HTTPS there'],
+  'as-default': ['AsDefault', 'BOOLEAN', 'Routers that name no entry point get only such ones'],
+  alias: ['Alias', 'NAME', 'Another name by which routers may refer to it'],
+} as const
+
+const entryPointKeysHelp = Object.entries(entryPointKeys).map(
+  ([key, [, value, help]]) => `  ${key}=${value}\n      ${help}`,
+)
+
 /** The text after the flags of `edge update`. */
 export const updateHelp: string = `
 Settings without a flag stay as they are, and an empty value returns one to its
@@ -68,12 +89,16 @@ default. --constraint and --trust replace their lists.
 Limits and their defaults, which an HTTP port has as mesh.ingress.PORT.NAME:
 ${limitsHelp.join('\n')}
 
+Keys of --entrypoint-opt:
+${entryPointKeysHelp.join('\n')}
+
 Keys of --acme-dns-opt:
 ${dnsKeysHelp.join('\n')}
 
 Examples:
   meshctl edge update --constraint node.labels.edge==true
   meshctl edge update --entrypoint-add web=8080,websecure=8443
+  meshctl edge update --entrypoint-opt websecure.middlewares=login@file
   meshctl edge update --limit body-timeout=2h --limit max-body-size=
   meshctl edge update --acme-dns cloudflare --acme-dns-opt secret=dns-token`
 
@@ -96,11 +121,14 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
-  const [Network, PingEntryPoint] = ['network', 'ping'].map((flag) =>
+  const defaults = flags.texts('entrypoint-opt')
+  const [Network, PingEntryPoint, DefaultRule] = ['network', 'ping', 'default-rule'].map((flag) =>
     flags.text(flag)?.replace(/^none$/, ''),
   )
   return {
     ...(limits && { Limits: Object.fromEntries(limits) }),
+    ...(defaults && { EntryPointDefaults: parseDefaults(defaults) }),
+    ...(DefaultRule !== undefined && { DefaultRule }),
     ...(Network !== undefined && { Network }),
     ...(PingEntryPoint !== undefined && { PingEntryPoint }),
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
@@ -118,6 +146,22 @@ function parseLimit(text: string): readonly [string, string] {
   const [name, value] = splitKeyValue(text)
   if (value === undefined) throw invalidValue('--limit', text, 'write it as body-timeout=2h')
   return [name, value || defaultLimit]
+}
+
+function parseDefaults(options: readonly string[]): Record<string, EntryPointDefaults> {
+  const byName = new Map<string, EntryPointDefaults>()
+  for (const option of options) {
+    const [, name = '', key, text = ''] = /^([^.=]+)\.([^=]+)=(.*)$/.exec(option) ?? []
+    const [field, form] = Object.entries(entryPointKeys).find(([one]) => one === key)?.[1] ?? []
+    if (field === undefined || (form === 'BOOLEAN' && !/^(?:true|false)$/.test(text))) {
+      const keys = Object.entries(entryPointKeys).map(([one, [, value]]) => `${one}=${value}`)
+      throw invalidValue('--entrypoint-opt', option, `write NAME. and one of ${keys.join(', ')}`)
+    }
+    const given = isUnset(text) ? '' : text
+    const value = form === 'LIST' ? given.split(',').filter(Boolean) : given
+    byName.set(name, { ...byName.get(name), [field]: form === 'BOOLEAN' ? text === 'true' : value })
+  }
+  return Object.fromEntries(byName)
 }
 
 function parseEntryPoint(value: string): EntryPointSettings {

@@ -68,7 +68,11 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
   ) {
     out.warnings.push(missingPort('http', normalize(service.name)))
   }
-  return { isEnabled: enable === undefined ? null : (isEnabled ?? true), declarations: finish(out) }
+  const { name, labels: Labels } = service
+  const ruleFields = { Name: normalize(name), ContainerName: name, Labels }
+  const needsFields = out.routers.some(({ hasDefaultRule }) => hasDefaultRule)
+  const declarations = { ...finish(out), ...(needsFields && { ruleFields }) }
+  return { isEnabled: enable === undefined ? null : (isEnabled ?? true), declarations }
 }
 
 const byLowerCaseName = (entries: readonly OptionEntry[]): Map<string, OptionEntry[]> =>

@@ -49,7 +49,8 @@ function readMatching(
   options: OptionReader,
   defaults: RouterDefaults,
 ): Omit<RouterDeclaration, 'protocol' | 'name' | 'entryPoints' | 'backend'> {
-  const rule = options.text('rule') || (protocol === 'http' ? defaults.rule : '')
+  const ownRule = options.text('rule')
+  const rule = ownRule || (protocol === 'http' ? defaults.rule : '')
   const syntax = options.choice('rulesyntax', 'v2', 'v3', 'default')
   const parsed = parseRule(rule, { protocol, syntax: syntax === 'default' ? '' : syntax })
   const matcher = parsed.kind === 'matcher' ? parsed.matcher : null
@@ -59,7 +60,16 @@ function readMatching(
     options.integer('priority', -(2 ** 63), 2 ** 63) || (isCatchAll ? -1 : rule.length)
   const tls = readTls(protocol, options)
   const middlewares = options.list('middlewares')
-  const router = { rule, matcher, priority, ...tls, ...readObservability(options), middlewares }
+  const origin = ownRule === '' && rule !== '' && ({ hasDefaultRule: true } as const)
+  const router = {
+    rule,
+    matcher,
+    priority,
+    ...tls,
+    ...readObservability(options),
+    middlewares,
+    ...origin,
+  }
   if (parsed.kind === 'malformed') return { ...router, problem: `invalid rule: ${parsed.problem}` }
   if (protocol === 'tcp' && tls.tls === 'none' && needsClientHello(parsed.matcher)) {
     return {

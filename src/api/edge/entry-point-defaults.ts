@@ -1,0 +1,84 @@
+// Validates and merges the defaults of the edge's entry points.
+import * as z from 'zod'
+import {
+  canonicalEntryPoint,
+  defaultsOf,
+  type EdgeSettings,
+  type EntryPointDefaults,
+} from '#model/edge/settings.ts'
+import { badRequest } from '../server/api-error.ts'
+
+const nameRule = 'must be letters, digits, - and _'
+
+/** The name of an entry point, with `http` and `https` resolved. */
+export const entryPointName = z
+  .string()
+  .regex(/^[\w-]{1,63}$/, nameRule)
+  .transform(canonicalEntryPoint)
+
+/** A change of one entry point's defaults. */
+export const defaultsSchema = z.strictObject({
+  Alias: z
+    .string()
+    .regex(/^[\w-]{0,63}$/, nameRule)
+    .exactOptional(),
+  AsDefault: z.boolean().exactOptional(),
+  Middlewares: z
+    .array(z.string().regex(/^[^\s@/]{1,255}(?:@\w+)?$/, 'must be NAME or NAME@PROVIDER'))
+    .max(32)
+    .exactOptional(),
+  Tls: z.boolean().exactOptional(),
+  TlsOptions: z
+    .string()
+    .max(255)
+    .transform((name) => name.replace(/@file$/, ''))
+    .exactOptional(),
+  Domains: z
+    .array(
+      z
+        .string()
+        .toLowerCase()
+        .max(253)
+        .regex(/^(?:\*\.)?[\w.-]+$/, 'must be a DNS name'),
+    )
+    .max(100)
+    .exactOptional(),
+  RedirectTo: z.union([z.string().regex(/^(?::\d{1,5})?$/), entryPointName]).exactOptional(),
+})
+
+/**
+ * Merges a change field by field, and drops empty fields and the defaults of removed entry points.
+ *
+ * @param names - The entry points after the change.
+ * @throws ApiError 400 if the change names another entry point.
+ */
+export function mergeDefaults(
+  current: EdgeSettings,
+  change: Readonly<Record<string, EntryPointDefaults>>,
+  names: readonly string[],
+): Pick<EdgeSettings, 'EntryPointDefaults'> {
+  const changed = new Map(
+    Object.entries(change).map(([name, to]) => [canonicalEntryPoint(name), to]),
+  )
+  const unknown = [...changed.keys()].find((name) => !names.includes(name))
+  if (unknown !== undefined) throw badRequest(`there is no entry point ${unknown}`)
+  const merged = names.flatMap((name) => {
+    const fields = Object.entries({ ...defaultsOf(current, name), ...changed.get(name) }).filter(
+      ([, value]) => value === true || (value !== false && value.length > 0),
+    )
+    return fields.length === 0 ? [] : [[name, Object.fromEntries(fields)] as const]
+  })
+  return merged.length === 0 ? {} : { EntryPointDefaults: Object.fromEntries(merged) }
+}
+
+/** Returns a warning for each middleware and TLS option that an entry point loses. */
+export const findLiftedDefaults = (before: EdgeSettings, after: EdgeSettings): string[] =>
+  after.EntryPoints.flatMap(({ Name }) => {
+    const [had = [], has = []] = [before, after].map((settings) => {
+      const { Middlewares = [], TlsOptions } = defaultsOf(settings, Name)
+      const options = TlsOptions === undefined ? [] : [`TLS options ${TlsOptions}`]
+      return [...Middlewares.map((text) => `middleware ${text}`), ...options]
+    })
+    const lost = had.filter((text) => !has.includes(text))
+    return lost.map((text) => `the entry point ${Name} no longer has the ${text}`)
+  })

@@ -1,0 +1,141 @@
+// The defaults of entry points, and the default rule. "As in Traefik" was seen with Traefik 3.7.1.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { compileServices } from '#model/cluster/edge.ts'
+import { findDefaultsError } from '#model/edge/check-defaults.ts'
+import type { CompiledEdge } from '#model/edge/compile.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
+import { compileLabels, compileViews, problemsOf, serviceWith } from './compile-labels.ts'
+import { htpasswd, labelsOf } from './label-cases.ts'
+
+const Dynamic = {
+  http: {
+    middlewares: {
+      login: { basicAuth: { users: [htpasswd] } },
+      office: { ipAllowList: { sourceRange: ['192.0.2.0/24'] } },
+      bouncer: { plugin: { bouncer: {} } },
+      both: { chain: { middlewares: ['office', 'bouncer'] } },
+    },
+  },
+  tls: { options: { modern: { minVersion: 'VersionTLS13' } } },
+}
+const site = { 'r.a.rule': 'Host(`a.test`)' }
+const withDefaults = (
+  EntryPointDefaults: NonNullable<EdgeSettings['EntryPointDefaults']>,
+): Partial<EdgeSettings> => ({ Dynamic, EntryPointDefaults })
+
+/** `NAME ENTRYPOINTS tls|plain STEPS ACTION` for each HTTP route. */
+const routesOf = ({ routes }: CompiledEdge): string[] =>
+  routes.http.map(({ name, entryPoints, isTls, tlsOptions, middlewares, action }) =>
+    [
+      name,
+      entryPoints.join(),
+      isTls ? (tlsOptions ?? 'tls') : 'plain',
+      ...middlewares.map(({ kind }) => kind),
+      action.kind === 'respond' ? action.status : action.kind,
+    ].join(' '),
+  )
+
+test("an entry point's middlewares precede the router's, and only there", () => {
+  const labels = { ...site, 'r.a.middlewares': 'office@file' }
+  const settings = withDefaults({ websecure: { Middlewares: ['login@file'], Tls: true } })
+  assert.deepEqual(routesOf(compileLabels({ a: labels }, settings)), [
+    'a web plain ip-allow-list forward',
+    'a@websecure websecure tls basic-auth ip-allow-list forward',
+  ])
+})
+
+test('a request that passes a redirect still meets the guards of its target', () => {
+  const settings = { ...withDefaults({ websecure: { Middlewares: ['login@file'] } }) }
+  assert.deepEqual(routesOf(compileLabels({ a: site }, { ...settings, RedirectHttps: true })), [
+    'a web,websecure plain basic-auth forward',
+  ])
+  assert.deepEqual(
+    routesOf(compileViews([serviceWith('m', { 'mesh.route': 'm.test:80' })], settings)).map(
+      (route) => route.replace(/^\S+ /, ''),
+    ),
+    ['websecure tls basic-auth forward', 'web plain redirect-scheme basic-auth forward'],
+  )
+})
+
+test("a name without a provider is looked up in the router's, and closes the route if it is missing", () => {
+  const labels = { ...site, 'r.a.entrypoints': 'web' }
+  const settings = withDefaults({ web: { Middlewares: ['login'] } })
+  assert.deepEqual(routesOf(compileLabels({ a: labels }, settings)), ['a web plain 503'])
+  const TraefikLabels = { 'traefik.http.middlewares.login.basicauth.users': htpasswd }
+  assert.deepEqual(routesOf(compileLabels({ a: labels }, { ...settings, TraefikLabels })), [
+    'a web plain basic-auth forward',
+  ])
+})
+
+test('as in Traefik, a router with any tls of its own inherits nothing, and gets a warning', () => {
+  const settings = withDefaults({
+    websecure: { TlsOptions: 'modern', Domains: ['*.b.test'], AsDefault: true },
+  })
+  const inheriting = compileLabels({ a: site }, settings)
+  assert.deepEqual(routesOf(inheriting), ['a websecure modern forward'])
+  assert.deepEqual(inheriting.certificateNames, ['*.b.test'])
+  const own = compileLabels({ a: { ...site, 'r.a.tls.certresolver': 'le' } }, settings)
+  assert.deepEqual(routesOf(own), ['a websecure tls forward'])
+  assert.deepEqual(own.certificateNames, ['a.test'])
+  assert.match(problemsOf(own), /discards the TLS options modern of the entry point websecure/)
+})
+
+test('an alias names an entry point with its exact case, and any entry point can redirect', () => {
+  const settings = withDefaults({ web: { Alias: 'Lan', RedirectTo: ':444' } })
+  const compiled = compileLabels({ a: { ...site, 'r.a.entrypoints': 'Lan,lan' } }, settings)
+  assert.deepEqual(routesOf(compiled), ['a web plain forward'])
+  assert.match(problemsOf(compiled), /--entrypoint-add lan=PORT/)
+  assert.equal(compiled.routes.entryPoints[0]?.redirectToHttpsPort, 444)
+})
+
+test("the guard of an entry point does not let another stack past a router's own guard", () => {
+  const guarded = { ...site, 'r.a.middlewares': 'login@file' }
+  const rival = { 'r.b.rule': 'Host(`b.test`)', 'r.b.service': 'a' }
+  const settings = withDefaults({ web: { Middlewares: ['office@file'], AsDefault: true } })
+  assert.deepEqual(routesOf(compileLabels({ a: guarded, b: rival }, settings)), [
+    'a web plain ip-allow-list basic-auth forward',
+  ])
+  assert.equal(routesOf(compileLabels({ a: site, b: rival }, settings)).length, 2)
+})
+
+test('the routes of an unchanged service keep their identity', () => {
+  const settings = withDefaults({ websecure: { Middlewares: ['login@file'], Tls: true } })
+  const all = { ...defaultEdgeSettings, ...settings }
+  const [a, b] = ['a', 'b'].map((name) => serviceWith(name, labelsOf(name, {})))
+  assert.ok(a && b)
+  assert.equal(
+    compileServices(all, [a]).routes.http[0],
+    compileServices(all, [a, b]).routes.http[0],
+  )
+})
+
+const ruleOf = (DefaultRule: string, labels: Record<string, string> = {}) =>
+  compileViews([serviceWith('shop_web', labelsOf('s', { sub: 'x_y', ...labels }))], {
+    DefaultRule,
+  }).routers.map(({ router }) => `${router.rule} ${router.priority}`)
+
+test('the default rule reads names and labels as in Traefik', () => {
+  assert.deepEqual(ruleOf('Host(`{{ .Name }}.test`)'), ['Host(`shop-web.test`) 21'])
+  assert.deepEqual(ruleOf('Host(`{{ index .Labels "sub" | normalize }}`)'), ['Host(`x-y`) 11'])
+  assert.deepEqual(ruleOf('Path(`/{{ index .Labels "no" }}{{ .Labels.no }}`)'), [
+    'Path(`/<no value>`) 19',
+  ])
+  assert.deepEqual(ruleOf('Host(`b.test`)', site), ['Host(`a.test`) 14'])
+  assert.equal(findDefaultRuleError('Host(`{{ index .Labels "sub" }}`)'), null)
+  assert.match(findDefaultRuleError('Host(`{{ trimPrefix "/" .Name }}`)') ?? '', /trimPrefix/)
+  assert.match(findDefaultRuleError('Host(`{{ .Nmae }}`)') ?? '', /Nmae/)
+})
+
+const errorOf = (web: object) =>
+  findDefaultsError({ ...defaultEdgeSettings, ...withDefaults({ web }) }) ?? ''
+
+test('defaults that cannot work are found', () => {
+  assert.equal(errorOf({ Middlewares: ['login@file', 'later@docker'], TlsOptions: 'modern' }), '')
+  assert.match(errorOf({ Middlewares: ['gone@file'] }), /web needs the middleware gone@file, which/)
+  assert.match(errorOf({ Middlewares: ['both@file'] }), /bouncer: plugin is not supported/)
+  assert.match(errorOf({ TlsOptions: 'gone' }), /TLS options gone/)
+  assert.match(errorOf({ RedirectTo: 'gone' }), /redirects to gone/)
+  assert.match(errorOf({ Alias: 'websecure' }), /names another entry point/)
+})
