@@ -37,7 +37,7 @@ import { doctorHandlers } from './doctor/handlers.ts'
 import { inspectEdge, updateEdge } from './edge/edge-settings.ts'
 import { listRoutes } from './edge/route-list.ts'
 import { streamEvents } from './events/events.ts'
-import { listImages, removeImage } from './images/images.ts'
+import { listImages, readExposedPorts, removeImage } from './images/images.ts'
 import { pushImage, uploadBlob, validatePush } from './images/push.ts'
 import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
@@ -218,6 +218,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/images/validate': ['deployer', 'no-audit', validatePush],
   'POST /mesh/image-blobs/{}': ['deployer', 'audit', uploadBlob],
   'POST /mesh/images/{*}/push': ['deployer', 'audit', pushImage],
+  'POST /mesh/images/{*}/ports': ['deployer', 'audit', readExposedPorts],
   'DELETE /mesh/images/{*}': ['deployer', 'audit', removeImage],
   'GET /metrics': ['reader', 'no-audit', getMetrics],
   'GET /mesh/snapshot': ['admin', 'audit', saveSnapshot],

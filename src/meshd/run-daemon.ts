@@ -418,6 +418,7 @@ async function serveApi(context: AfterTasks) {
     trafficController: leader.traffic,
     taskLogs: agent.taskLogs,
     taskAccess: agent.taskAccess,
+    exposedPorts: agent.exposedPorts,
     refreshVolume: agent.refreshVolume,
     cleanup: agent.cleanup,
     openRepository: backups.openRepository,

@@ -67,6 +67,7 @@ export interface RunningAgent extends AsyncDisposable {
   /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
   readonly taskAccess: NonNullable<ContainerEngine['access']>
+  readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** Undefined with the `process` runtime. */
   readonly volumes: ContainerEngine['volumes']
   /** Every pull of an image must pass through it. */
@@ -188,6 +189,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     cleanup: diskKeeper,
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     taskAccess: (task) => engine.access(task),
+    exposedPorts: (image, pull) => engine.exposedPorts?.(image, pull) ?? Promise.resolve([]),
     refreshVolume: (volume) => volumes?.refresh(volume),
     drainMs: () => agent.drainMs,
     stopMs: () => {

@@ -39,6 +39,7 @@ export interface StartApiOptions {
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
   readonly taskAccess: ApiDeps['taskAccess']
+  readonly exposedPorts: ApiDeps['exposedPorts']
   readonly refreshVolume: ApiDeps['refreshVolume']
   readonly openRepository: ApiDeps['openRepository']
   readonly listFolders: ApiDeps['listFolders']
@@ -87,6 +88,7 @@ export async function startApi(
     hostCommands: options.engine.runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     taskAccess: options.taskAccess,
+    exposedPorts: options.exposedPorts,
     refreshVolume: options.refreshVolume,
     openRepository: options.openRepository,
     listFolders: options.listFolders,

@@ -81,6 +81,7 @@ export async function startApi(
       prune: () => Promise.resolve({ Images: [], Containers: [], ReclaimedBytes: 0 }),
     },
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
+    exposedPorts: () => Promise.resolve([]),
     refreshVolume: () => {},
     openRepository: (access, signal) =>
       new Restic(toRepository(access, { open: failDial }), { signal }),

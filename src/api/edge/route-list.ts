@@ -19,6 +19,7 @@ import {
   clientAuthOptionsOf,
   compiledEdgeOf,
   compileServices,
+  declaresRoutes,
   edgeServiceOf,
   edgeSettingsOf,
 } from '#model/cluster/edge.ts'
@@ -114,6 +115,9 @@ export function examineRoutes(
     ),
     conflicts: [
       ...compiled.exposures.map(shorten),
+      ...servicesOf(view.catalog).flatMap((service) =>
+        findContainerLabels(service).map((text) => `service ${service.name}: ${shorten(text)}`),
+      ),
       ...compiled.routers.flatMap((linked) =>
         linked.conflict === undefined || linked.isInactive
           ? []
@@ -135,12 +139,31 @@ function serviceProblems(
   { problems, routers }: CompiledEdge,
 ): ReadonlyMap<string, readonly string[]> {
   const all = new Map(problems)
+  for (const service of servicesOf(catalog)) {
+    const found = findContainerLabels(service)
+    if (found.length > 0) all.set(service.id, [...(all.get(service.id) ?? []), ...found])
+  }
   for (const id of new Set(routers.map(({ service }) => service.id))) {
     const service = servingById(catalog, id)
     const found = service === undefined ? [] : findNetworkProblem(catalog, service)
     if (found.length > 0) all.set(id, [...(all.get(id) ?? []), ...found])
   }
   return all
+}
+
+/** `docker stack deploy` puts the key `labels` on the containers, where the edge does not read it. */
+function findContainerLabels({ labels, template: { containerLabels } }: ServiceView): string[] {
+  if (!declaresRoutes({ ...containerLabels, ...labels })) return []
+  const own = new Set(Object.keys(labels).map((label) => label.toLowerCase()))
+  const unread = Object.keys(containerLabels).filter(
+    (label) => (label === routeLabel || isTraefikLabel(label)) && !own.has(label.toLowerCase()),
+  )
+  if (unread.length === 0) return []
+  const more = unread.length > 1 ? ` and ${unread.length - 1} more` : ''
+  const remedy = unread.includes(routeLabel) ? '' : ', or deploy with `meshctl stack deploy`'
+  return [
+    `the edge does not read the labels of its containers (${unread[0]?.slice(0, 100)}${more}); move them under deploy.labels${remedy}`,
+  ]
 }
 
 function renderRouter(
@@ -210,7 +233,8 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   )
   // A router of the dynamic file may require a certificate for a port that the service publishes.
   const mayBeProtected = service.ports.length > 0 && clientAuthOptionsOf(settings).length > 0
-  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault) return []
+  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault)
+    return findContainerLabels(service)
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
   const before = compiledEdgeOf(catalog)
@@ -221,6 +245,7 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
   return boundWarnings([
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
+    ...findContainerLabels(service),
     ...(before === null ? [] : effectsOnOtherStacks(before, compiled, edgeServiceOf(service))),
   ])
 }

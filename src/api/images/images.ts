@@ -1,4 +1,5 @@
-// Handlers that list and remove pushed images.
+// Handlers that list and remove pushed images, and read the ports of any image.
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
@@ -6,12 +7,13 @@ import { describeImages } from '#model/images/report.ts'
 import { imageUsersOf } from '#model/images/retention.ts'
 import type { ImageRemoval } from '#model/responses/images.ts'
 import { servicesOf } from '#model/service.ts'
-import { normalizeImage } from '#model/formats/image-reference.ts'
+import { normalizeImage, validateImageReference } from '#model/formats/image-reference.ts'
 import { splitIntoBatches } from '../cluster/restore-plan.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
-import { ambiguous, conflict, notFound } from '../server/api-error.ts'
+import { ambiguous, badRequest, conflict, notFound } from '../server/api-error.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
-import { sendList } from '../server/streaming.ts'
+import { closingSignal, sendList } from '../server/streaming.ts'
+import { registryAuthOf } from '../services/registry-auth.ts'
 
 /** `GET /mesh/images`. With `copies`, it also queries the other managers. */
 export const listImages: ApiHandler<'GET /mesh/images'> = async (context, request) => {
@@ -19,6 +21,24 @@ export const listImages: ApiHandler<'GET /mesh/images'> = async (context, reques
   const hasCopies = queryFlag(request.query, 'copies') && catalog.list('image').length > 0
   const managers = hasCopies ? await context.deps.blobs.inventories() : undefined
   await sendList(request, describeImages(catalog, managers), (image) => image)
+}
+
+/** `POST /mesh/images/{reference}/ports`. The engine pulls the image as it would for a task. */
+export const readExposedPorts: ApiHandler<'POST /mesh/images/{*}/ports'> = async (
+  context,
+  request,
+) => {
+  context.requireManager()
+  const { req, res, reference, query } = request
+  const problem = validateImageReference(reference)
+  if (problem !== null) throw badRequest(`invalid image reference: ${problem}`)
+  const pull = queryFlag(query, 'pull')
+    ? { registryAuth: registryAuthOf(req), signal: closingSignal(req, res) }
+    : undefined
+  const Ports = await context.deps.exposedPorts(reference, pull).catch((error: unknown) => {
+    throw error instanceof MeshError ? conflict(describeFault(error)) : error
+  })
+  sendJson(request, 200, { Ports })
 }
 
 /**

@@ -8,6 +8,7 @@ import type { TaskAccess } from '#node/containers/task-access.ts'
 import type { DiskKeeper } from '#node/disk/disk-keeper.ts'
 import type { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
+import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
@@ -76,6 +77,8 @@ export interface ApiDeps extends UsageSources {
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
   /** Returns the way into a task that runs on this node. It rejects with an `EngineFault`. */
   readonly taskAccess: (task: string) => Promise<TaskAccess>
+  /** Reads an image on this node's engine. With the `process` runtime, no image has ports. */
+  readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** Publishes the record of a volume of this node again, after a change that the engine does not report. */
   readonly refreshVolume: (name: string) => void
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */

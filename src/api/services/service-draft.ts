@@ -5,6 +5,8 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import { pidLabel } from '#model/labels/container-options.ts'
 import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
@@ -38,6 +40,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
+import { requireVersion } from '../server/version-guards.ts'
 import { continueUpdate } from './continue-update.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
@@ -139,6 +142,7 @@ function draft(
   checkSize(spec)
   checkPlacement(spec)
   checkJob(spec)
+  if (current?.Spec.Labels?.[pidLabel] === undefined) checkHostPids(spec, context.view)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
@@ -242,6 +246,18 @@ function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec)
   const problems = (placement?.Constraints ?? []).map(validateConstraint)
   const problem = problems.find((candidate) => candidate !== null)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
+}
+
+/** A monitor that saw only its own processes would report a healthy node, so a warning is not enough. */
+function checkHostPids({ Labels }: ServiceSpec, { catalog }: ClusterView): void {
+  if (Labels?.[pidLabel] !== 'host') return
+  requireVersion(catalog, `label ${pidLabel}`, { version: '0.8' })
+  if (clusterOf(catalog)?.allowsPrivileged) return
+  throw badRequest(
+    `label ${pidLabel} needs a cluster that allows privileged services`,
+    'its tasks would see all processes of their nodes',
+    'run `meshctl cluster update --allow-privileged`',
+  )
 }
 
 function checkJob({ Mode, UpdateConfig, Labels }: ServiceSpec): void {

@@ -31,6 +31,7 @@ const timeoutsMs: { readonly [Name in EndpointName]?: number } = {
   'POST /mesh/addresses/{}/move': 60_000,
   'POST /mesh/notifications/receivers/{}/test': 60_000,
   'POST /mesh/images/{*}/push': 3_600_000,
+  'POST /mesh/images/{*}/ports': 3_600_000,
   // An engine may take 10 minutes to delete files.
   'POST /mesh/prune': 660_000,
   'DELETE /mesh/volumes/{}': 660_000,

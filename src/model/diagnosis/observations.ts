@@ -309,7 +309,7 @@ export interface RouteExamination {
   }
   /** The routers that are not served, or that answer 503, each with its cause. */
   readonly broken: readonly string[]
-  /** Routes that have lost their requests to another stack, or that lead past a guard. */
+  /** Routes that have lost their requests to another stack or lead past a guard, and labels in the wrong place. */
   readonly conflicts: readonly string[]
   /** Where the ranges of `--trust` include containers, or leave them out. */
   readonly trust: readonly string[]

@@ -40,6 +40,8 @@ export interface ContainerOptions {
   readonly cdiDevices?: readonly string[]
   readonly gpus?: readonly DeviceRequest[]
   readonly isPrivileged?: boolean
+  /** `host`: the container shares the PID namespace of its node. */
+  readonly pidMode?: 'host'
   /** A mount of the Docker socket is left as it is, and does not lead to meshd. */
   readonly keepsEngineSocket?: boolean
 }
@@ -47,7 +49,7 @@ export interface ContainerOptions {
 /** The start of these labels. */
 export const containerLabelPrefix = 'mesh.container.'
 
-const privilegedLabels = ['devices', 'gpus', 'privileged'].map(
+const privilegedLabels = ['devices', 'gpus', 'pid', 'privileged'].map(
   (name) => containerLabelPrefix + name,
 )
 
@@ -62,6 +64,9 @@ const section = 'Containers'
 
 /** The one of these labels that a stand-alone container takes too. */
 export const socketLabel = 'mesh.container.docker-socket'
+
+/** The label of Compose's `pid`. */
+export const pidLabel = 'mesh.container.pid'
 
 const rows = {
   'mesh.container.shm-size': {
@@ -110,6 +115,11 @@ const rows = {
     description: 'Where a mounted Docker socket leads, also for docker run. Default: to meshd.',
     ...oneOf('meshd', 'engine'),
   },
+  [pidLabel]: {
+    section,
+    description: 'As docker run --pid. The cluster must allow privileged services.',
+    ...oneOf('host'),
+  },
   'mesh.container.privileged': {
     section,
     description: 'As docker run --privileged. The cluster must allow it.',
@@ -132,6 +142,7 @@ export function containerOptionsOf(labels: LabelValues): ContainerOptions {
     gpus: read(labels, 'mesh.container.gpus'),
     keepsEngineSocket: socket && socket === 'engine',
     isPrivileged: read(labels, 'mesh.container.privileged'),
+    pidMode: read(labels, pidLabel),
   } satisfies { [Field in keyof ContainerOptions]: ContainerOptions[Field] | null }
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null))
 }
@@ -140,9 +151,10 @@ const securityOptionPattern =
   /^(?:no-new-privileges$|(?:no-new-privileges|apparmor|seccomp|label|systempaths|writable-cgroups)[=:].)/
 const cdiPattern = /^[a-zA-Z][\w.-]*\/[\w.-]+=[\w.:-]+$/
 
-/** Returns the options without devices, GPUs and privileged mode. */
+/** Returns the options without devices, GPUs, the node's processes and privileged mode. */
 export function withoutPrivileges(options: ContainerOptions): ContainerOptions {
-  const { devices: _devices, cdiDevices: _cdi, gpus: _gpus, isPrivileged: _flag, ...rest } = options
+  const { devices: _devices, cdiDevices: _cdi, gpus: _gpus, ...others } = options
+  const { isPrivileged: _flag, pidMode: _pid, ...rest } = others
   return rest
 }
 

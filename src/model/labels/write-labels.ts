@@ -5,7 +5,7 @@ import { containerLabelPrefix, type DeviceRequest } from './container-options.ts
 
 type Labels = Record<string, string>
 
-/** The values of Compose's `shm_size`, `security_opt`, `devices`, `gpus` and `privileged`. */
+/** The values of Compose's `shm_size`, `security_opt`, `devices`, `gpus`, `privileged` and `pid`. */
 export interface ContainerLabelInput {
   readonly shmSizeBytes?: number | undefined
   /** The `rest` of `splitSecurityOptions`. */
@@ -14,6 +14,7 @@ export interface ContainerLabelInput {
   readonly devices?: readonly string[] | undefined
   readonly gpus?: 'all' | readonly DeviceRequest[] | undefined
   readonly isPrivileged?: boolean | undefined
+  readonly hasHostPids?: boolean
 }
 
 /** Returns the service labels for these settings. `parseMeshLabels` validates them. */
@@ -25,6 +26,7 @@ export function containerLabels(input: ContainerLabelInput): Labels {
     devices: devices.join(','),
     gpus: gpus === 'all' ? gpus : gpus.length > 0 ? JSON.stringify(gpus) : '',
     privileged: isPrivileged === true ? 'true' : '',
+    pid: input.hasHostPids === true ? 'host' : '',
   }
   const entries = Object.entries(values).filter(([, value]) => value !== '')
   return Object.fromEntries(entries.map(([name, value]) => [containerLabelPrefix + name, value]))

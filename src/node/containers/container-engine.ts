@@ -67,6 +67,15 @@ export interface ContainerEngine {
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
   /** Returns the way into a running task, for `meshctl exec` and `meshctl port-forward`. */
   access?(taskId: string): Promise<TaskAccess>
+  /**
+   * Returns the ports that an image exposes, such as `80/tcp`, or null if the engine lacks the image.
+   *
+   * @param pull - With it, a missing image is pulled first.
+   */
+  exposedPorts?(
+    image: string,
+    pull?: { readonly registryAuth: string | null; readonly signal: AbortSignal },
+  ): Promise<string[] | null>
   /** Whether the engine finds `path` as the source of a bind mount. Absent if it has no mounts. */
   canMount?(path: string): Promise<boolean>
   /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */

@@ -108,9 +108,7 @@ const scalarTexts = listOf(scalarText)
 
 const noField = 'a service has no such setting'
 const useCpus = 'use deploy.resources.limits.cpus'
-const ownNamespaces = 'each task has its own namespaces'
 const localOnly = 'it applies only to Compose on one machine'
-const useJob = 'use a job and depends_on'
 
 /** The keys of a service. */
 export const serviceFields = {
@@ -118,6 +116,7 @@ export const serviceFields = {
   cap_drop: texts,
   command,
   configs: grants(''),
+  container_name: text,
   cpus: decimal,
   depends_on: dependencies,
   deploy,
@@ -128,6 +127,7 @@ export const serviceFields = {
   entrypoint: command,
   env_file: envFiles,
   environment,
+  expose: scalarTexts,
   extends: withShortForm(struct({ service: text, file: path }), (service) => ({ service })),
   extra_hosts: extraHosts,
   gpus: listOf(deviceRequest, { allowsSingle: true }),
@@ -176,14 +176,30 @@ export const serviceFields = {
   volumes: mounts,
   working_dir: text,
 
+  // `stack/isolation.ts` honours or refuses these.
+  cgroup: text,
+  cgroup_parent: text,
+  cgroupns_mode: text,
+  device_cgroup_rules: texts,
+  ipc: text,
+  models: anything,
+  network_mode: text,
+  pid: text,
+  post_start: anything,
+  pre_start: anything,
+  pre_stop: anything,
+  provider: anything,
+  runtime: text,
+  use_api_socket: flag,
+  userns_mode: text,
+  uts: text,
+  volume_driver: text,
+  volumes_from: texts,
+
   annotations: ignored('use labels', pairs),
   attach: ignored(localOnly, keepingZero(flag)),
   blkio_config: ignored(noField, anything),
   build: ignored('add --build to build the image and push it to the cluster', build),
-  cgroup: ignored(ownNamespaces, text),
-  cgroup_parent: ignored(noField, text),
-  cgroupns_mode: ignored(ownNamespaces, text),
-  container_name: ignored('other services reach this one by its service name or an alias', text),
   cpu_count: ignored(useCpus, anything),
   cpu_percent: ignored(useCpus, anything),
   cpu_period: ignored(useCpus, anything),
@@ -194,30 +210,14 @@ export const serviceFields = {
   cpuset: ignored(useCpus, anything),
   credential_spec: ignored('it applies only to Windows', anything),
   develop: ignored(localOnly, anything),
-  device_cgroup_rules: ignored(noField, texts),
   domainname: ignored('use hostname', text),
-  expose: ignored('all ports are open to the services on the same network', scalarTexts),
   external_links: ignored('use an external network', texts),
-  ipc: ignored(ownNamespaces, text),
   links: ignored('services on one network reach each other by name; use network aliases', texts),
   mac_address: ignored(noField, text),
-  models: ignored(localOnly, anything),
-  network_mode: ignored("for the host's network, join an external network named host", text),
   oom_kill_disable: ignored(noField, flag),
-  pid: ignored(ownNamespaces, text),
-  post_start: ignored(useJob, anything),
-  pre_start: ignored(useJob, anything),
-  pre_stop: ignored('use stop_signal and stop_grace_period', anything),
-  provider: ignored(localOnly, anything),
   pull_policy: ignored('use --resolve-image', text),
   pull_refresh_after: ignored('use --resolve-image', anything),
-  runtime: ignored("each node uses its engine's default runtime", text),
   storage_opt: ignored(noField, pairs),
-  use_api_socket: ignored('mount /var/run/docker.sock', flag),
-  userns_mode: ignored(ownNamespaces, text),
-  uts: ignored(ownNamespaces, text),
-  volume_driver: ignored('set the driver of each volume', text),
-  volumes_from: ignored('mount the same named volumes', texts),
 }
 
 const serviceKeys = struct(serviceFields)

@@ -75,7 +75,8 @@ export function warnOfIgnoredKeys(value: unknown, diagnostics: Diagnostics): voi
   }
 }
 
-const isEmpty = (value: unknown): boolean =>
+/** Whether a value switches its key off. */
+export const isEmpty = (value: unknown): boolean =>
   value === '' || value === false || (Array.isArray(value) && value.length === 0)
 
 /** Prints a value by its shape. */

@@ -100,6 +100,7 @@ export function warnOfHostAccess(
       .filter((device) => rawDevice.test(cleanPath(device.trim().split(':')[0] ?? '')))
       .map((device) => `the device ${device}`),
     ...(label('security-opt').includes('systempaths') ? ['unmasked system paths'] : []),
+    ...(label('pid') === 'host' ? ['access to all its processes'] : []),
     ...(label('privileged') === 'true' ? ['privileged mode'] : []),
   ]
   if (privileges.length > 0)

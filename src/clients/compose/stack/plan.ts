@@ -99,7 +99,7 @@ export function planDeployment(
   }
   return {
     orphans,
-    networks: stack.networks.filter((network) => isToBeCreated(network, state, diagnostics)),
+    networks: stack.networks.filter((network) => isToBeCreated(network, stack, state, diagnostics)),
     data: state.data,
     services: withPortOrder(stack, state.services, diagnostics).map((service) =>
       planService(service, stack, state, diagnostics),
@@ -109,6 +109,7 @@ export function planDeployment(
 
 function isToBeCreated(
   { name, spec, at }: StackNetwork,
+  { isSwarmCompatible }: Stack,
   state: DeployedState,
   diagnostics: Diagnostics,
 ): boolean {
@@ -133,7 +134,9 @@ function isToBeCreated(
     Boolean(current.Internal) === Boolean(spec.Internal) &&
     Boolean(current.Attachable) === Boolean(spec.Attachable) &&
     (spec.IPAM?.Config ?? []).every(({ Subnet }) => !Subnet || subnets.includes(Subnet))
-  if (!isSame)
+  if (spec.Internal && !current.Internal && !isSwarmCompatible)
+    diagnostics.error(at, `the network ${name} exists and is not internal; give it another name`)
+  else if (!isSame)
     diagnostics.warn(
       at,
       `the network ${name} exists with other settings, and keeps them; to change them, give it another name`,

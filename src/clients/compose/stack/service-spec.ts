@@ -19,6 +19,7 @@ import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
+import { routeLabelsOf } from './route-labels.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
 
 /** What the conversion of a project needs. */
@@ -60,6 +61,7 @@ export function toServiceSpec(
     Labels: withNamespace(project, {
       ...labels,
       ...ports.labels,
+      ...routeLabelsOf(service, project.isSwarmCompatible, diagnostics),
       ...deploy.labels,
       [imageLabel]: image,
     }),
@@ -89,6 +91,7 @@ export function toServiceSpec(
 
 /** `docker stack` accepts these keys and drops them. */
 const extraKeys = [
+  'container_name',
   'devices',
   'oom_score_adj',
   'privileged',
@@ -233,10 +236,12 @@ function toAttachments(
   service: ComposeService,
   project: ComposeProject,
 ): NetworkAttachmentConfig[] {
+  if (service.network_mode) return [{ Target: service.network_mode }]
+  const names = new Set([key, service.container_name || key])
   const attachments = networkKeysOf(service).map((network) => {
     const { aliases = [], driver_opts } = entryOf(service.networks, network) ?? {}
     const Target = clusterName(entryOf(project.networks, network)?.name ?? network)
-    const Aliases = predefinedNetworks.includes(Target) ? aliases : [...aliases, key]
+    const Aliases = predefinedNetworks.includes(Target) ? aliases : [...aliases, ...names]
     return compact<NetworkAttachmentConfig>({ Target, Aliases, DriverOpts: plainMap(driver_opts) })
   })
   return sortedBy(attachments, ({ Target }) => Target)
@@ -311,6 +316,7 @@ function toContainerOptions(
       }),
     ),
     isPrivileged: service.privileged,
+    hasHostPids: service.pid === 'host',
   })
   return { privileges, labels }
 }

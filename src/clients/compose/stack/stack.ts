@@ -17,12 +17,14 @@ import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.
 import { buildSecretsOf } from './builds.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
 import { warnOfHostAccess } from './host-access.ts'
+import { checkBridgeOptions, withIsolation } from './isolation.ts'
 import { toServiceSpec, type ConversionContext } from './service-spec.ts'
 import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
 
 /** The objects that a project defines or needs. */
 export interface Stack {
   readonly name: string
+  readonly isSwarmCompatible: boolean
   readonly networks: readonly StackNetwork[]
   readonly data: readonly StackData[]
   /** Each comes after its dependencies. */
@@ -67,7 +69,10 @@ export interface ServiceDependency {
 /** Converts a project. Returns null if it has errors, which are then in the diagnostics. */
 export function toStack(context: ConversionContext): Stack | null {
   const { project, diagnostics } = context
-  const services = Object.entries(project.services)
+  const services = Object.entries(project.services).map(
+    ([key, service]) => [key, withIsolation(key, service, context)] as const,
+  )
+  const byKey = new Map(services)
   const dependencies = orderServices(project, diagnostics)
   const awaited = new Set(
     [...dependencies.values()]
@@ -75,7 +80,8 @@ export function toStack(context: ConversionContext): Stack | null {
       .filter(({ condition }) => condition === 'service_completed_successfully')
       .map(({ service }) => service),
   )
-  const usedNetworks = [...usedKeys(services, 'networks')]
+  const attached = services.filter(([, service]) => !service.network_mode)
+  const usedNetworks = [...usedKeys(attached, 'networks')]
     .sort()
     .flatMap((key) => entryOf(project.networks, key) ?? [])
   const networks = usedNetworks.flatMap(
@@ -93,10 +99,11 @@ export function toStack(context: ConversionContext): Stack | null {
   )
   const stack: Stack = {
     name: project.name,
+    isSwarmCompatible: project.isSwarmCompatible,
     networks: [...new Map(networks.map((network) => [network.name, network])).values()],
     data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
     services: [...dependencies].flatMap(([key, own]) => {
-      const service = entryOf(project.services, key) ?? {}
+      const service = byKey.get(key) ?? {}
       const isAwaited = awaited.has(serviceName(project, key))
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
       if (spec !== undefined) warnOfHostAccess(service, spec, diagnostics)
@@ -153,6 +160,7 @@ function toNetwork(
   if (network.external || predefinedNetworks.includes(name)) return { name, spec: null, at }
   const problem = validateServiceName(name)
   if (problem !== null) reject(at, problem)
+  if (!project.isSwarmCompatible) checkBridgeOptions(network, diagnostics)
   if (driver === 'bridge')
     diagnostics.warn(
       positionOf(network, 'driver'),

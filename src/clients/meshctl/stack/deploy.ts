@@ -24,6 +24,7 @@ import { waitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
 import type { Session } from '../session/session.ts'
+import { withExposedPorts } from './exposed-ports.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { validatePlan } from './validate-plan.ts'
@@ -50,9 +51,16 @@ export async function deployStack(
     client.call('GET /networks'),
     putData(session, loaded, { isDryRun: true }),
   ])
-  const { stack, registryAuths } = await resolveImages(session, loaded, services, flags, built)
+  const { stack: pinned, registryAuths } = await resolveImages(
+    session,
+    loaded,
+    services,
+    flags,
+    built,
+  )
   const state: DeployedState = { services, networks, data }
   const diagnostics = new Diagnostics()
+  const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, prunes)
   for (const { Spec } of prunes ? [] : plan.orphans)

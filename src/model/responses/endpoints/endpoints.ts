@@ -209,6 +209,8 @@ export interface Endpoints extends DataEndpoints {
   'POST /mesh/image-blobs/{}': { query: { offset?: number }; response: EmptyResult }
   /** It returns once a majority of the managers has copied the blobs. */
   'POST /mesh/images/{*}/push': { body: { Config: string }; response: images.ImagePushResult }
+  /** Such as `80/tcp`. Null if the node's engine lacks the image, unless `pull` is set. */
+  'POST /mesh/images/{*}/ports': { query: { pull?: Flag }; response: { Ports: string[] | null } }
   'DELETE /mesh/images/{*}': { response: images.ImageRemoval }
 
   // Nodes call these endpoints on each other, and check each response with a schema.

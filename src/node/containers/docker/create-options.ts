@@ -115,6 +115,7 @@ function labelSettings(options: ContainerOptions): object {
     ...(devices.length > 0 && { Devices: devices }),
     ...(cdi.length + gpus.length > 0 && { DeviceRequests: [...cdi, ...gpus] }),
     ...(isPrivileged === true && { Privileged: true }),
+    ...(options.pidMode && { PidMode: options.pidMode }),
   }
 }
 

@@ -253,6 +253,9 @@ export class DockerEngine implements ContainerEngine {
     for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
   }
 
+  readonly exposedPorts: DockerImages['exposedPorts'] = (image, pull) =>
+    this.#images.exposedPorts(image, pull)
+
   async create(request: ContainerRequest, observer = noObserver): Promise<ContainerHandle> {
     const existing = await this.#findByTask(request)
     if (existing !== null) return existing

@@ -115,6 +115,18 @@ export class DockerImages {
     }
   }
 
+  /** See `ContainerEngine.exposedPorts`. @throws MeshError as `ensure` does. */
+  async exposedPorts(
+    image: string,
+    pull?: Pick<ImagePullOptions, 'registryAuth'> & Pick<CreateObserver, 'signal'>,
+  ): Promise<string[] | null> {
+    const local = pull
+      ? await this.ensure({ image, ...pull }, { signal: pull.signal, onProgress: () => {} })
+      : ((await this.#pushed?.locate(image))?.local ?? image)
+    const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(local)).inspect())
+    return found && Object.keys(found.Config?.ExposedPorts ?? {})
+  }
+
   async #ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
     const transfer = this.#join(options)
     // The tag may have been pushed again since a running pull resolved it.

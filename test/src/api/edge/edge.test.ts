@@ -218,6 +218,23 @@ test('the deploy, route ls and doctor say why a route is inactive, until a label
   assert.doesNotMatch((await api.call('GET', '/services')).text, /Routing/)
 })
 
+test('route ls and doctor name the labels that docker stack deploy leaves on the containers', async () => {
+  await using api = await startApi()
+  await succeeded(run(api, 'edge enable'))
+  const enable = 'traefik.enable=true'
+  const guard = 'traefik.http.routers.a.middlewares=login'
+  const flags = `--container-label ${enable} --container-label ${guard}`
+  const { err } = await succeeded(run(api, `service create -d --name web ${flags} x`))
+  const unread = /labels of its containers \(traefik\.enable and 1 more\); move them under deploy/
+  assert.match(err, unread)
+  assert.match((await succeeded(run(api, 'route ls'))).out, unread)
+  assert.match(examine(api)?.conflicts.join() ?? '', unread)
+  await succeeded(run(api, `service update -d --label-add ${enable} web`))
+  assert.match(examine(api)?.conflicts.join() ?? '', /^service web: .*routers\.a\.middlewares\)/)
+  await succeeded(run(api, `service update -d --label-add ${guard} web`))
+  assert.deepEqual(examine(api)?.conflicts, [])
+})
+
 test('edge update and doctor say which networks a trusted range leaves out', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'network create --subnet 10.200.1.0/24 tunnel'))

@@ -206,7 +206,7 @@ secrets: {s: {environment: S}}`
       stackOf(loaded).services.map(({ spec }) => spec.Name),
       ['s_b', 's_a'],
     )
-    assertMessages(loaded.warnings(), /no service c/, /container_name: ignored/, /cycle a → b → a/)
+    assertMessages(loaded.warnings(), /no service c/, /cycle a → b → a/)
   })
 
   test('a setting must not differ from the same one under deploy', () => {
@@ -220,11 +220,7 @@ secrets: {s: {environment: S}}`
     }
   })
 
-  test('pre_start is accepted with a warning, and top-level jobs is not', () => {
-    assertMessages(
-      load(withService('pre_start: [{command: x}]')).warnings(),
-      /pre_start: ignored: use a job/,
-    )
+  test('top-level jobs is refused', () => {
     assertMessages(load(withService('', 'jobs: {}')).errors(), /^1\.yml:5: jobs: unknown key/)
   })
 })

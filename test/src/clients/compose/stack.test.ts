@@ -295,7 +295,7 @@ describe('the plan', () => {
   test('reports what would fail halfway', () => {
     const file = withService(
       'networks: [default, n]\nsecrets: [s]\ndeploy: {mode: global}',
-      'networks: {n: {external: true}, default: {internal: true}}\nsecrets: {s: {external: true}}',
+      'networks: {n: {external: true}, default: {attachable: true}}\nsecrets: {s: {external: true}}',
     )
     assertMessages(
       plan(file, { services: [deployed('')] }).messages,

@@ -54,11 +54,11 @@ describe('YAML', () => {
   test('an anchor can be used any number of times, and the first merged mapping wins', () => {
     const services = Array.from({ length: 200 }, (_, at) => `  s${at}: {<<: [*a, *b], user: own}`)
     const loaded = load(
-      `version: "3.8"\nx-a: &a {image: a, user: a, pid: host}\nx-b: &b {image: b}\nservices:\n${services.join('\n')}`,
+      `version: "3.8"\nx-a: &a {image: a, user: a, cpu_shares: 2}\nx-b: &b {image: b}\nservices:\n${services.join('\n')}`,
     )
     const { image, user } = loaded.printed()['services']?.['s199'] ?? {}
     assert.deepEqual([image, user], ['a', 'own'])
-    assertMessages(loaded.warnings(), /^1\.yml:2: .*pid: ignored/)
+    assertMessages(loaded.warnings(), /^1\.yml:2: .*cpu_shares: ignored/)
   })
 
   test('rejects two merge keys, an anchor that contains itself, and broken syntax', () => {
@@ -281,6 +281,7 @@ test('docs/stacks.md lists every service key under what happens to it', () => {
       .filter(([, shape]) => 'ignoredReason' in shape === isIgnored)
       .map(([key]) => key)
       .sort()
-  assert.deepEqual([...keysUnder('As in Swarm'), ...keysUnder('Beyond Swarm')].sort(), keys(false))
+  const read = ['As in Swarm', 'Beyond Swarm', 'Refused'].flatMap(keysUnder)
+  assert.deepEqual([...new Set(read)].sort(), keys(false))
   assert.deepEqual(keysUnder('Ignored, with a warning').sort(), keys(true))
 })
