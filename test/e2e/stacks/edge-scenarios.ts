@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict'
-import { writeFile } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { getOver } from '#test/support/http.ts'
-import { ok } from '#test/support/meshctl.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { ok, succeeded } from '#test/support/meshctl.ts'
 import {
   createService,
   dockerOn,
@@ -85,6 +86,56 @@ const traefikStack: Scenario = {
     await ok(n1, 'service', 'rm', 'site_auth')
     await waitForStatus(fixture, 'sso.example.com', 500)
     await ok(n1, 'stack', 'rm', 'site')
+    await ok(n1, 'edge', 'disable')
+  },
+}
+
+const composeFile = `
+services:
+  web:
+    build: .
+    container_name: front
+    stop_signal: SIGKILL
+    labels: [traefik.enable=true, 'traefik.http.routers.front.rule=Host(\`front.test\`)']
+  client: &idle { image: busybox, command: [sleep, '1000'], stop_signal: SIGKILL }
+  offline: { <<: *idle, network_mode: none }
+  monitor: { <<: *idle, network_mode: host, pid: host }
+`
+
+const dockerfile = `FROM busybox
+EXPOSE 53/udp 8081 9000
+CMD echo front >/tmp/index.html && exec httpd -f -p 8081 -h /tmp
+`
+
+const composeStack: Scenario = {
+  name: 'a Compose file keeps its routes, its container names and its namespaces as a stack',
+  only: 'docker',
+  needsDockerCli: true,
+  longReason: 'rule-tested-in-ci',
+  async run(fixture) {
+    const [n1, n2] = fixture.machines
+    const dir = join(fixture.dir, 'moved')
+    await mkdir(dir)
+    await writeFile(join(dir, 'compose.yaml'), composeFile)
+    await writeFile(join(dir, 'Dockerfile'), dockerfile)
+    await ok(n1, 'edge', 'update', '--entrypoint-add', `web=${port},websecure=${port + 1}`)
+    await ok(n1, 'edge', 'enable')
+    await ok(n1, 'cluster', 'update', '--allow-privileged')
+    // Another engine builds the image, so the manager must pull it to read its ports.
+    const env = { ...process.env, DOCKER_HOST: `unix://${n2.engine?.socket}` }
+    const args = ['stack', 'deploy', '--build', '-c', join(dir, 'compose.yaml'), 'moved']
+    const { err } = await succeeded(meshctl(n1.daemon.socketPath, args, { env, speedup: 1 }))
+    assert.match(err, /^pulling moved-web\S* on the manager/m)
+    await waitForStatus(fixture, 'front.test', 200)
+    const exec = async (service: string, script: string): Promise<string> =>
+      (await ok(n1, 'exec', `moved_${service}`, 'sh', '-c', script)).trim()
+    assert.equal(await exec('client', 'wget -qO- http://front:8081'), 'front')
+    assert.equal(await exec('offline', 'ip -o addr | grep -vc " lo "; true'), '0')
+    assert.match(await exec('monitor', 'ls /sys/class/net'), /^docker0$/m)
+    assert.match(await exec('monitor', 'ps'), /dockerd/)
+    await ok(n1, 'stack', 'rm', 'moved')
+    await ok(n1, 'image', 'rm', 'moved-web')
+    await ok(n1, 'cluster', 'update', '--allow-privileged=false')
     await ok(n1, 'edge', 'disable')
   },
 }
@@ -254,7 +305,7 @@ const guardedSite: Scenario = {
 }
 
 /** They change the settings of the edge, as the others do. */
-export const exclusiveEdgeScenarios: readonly Scenario[] = [proxyNetwork, guardedSite]
+export const exclusiveEdgeScenarios: readonly Scenario[] = [composeStack, proxyNetwork, guardedSite]
 
 /** The edge in front of real containers. */
 export const edgeScenarios: readonly Scenario[] = [traefikStack]
