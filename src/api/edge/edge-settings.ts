@@ -9,8 +9,10 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { watchVacancies } from '#model/addresses/report.ts'
 import { defaultLimit, findLimitError, type EdgeLimits } from '#model/labels/limits.ts'
 import {
+  canonicalEntryPoint,
   findSettingOf08,
   isBuiltInEntryPoint,
+  mergeDefaults,
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
@@ -31,12 +33,7 @@ import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
-import {
-  defaultsSchema,
-  entryPointName,
-  findLiftedDefaults,
-  mergeDefaults,
-} from './entry-point-defaults.ts'
+import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
 
@@ -186,6 +183,9 @@ function applyChange(
     if (!entryPoints.delete(name)) throw badRequest(`there is no entry point ${name}`)
   }
   for (const entryPoint of added) entryPoints.set(entryPoint.Name, entryPoint)
+  for (const name of Object.keys(defaults ?? {}).map(canonicalEntryPoint)) {
+    if (!entryPoints.has(name)) throw badRequest(`there is no entry point ${name}`)
+  }
   return {
     ...kept,
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),

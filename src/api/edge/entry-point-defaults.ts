@@ -1,12 +1,6 @@
 // Validates and merges the defaults of the edge's entry points.
 import * as z from 'zod'
-import {
-  canonicalEntryPoint,
-  defaultsOf,
-  type EdgeSettings,
-  type EntryPointDefaults,
-} from '#model/edge/settings.ts'
-import { badRequest } from '../server/api-error.ts'
+import { canonicalEntryPoint, defaultsOf, type EdgeSettings } from '#model/edge/settings.ts'
 
 const nameRule = 'must be letters, digits, - and _'
 
@@ -45,31 +39,6 @@ export const defaultsSchema = z.strictObject({
     .exactOptional(),
   RedirectTo: z.union([z.string().regex(/^(?::\d{1,5})?$/), entryPointName]).exactOptional(),
 })
-
-/**
- * Merges a change field by field, and drops empty fields and the defaults of removed entry points.
- *
- * @param names - The entry points after the change.
- * @throws ApiError 400 if the change names another entry point.
- */
-export function mergeDefaults(
-  current: EdgeSettings,
-  change: Readonly<Record<string, EntryPointDefaults>>,
-  names: readonly string[],
-): Pick<EdgeSettings, 'EntryPointDefaults'> {
-  const changed = new Map(
-    Object.entries(change).map(([name, to]) => [canonicalEntryPoint(name), to]),
-  )
-  const unknown = [...changed.keys()].find((name) => !names.includes(name))
-  if (unknown !== undefined) throw badRequest(`there is no entry point ${unknown}`)
-  const merged = names.flatMap((name) => {
-    const fields = Object.entries({ ...defaultsOf(current, name), ...changed.get(name) }).filter(
-      ([, value]) => value === true || (value !== false && value.length > 0),
-    )
-    return fields.length === 0 ? [] : [[name, Object.fromEntries(fields)] as const]
-  })
-  return merged.length === 0 ? {} : { EntryPointDefaults: Object.fromEntries(merged) }
-}
 
 /** Returns a warning for each middleware and TLS option that an entry point loses. */
 export const findLiftedDefaults = (before: EdgeSettings, after: EdgeSettings): string[] =>

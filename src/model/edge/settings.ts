@@ -72,6 +72,28 @@ export const entryPointNamed = (settings: EdgeSettings, name: string): string =>
   settings.EntryPoints.find(({ Name }) => defaultsOf(settings, Name).Alias === name)?.Name ??
   canonicalEntryPoint(name)
 
+/**
+ * Merges a change field by field, and drops empty fields and the defaults of removed entry points.
+ *
+ * @param names - The entry points after the change.
+ */
+export function mergeDefaults(
+  current: EdgeSettings,
+  change: Readonly<Record<string, EntryPointDefaults>>,
+  names: readonly string[],
+): Pick<EdgeSettings, 'EntryPointDefaults'> {
+  const changed = new Map(
+    Object.entries(change).map(([name, to]) => [canonicalEntryPoint(name), to]),
+  )
+  const merged = names.flatMap((name) => {
+    const fields = Object.entries({ ...defaultsOf(current, name), ...changed.get(name) }).filter(
+      ([, value]) => value === true || (value !== false && value.length > 0),
+    )
+    return fields.length === 0 ? [] : [[name, Object.fromEntries(fields)] as const]
+  })
+  return merged.length === 0 ? {} : { EntryPointDefaults: Object.fromEntries(merged) }
+}
+
 /** Names a setting that a node of 0.7 would ignore, or returns null. */
 export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'

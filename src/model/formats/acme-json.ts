@@ -14,12 +14,14 @@ export interface TraefikCertificate {
  * Lists the certificates of all resolvers. Field names match in any case, as in Go, which also
  * covers Traefik 1, whose file is a single resolver.
  *
+ * @param only - The name of the one resolver to read.
  * @returns Null if the text is not such a file. It is never quoted, because it holds keys.
  */
-export function parseAcmeJson(text: string): TraefikCertificate[] | null {
+export function parseAcmeJson(text: string, only?: string): TraefikCertificate[] | null {
   const document = tryParseJson(text)
   if (typeof document !== 'object' || document === null) return null
-  const lists = [document, ...(Object.values(document) as unknown[])]
+  const all = [document, ...(Object.values(document) as unknown[])]
+  const lists = (only === undefined ? all : [field(document, only.toLowerCase())])
     .map((resolver) => field(resolver, 'certificates'))
     .filter((list) => list === null || Array.isArray(list))
   if (lists.length === 0) return null

@@ -9,7 +9,17 @@ import {
 } from './edge.ts'
 import { enableOptions, updateHelp, updateOptions } from './settings-flags.ts'
 import { objectFormatHelp, withListFlags, withOptions } from '../flags/common-flags.ts'
+import { repeatedOption } from '../flags/flag-values.ts'
 import type { WithSession } from '../session/session.ts'
+
+const importHelp = `
+Name Traefik's container or service, or the Compose or stack files that define
+it. If they define several, add the name of the service. Run it on Traefik's
+machine, which has the mounted files. Traefik itself is not changed.
+
+Examples:
+  meshctl edge import compose.yaml --dry-run
+  meshctl edge import traefik --entrypoint-add web=8080,websecure=8443`
 
 /** Declares `edge` and `route`. */
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
@@ -29,11 +39,29 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectEdge))
   edge
-    .command('apply <file>')
+    .command('apply <file|folder>')
     .description(
-      "Replace the NAME@file routers, services and middlewares with those of a file in Traefik's format",
+      "Replace the NAME@file routers, services and middlewares with those of Traefik's dynamic files",
     )
     .action(withSession(applyDynamicFile))
+  edge
+    .command('import <traefik...>')
+    .description(
+      "Take over a Traefik's settings, dynamic files and certificates, and enable the edge",
+    )
+    .option('--dry-run', 'Report what would be imported and what would differ, and change nothing')
+    .addOption(
+      repeatedOption(
+        '--entrypoint-add <name=port[/udp]>',
+        "Open an entry point on this port instead of Traefik's",
+      ),
+    )
+    .addHelpText('after', importHelp)
+    .action(
+      withSession(async (session, words: string[], flags: object) =>
+        (await import('./import.ts')).importTraefik(session, words, flags),
+      ),
+    )
   const route = program.command('route').description('Inspect the routes of the edge')
   withListFlags(route.command('ls'))
     .description('List routes, with any problems of their labels')

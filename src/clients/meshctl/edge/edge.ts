@@ -1,10 +1,10 @@
 // `meshctl edge` and `meshctl route`.
-import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
-import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
-import { fileError, invalidValue, usageError } from '../session/command-error.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import { invalidValue, toCommandError, usageError } from '../session/command-error.ts'
+import type { NamedCertificate } from './dynamic-files.ts'
 import { edgeChangeOf } from './settings-flags.ts'
 import {
   printListing,
@@ -35,7 +35,8 @@ export async function updateEdge(session: Session, options: object): Promise<voi
   await changeEdge(session, await edgeChangeOf(options, session.io))
 }
 
-async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
+/** Changes the settings, and prints the warnings and the state of the edge. */
+export async function changeEdge(session: Session, change: EdgeChange): Promise<void> {
   const result = await session.client.call('POST /mesh/edge', { body: change })
   printWarnings(session, result)
   const { Enabled, EntryPoints, Constraints } = result.Settings
@@ -78,60 +79,35 @@ export async function inspectEdge(
   })
 }
 
-/** `edge apply`: replaces all `NAME@file` objects with those of a file. */
-export async function applyDynamicFile(session: Session, file: string): Promise<void> {
-  const result = await session.client.call('POST /mesh/edge', {
-    body: { Dynamic: await readDynamicFile(session, file) },
-  })
-  printWarnings(session, result)
-  session.io.out(`Applied ${file === '-' ? 'standard input' : file}\n`)
+/** `edge apply`: replaces all `NAME@file` objects with those of a file or a folder, and adds their certificates. */
+export async function applyDynamicFile(session: Session, path: string): Promise<void> {
+  const { client, io } = session
+  const { mergeDynamicFiles, readFolder } = await import('./dynamic-files.ts')
+  const { localFiles: files } = await import('./config-files.ts')
+  const folder = path === '-' ? null : await readFolder(files, path)
+  // An empty folder is usually the wrong one, and would remove every route of the file.
+  if (folder?.size === 0) throw usageError(`${path} has no .yml, .yaml or .toml file`)
+  const contents = folder ?? new Map([[path, await readText(path, io)]])
+  const context = { files, env: io.env, directory: resolve(folder ? path : dirname(path)) }
+  const { document, certificates, warnings } = await mergeDynamicFiles(contents, context, !!folder)
+  const { Warnings } = await client.call('POST /mesh/edge', { body: { Dynamic: document } })
+  printWarnings(session, { Warnings: [...warnings, ...Warnings] })
+  await addCertificates(session, certificates)
+  io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)
 }
 
-async function readDynamicFile({ io }: Session, file: string): Promise<JsonObject> {
-  const content = await readText(file, io)
-  // The parser is loaded on demand, so that other commands do not pay for it.
-  if (file.endsWith('.toml')) throw usageError('TOML is not supported', 'convert the file to YAML')
-  const { parse } = await import('yaml')
-  let document: unknown
-  try {
-    document = parse(content, { merge: true }) ?? {}
-  } catch (error) {
-    throw fileError(`cannot parse ${file}`, error)
+/** Adds the certificates of Traefik's files. As in Traefik, a damaged or expired one costs only itself. */
+export async function addCertificates(
+  { client, io }: Session,
+  certificates: readonly NamedCertificate[],
+): Promise<void> {
+  for (const { name, ...body } of certificates) {
+    await client.call('POST /mesh/certificates', { body }).catch((error: unknown) => {
+      if (refusalOf(error)?.status !== 400) throw error
+      const { what, why = what } = toCommandError(error).text
+      io.err(`warning: the certificate ${name} is left out: ${why}\n`)
+    })
   }
-  if (isJsonObject(document)) {
-    // As in a stack file, these sections only hold anchors.
-    const sections = Object.entries(document).filter(([name]) => !name.startsWith('x-'))
-    return withCaFiles(Object.fromEntries(sections), dirname(file))
-  }
-  throw usageError(`${file} is not in Traefik's dynamic file format`, 'begin it with http:')
-}
-
-/** Replaces each file name in the `caFiles` of `tls.options` by that file's certificates. */
-function withCaFiles(object: JsonObject, folder: string, path = ''): JsonObject {
-  const replace = (value: Json | undefined, at: string): Json | undefined => {
-    if (/^\/tls\/options\/[^/]+\/clientauth\/cafiles$/i.test(at))
-      return [value ?? []].flat().map((one: Json) => readCaFile(one, folder))
-    return isJsonObject(value) && /^\/tls(?:\/|$)/i.test(at)
-      ? withCaFiles(value, folder, at)
-      : value
-  }
-  return Object.fromEntries(
-    Object.entries(object).map(([name, value]) => [name, replace(value, `${path}/${name}`)]),
-  )
-}
-
-/** Nothing else of the file is sent, because it may hold the key of the CA too. */
-function readCaFile(entry: Json, folder: string): Json {
-  if (typeof entry !== 'string' || entry.includes('-----BEGIN')) return entry
-  let text: string
-  try {
-    text = readFileSync(resolve(folder, entry), 'latin1')
-  } catch (error) {
-    throw fileError(`cannot read the CA file ${entry}`, error)
-  }
-  const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g)
-  if (blocks !== null) return `${blocks.join('\n')}\n`
-  throw usageError(`the CA file ${entry} holds no certificate`, 'give it in PEM form')
 }
 
 const columns = {

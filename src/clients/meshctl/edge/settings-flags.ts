@@ -164,7 +164,14 @@ function parseDefaults(options: readonly string[]): Record<string, EntryPointDef
   return Object.fromEntries(byName)
 }
 
-function parseEntryPoint(value: string): EntryPointSettings {
+/** Formats the defaults of an entry point as the options of `--entrypoint-opt`. */
+export const formatDefaults = (defaults: EntryPointDefaults): string[] =>
+  Object.entries(entryPointKeys).flatMap(([key, [field]]) =>
+    defaults[field] ? `${key}=${String(defaults[field])}` : [],
+  )
+
+/** @throws CommandError (usage) unless the value is `NAME=PORT[/udp]`. */
+export function parseEntryPoint(value: string): EntryPointSettings {
   const name = canonicalEntryPoint(/^([^=]+)=$/.exec(value)?.[1] ?? '')
   const builtIn = defaultEdgeSettings.EntryPoints.find(({ Name }) => Name === name)
   if (builtIn !== undefined) return builtIn

@@ -139,7 +139,7 @@ export function withoutKeys(document: JsonObject): JsonObject {
 }
 
 /** Converts an object to the entries that its labels would give. `{}` corresponds to `true`, and null to no label. */
-function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
+export function flatten(value: Json, path: readonly string[] = []): OptionEntry[] {
   if (Array.isArray(value) && value.some(isJsonObject) && path.length < maxDepth) {
     return value.flatMap((item: Json, at) =>
       flatten(item, [...path.slice(0, -1), `${path.at(-1)}[${at}]`]),

@@ -87,6 +87,12 @@ export class OptionReader {
     return [...unknown, ...this.#errors]
   }
 
+  /** Names the options that no getter has asked for, by the first `depth` segments of their paths. */
+  unreadOptions(depth: number): string[] {
+    const paths = [...this.#unread.values()].map(([path]) => path.split('.', depth).join('.'))
+    return [...new Map(paths.map((path) => [path.toLowerCase(), this.#name(path)])).values()]
+  }
+
   reject(path: string, reason: string): void {
     this.#errors.push(`${this.#name(path)} ${reason}`)
   }
@@ -269,6 +275,6 @@ export class OptionReader {
   }
 
   #name(path: string): string {
-    return path === '' ? this.#prefix : `${this.#prefix}.${path}`
+    return [this.#prefix, path].filter(Boolean).join('.')
   }
 }

@@ -1,0 +1,152 @@
+// Reads the files of a Traefik configuration: on this machine, behind a container's mounts, or in a container.
+import { readdir, readFile, stat } from 'node:fs/promises'
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
+import type { HttpClient } from '../../api-client/http-client.ts'
+import { fileError, usageError } from '../session/command-error.ts'
+
+/** Both methods return null for what does not exist, and throw a `CommandError` if that cannot be known. */
+export interface ConfigFiles {
+  read(path: string): Promise<string | null>
+  /** Lists the files in a folder and below it, relative to it. Links to folders are not followed. */
+  list(folder: string): Promise<string[] | null>
+}
+
+/** An `acme.json` with a thousand certificates has 10 MB. */
+const maxBytes = 32 * 1024 * 1024
+const maxEntries = 20_000
+
+async function unlessMissing<T>(path: string, read: () => Promise<T>): Promise<T | null> {
+  try {
+    return await read()
+  } catch (error) {
+    if (/^E(?:NOENT|NOTDIR|ISDIR)$/.test((error as { code?: string }).code ?? '')) return null
+    throw fileError(`cannot read ${path}`, error)
+  }
+}
+
+/** The files of this machine. */
+export const localFiles: ConfigFiles = {
+  read: (path) =>
+    unlessMissing(path, async () => {
+      if ((await stat(path)).size > maxBytes) throw new Error('it is larger than 32 MiB')
+      return readFile(path, 'utf8')
+    }),
+  list: (folder) =>
+    unlessMissing(folder, async () => {
+      const folders = ['']
+      const names: string[] = []
+      // The option `recursive` would follow links to folders.
+      for (const below of folders) {
+        for (const entry of await readdir(posix.join(folder, below), { withFileTypes: true }))
+          (entry.isDirectory() ? folders : names).push(posix.join(below, entry.name))
+        if (folders.length + names.length > maxEntries)
+          throw new Error(`it has more than ${maxEntries} entries`)
+      }
+      return names
+    }),
+}
+
+/** A path in a container, with the path on this machine or the text behind it. With neither, it cannot be read. */
+export interface ConfigMount {
+  readonly target: string
+  /** For messages, such as `the volume certs`. */
+  readonly name: string
+  readonly source?: string | undefined
+  readonly content?: string | undefined
+}
+
+const isIn = (folder: string, path: string): boolean =>
+  !/^\.\.(?:\/|$)/.test(posix.relative(folder, path))
+
+/** The files that a container with these mounts would see. Traefik's own image holds no configuration. */
+export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
+  const byDepth = mounts.toSorted((left, right) => right.target.length - left.target.length)
+  const mountOf = (path: string) => byDepth.find(({ target }) => isIn(target, path))
+  const locate = async (path: string, { name, target, source }: ConfigMount): Promise<string> => {
+    if (source !== undefined && (await unlessMissing(source, () => stat(source))) !== null)
+      return posix.join(source, posix.relative(target, path))
+    const hint = "run this on Traefik's machine, while its container exists"
+    throw usageError(`cannot read ${path}, which comes from ${name}`, hint)
+  }
+  return {
+    async read(path) {
+      const mount = mountOf(path)
+      return mount === undefined
+        ? null
+        : (mount.content ?? localFiles.read(await locate(path, mount)))
+    },
+    async list(folder) {
+      const outer = mountOf(folder)
+      const names = outer === undefined ? null : await localFiles.list(await locate(folder, outer))
+      const inner = byDepth.filter((mount) => mount !== outer && isIn(folder, mount.target))
+      const found = new Set(names)
+      for (const { target, source } of inner) {
+        const below = source === undefined ? null : await localFiles.list(source)
+        for (const name of below ?? [''])
+          found.add(posix.relative(folder, posix.join(target, name)))
+      }
+      return names === null && inner.length === 0 ? null : [...found]
+    },
+  }
+}
+
+interface ArchiveEntry {
+  readonly name: string
+  readonly type: unknown
+  readonly link: string
+  readonly content: string
+}
+
+/** The files of a container, also of a stopped one, as `docker cp` reads them. */
+export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
+  const fetch = async (path: string, linksLeft = 8): Promise<ArchiveEntry[] | null> => {
+    const call = { method: 'GET', path: `/containers/${id}/archive`, isUnversioned: true } as const
+    const stream = await engine
+      .stream({ ...call, query: { path }, timeoutMs: 30_000 })
+      .catch(nullIfNotFound)
+    if (stream === null) return null
+    const bytes = await readAtMost(stream.chunks, maxBytes)
+    if (bytes === null) throw usageError(`${path} is larger than 32 MiB`)
+    const entries: ArchiveEntry[] = []
+    for await (const entry of Readable.from([bytes]).pipe((await import('tar-stream')).extract())) {
+      const { name, type, linkname } = entry.header
+      entries.push({ name, type, link: linkname ?? '', content: await text(entry) })
+    }
+    const [first] = entries
+    if (first?.type !== 'symlink') return entries
+    return linksLeft === 0
+      ? null
+      : fetch(posix.resolve(posix.dirname(path), first.link), linksLeft - 1)
+  }
+  return {
+    async read(path) {
+      const [first] = (await fetch(path)) ?? []
+      return first?.type === 'file' ? first.content : null
+    },
+    async list(folder) {
+      const [first, ...below] = (await fetch(folder)) ?? []
+      if (first?.type !== 'directory') return null
+      return below.flatMap(({ name, type }) =>
+        type === 'directory' ? [] : posix.relative(first.name, name),
+      )
+    },
+  }
+}
+
+/** Asks the second source for what the first cannot read. Without one, the first error stands. */
+export function withFallback(
+  first: ConfigFiles,
+  second: () => Promise<ConfigFiles | null>,
+): ConfigFiles {
+  const ask = <T>(call: (files: ConfigFiles) => Promise<T | null>): Promise<T | null> =>
+    call(first).catch(async (error: unknown) => {
+      const files = await second()
+      if (files === null) throw error
+      return call(files)
+    })
+  return { read: (path) => ask((it) => it.read(path)), list: (path) => ask((it) => it.list(path)) }
+}

@@ -1,0 +1,276 @@
+// Makes one document of Traefik's dynamic files, with the content of every file that they name.
+import { posix } from 'node:path'
+import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
+import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { parseGoTemplate } from '#model/formats/go-template.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import type { NewCertificate } from '#model/responses/endpoints/requests.ts'
+import {
+  CommandError,
+  exitCodes,
+  fileError,
+  toCommandError,
+  usageError,
+} from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
+import type { ConfigFiles } from './config-files.ts'
+
+/** Where the files and the variables of their templates come from. */
+export interface DynamicContext {
+  readonly files: ConfigFiles
+  readonly env: CliIo['env']
+  /** What the relative paths in the files refer to. */
+  readonly directory: string
+}
+
+/** A certificate with a name for messages. */
+export type NamedCertificate = NewCertificate & { readonly name: string }
+
+/** The content of dynamic files. */
+export interface DynamicContent {
+  readonly document: JsonObject
+  readonly certificates: readonly NamedCertificate[]
+  readonly warnings: readonly string[]
+}
+
+/**
+ * Parses TOML or YAML by the file's name. Like Traefik, it reads only the first YAML document.
+ *
+ * @throws CommandError (usage) if the text is malformed.
+ */
+export async function parseConfig(file: string, content: string): Promise<JsonObject> {
+  // The parsers are loaded on demand, so that other commands do not pay for them.
+  let document: unknown
+  try {
+    if (/\.toml$/i.test(file)) document = (await import('smol-toml')).parse(content)
+    else {
+      const [first] = (await import('yaml')).parseAllDocuments(content, { merge: true })
+      if (first?.errors[0] !== undefined) throw first.errors[0]
+      document = first?.toJS() ?? {}
+    }
+    document = JSON.parse(JSON.stringify(document))
+  } catch (error) {
+    throw fileError(`cannot parse ${file}`, error)
+  }
+  if (isJsonObject(document)) return document
+  throw usageError(
+    `${file} is not in Traefik's file format`,
+    'begin it with a section such as http:',
+  )
+}
+
+const maxFiles = 1000
+
+/** Reads the files that Traefik reads in a folder, in its order. Returns null if there is no such folder. */
+export async function readFolder(
+  files: ConfigFiles,
+  folder: string,
+): Promise<Map<string, string> | null> {
+  const names = (await files.list(folder))?.filter((name) => /\.(?:ya?ml|toml)$/i.test(name))
+  if (names === undefined) return null
+  if (names.length > maxFiles) throw usageError(`${folder} has more than ${maxFiles} dynamic files`)
+  const contents = new Map<string, string>()
+  // A folder comes before the files whose names begin with its own.
+  for (const name of names.map((it) => it.replaceAll('/', '\0')).sort()) {
+    const path = posix.join(folder, name.replaceAll('\0', '/'))
+    contents.set(path, await readRequired(files, path, `cannot read ${path}`))
+  }
+  return contents
+}
+
+/** @throws CommandError (usage) that begins with `what` if the file is missing or unreadable. */
+export async function readRequired(
+  files: ConfigFiles,
+  path: string,
+  what: string,
+): Promise<string> {
+  const content = await files.read(path).catch((error: unknown) => {
+    const { text } = toCommandError(error)
+    throw new CommandError(exitCodes.usage, { ...text, what, why: text.why ?? text.what })
+  })
+  if (content !== null) return content
+  throw new CommandError(exitCodes.usage, { what, why: `there is no file ${path}` })
+}
+
+/** Traefik takes an unset variable as empty, which could leave a guard without its users. */
+function renderTemplate(file: string, content: string, env: CliIo['env']): string {
+  if (!content.includes('{{')) return content
+  const printed = content
+    .replace(/(?:^|\s)#.*/g, '')
+    .matchAll(/\{\{-?\s*env\s+["`](\w+)["`]\s*-?\}\}/g)
+  const unset = [...printed].find(([, name = '']) => env[name] === undefined)?.[1]
+  if (unset !== undefined) throw usageError(`${file} needs the variable ${unset}, which is not set`)
+  try {
+    const call = (name: unknown) => (typeof name === 'string' ? (env[name] ?? '') : null)
+    return parseGoTemplate(content, { env: { arity: 1, call } }).render(() => null)
+  } catch (error) {
+    const { text } = fileError(`cannot render the template in ${file}`, error)
+    throw new CommandError(exitCodes.usage, {
+      ...text,
+      hint: "of sprig's functions, only env works",
+    })
+  }
+}
+
+const entriesOf = (value: Json | undefined): [string, Json][] =>
+  isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
+const fieldOf = (value: Json | undefined, name: string): Json | undefined =>
+  entriesOf(value).find(([key]) => key.toLowerCase() === name)?.[1]
+const listOf = (value: Json | undefined): Json[] => [value ?? []].flat()
+const isPath = (value: Json | undefined): value is string =>
+  typeof value === 'string' && !value.includes('-----BEGIN')
+
+/**
+ * Merges files, which are given by their paths.
+ *
+ * @param isLenient - Ignores unknown top-level keys, as Traefik does. A folder may hold the static file too.
+ * @throws CommandError that names the file and the key of the first error.
+ */
+export async function mergeDynamicFiles(
+  contents: ReadonlyMap<string, string>,
+  context: DynamicContext,
+  isLenient: boolean,
+): Promise<DynamicContent> {
+  const sections = new Map<string, Map<string, { file: string; value: Json }>>()
+  const spellings = new Map<string, string>()
+  const certificates: NamedCertificate[] = []
+  const warnings: string[] = []
+  for (const [file, content] of contents) {
+    const all = entriesOf(await parseConfig(file, renderTemplate(file, content, context.env)))
+    // As in a stack file, the `x-` sections only hold anchors.
+    const known = all.filter(([root]) =>
+      (isLenient ? /^(?:http|tcp|udp|tls)$/i : /^(?!x-)/).test(root),
+    )
+    const unknown = all.filter((entry) => !known.includes(entry) && !entry[0].startsWith('x-'))
+    if (unknown.length > 0 && fieldOf(Object.fromEntries(all), 'providers') === undefined)
+      warnings.push(
+        `${file}: ${unknown.map(([root]) => root).join(', ')} is no section of a dynamic file, and ignored`,
+      )
+    const document = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
+    const { errors } = readDynamicFile(document)
+    if (errors.length > 0) {
+      const why = `${file}: ${errors.slice(0, 10).join('; ')}`
+      throw new CommandError(exitCodes.error, { what: 'the file was not applied', why })
+    }
+    certificates.push(
+      ...(await readCertificates(fieldOf(document, 'tls'), file, context, warnings)),
+    )
+    for (const [root, children] of entriesOf(document)) {
+      for (const [section, objects] of entriesOf(children)) {
+        const key = spellings.getOrInsert(
+          `${root}.${section}`.toLowerCase(),
+          `${root.toLowerCase()}.${section}`,
+        )
+        if (/^tls\.(?:certificates|stores)$/i.test(key)) continue
+        const defined = sections.getOrInsert(key, new Map())
+        for (const [name, value] of entriesOf(objects)) {
+          const first = defined.getOrInsert(name, { file, value })
+          if (jsonEqual(first.value, value)) continue
+          const hint = `Traefik uses only that of ${first.file}; remove or rename the other`
+          throw usageError(`${file}: ${key}.${name} is defined differently in ${first.file}`, hint)
+        }
+      }
+    }
+  }
+  const document: Record<string, JsonObject> = {}
+  for (const [key, objects] of sections) {
+    const [root = '', section = ''] = key.split('.')
+    const values = Object.fromEntries([...objects].map(([name, { value }]) => [name, value]))
+    document[root] = { ...document[root], [section]: values }
+  }
+  return { document, certificates, warnings }
+}
+
+/** Returns the entries of a `usersFile`. */
+export const usersIn = (content: string): string[] =>
+  content.split('\n').flatMap((line) => (/^\s*(?:#|$)/.test(line) ? [] : line.trim()))
+
+/** Nothing else of a CA's file is sent, because it may hold the key of the CA too. */
+export function certificatesIn(content: string, what: string): string {
+  const blocks = content.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g)
+  if (blocks !== null) return `${blocks.join('\n')}\n`
+  throw usageError(`${what} holds no certificate`, 'give it in PEM form')
+}
+
+/** Replaces `usersFile`, and the file names in `caFiles` and `rootCAs`, by the content of the files. */
+async function inlineFiles(
+  value: Json,
+  key: string,
+  file: string,
+  context: DynamicContext,
+): Promise<Json> {
+  const read = (kind: string, path: string): Promise<string> =>
+    readRequired(
+      context.files,
+      posix.resolve(context.directory, path),
+      `${file}: ${key}: cannot read the ${kind} ${path}`,
+    )
+  if (
+    /^(?:tls\.options\..+\.clientauth\.cafiles|http\.serverstransports\..+\.rootcas)$/i.test(key)
+  ) {
+    const inline = async (entry: Json): Promise<Json> =>
+      isPath(entry)
+        ? certificatesIn(await read('CA file', entry), `${file}: ${key}: the CA file ${entry}`)
+        : entry
+    return Promise.all(listOf(value).map(inline))
+  }
+  const usersFile = fieldOf(value, 'usersfile')
+  if (/^http\.middlewares\..+\.basicauth$/i.test(key) && isPath(usersFile) && usersFile !== '') {
+    const own = listOf(fieldOf(value, 'users')).flatMap((it) =>
+      typeof it === 'string' ? it.split(',') : [],
+    )
+    const others = entriesOf(value).filter(([name]) => !/^users(?:file)?$/i.test(name))
+    // As in Traefik, an entry of `users` replaces that of the file.
+    const users = [...usersIn(await read('usersFile', usersFile)), ...own]
+    const byName = new Map(users.map((entry) => [entry.split(':')[0], entry]))
+    return { ...Object.fromEntries(others), users: [...byName.values()] }
+  }
+  if (!isJsonObject(value)) return value
+  const inlined: [string, Json][] = []
+  for (const [name, child] of entriesOf(value))
+    inlined.push([
+      name,
+      await inlineFiles(child, key === '' ? name : `${key}.${name}`, file, context),
+    ])
+  return Object.fromEntries(inlined)
+}
+
+/** As in Traefik, a certificate that cannot be read costs only itself. */
+async function readCertificates(
+  tls: Json | undefined,
+  file: string,
+  { files, directory }: DynamicContext,
+  warnings: string[],
+): Promise<NamedCertificate[]> {
+  const store = fieldOf(fieldOf(tls, 'stores'), 'default')
+  if (fieldOf(store, 'defaultgeneratedcert') !== undefined)
+    warnings.push(
+      `${file}: tls.stores.default.defaultGeneratedCert is not supported; name its domains with --entrypoint-opt`,
+    )
+  const fallback = fieldOf(store, 'defaultcertificate')
+  const certificates: NamedCertificate[] = []
+  for (const pair of [...listOf(fieldOf(tls, 'certificates')), ...listOf(fallback)]) {
+    const [chain, key] = ['certfile', 'keyfile'].map((name) => fieldOf(pair, name))
+    const name = isPath(chain) ? chain : `a certificate in ${file}`
+    const read = async (entry: Json | undefined): Promise<string> =>
+      isPath(entry)
+        ? readRequired(files, posix.resolve(directory, entry), '')
+        : typeof entry === 'string'
+          ? entry
+          : ''
+    try {
+      // A key that is no PEM text must not appear in a message as a path.
+      if (isPath(key) && key.length > 255) throw usageError('its keyFile is no path')
+      certificates.push({
+        name,
+        ChainPem: await read(chain),
+        KeyPem: await read(key),
+        IsDefault: pair === fallback,
+      })
+    } catch (error) {
+      const { what, why = what } = toCommandError(error).text
+      warnings.push(`${file}: tls: ${name} is left out: ${why}`)
+    }
+  }
+  return certificates
+}

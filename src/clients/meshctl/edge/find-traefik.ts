@@ -1,0 +1,343 @@
+// Describes the Traefik that a Compose file, a container or a service defines.
+import { existsSync, statSync } from 'node:fs'
+import { posix } from 'node:path'
+import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
+import { splitKeyValue } from '#model/formats/key-value.ts'
+import type { ApiData, ApiService } from '#model/responses/objects.ts'
+import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
+import { HttpClient } from '../../api-client/http-client.ts'
+import { loadProject } from '../../compose/load.ts'
+import type { ComposeProject } from '../../compose/project.ts'
+import type { ComposeService } from '../../compose/schema/compose-file.ts'
+import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
+import {
+  CommandError,
+  exitCodes,
+  invalidValue,
+  toCommandError,
+  usageError,
+} from '../session/command-error.ts'
+import { readCredentials } from '../session/connection.ts'
+import type { CliIo, Session } from '../session/session.ts'
+import { openProjectFiles } from '../stack/project-files.ts'
+import {
+  containerFiles,
+  mountedFiles,
+  withFallback,
+  type ConfigFiles,
+  type ConfigMount,
+} from './config-files.ts'
+
+/** A Traefik with the means to read its files. */
+export interface FoundTraefik extends TraefikDeployment {
+  /** Such as `container traefik`. */
+  readonly name: string
+  readonly image: string
+  readonly workingDirectory: string
+  readonly files: ConfigFiles
+}
+
+/** Connects to the engine that `docker` would use without a context. */
+export function openEngine({ env }: CliIo): HttpClient {
+  const host = env['DOCKER_HOST'] || 'unix:///var/run/docker.sock'
+  const folder = env['DOCKER_TLS_VERIFY'] ? env['DOCKER_CERT_PATH'] : undefined
+  const address = parseDaemonAddress(host, {
+    port: folder ? 2376 : 2375,
+    path: '/var/run/docker.sock',
+  })
+  if (address === null) throw invalidValue('DOCKER_HOST', host)
+  return new HttpClient([{ ...address, ...(folder && { tls: readCredentials(folder) }) }])
+}
+
+const get = <T>(engine: HttpClient, path: string, query = {}): Promise<T> =>
+  engine.call({ method: 'GET', path, query, isUnversioned: true })
+
+const isFile = (word: string): boolean =>
+  word === '-' || /\.ya?ml$/i.test(word) || (existsSync(word) && !statSync(word).isDirectory())
+
+/**
+ * @param words - Compose files, which the name of one of their services may follow, or the name of a
+ *   container or a service.
+ * @throws CommandError if there is no such Traefik.
+ */
+export async function findTraefik(
+  { io, client }: Session,
+  engine: HttpClient,
+  words: readonly string[],
+): Promise<FoundTraefik> {
+  const [name, ...others] = words.filter((word) => !isFile(word))
+  if (others.length > 0) throw usageError('name only one Traefik')
+  if (words.some(isFile)) return fromFiles(io, engine, words.filter(isFile), name)
+  const id = encodeURIComponent(name ?? '')
+  const reasons = new Set<string>()
+  const orNull = (error: unknown): null => (reasons.add(toCommandError(error).text.what), null)
+  const container = await get<InspectedContainer>(engine, `/containers/${id}/json`).catch(orNull)
+  if (container !== null) return fromContainer(engine, container)
+  const inSwarm = await get<ApiService>(engine, `/services/${id}`).catch(orNull)
+  if (inSwarm !== null) return fromService(engine, inSwarm, (path) => get(engine, path))
+  const service = await client.call('GET /services/{}', name ?? '').catch(orNull)
+  if (service !== null) {
+    return fromService(engine, service, (path) =>
+      path.startsWith('/configs/')
+        ? client.call('GET /configs/{}', posix.basename(path))
+        : client.call('GET /networks/{}', posix.basename(path)),
+    )
+  }
+  throw new CommandError(exitCodes.notFound, {
+    what: `there is no file, container or service ${name}`,
+    why: [...reasons].join('; '),
+    hint: "run this on Traefik's machine, or set DOCKER_HOST",
+  })
+}
+
+const variablesOf = (list: readonly string[] | null | undefined): Record<string, string> =>
+  Object.fromEntries((list ?? []).map(splitKeyValue).map(([name, value = '']) => [name, value]))
+
+/** Clients reach every port of a container on such a network. */
+const isOpenNetwork = (driver: string | undefined): boolean =>
+  /^(?:host|macvlan|ipvlan)$/.test(driver ?? '')
+const isTraefikImage = (image: string): boolean => /(?:^|\/)traefik(?:[:@]|$)/.test(image)
+/** Another image may hold a configuration. */
+const imageMount = (image: string): ConfigMount[] =>
+  isTraefikImage(image) ? [] : [{ target: '/', name: 'its image' }]
+
+/** The files of the newest container on this engine that has all labels of one of the lists. */
+async function filesByLabels(
+  engine: HttpClient,
+  ...lists: string[][]
+): Promise<ConfigFiles | null> {
+  for (const label of lists) {
+    const query = { all: true, filters: JSON.stringify({ label }) }
+    const [found] = await get<{ Id: string }[]>(engine, '/containers/json', query).catch(() => [])
+    if (found !== undefined) return containerFiles(engine, found.Id)
+  }
+  return null
+}
+
+interface InspectedContainer {
+  readonly Id: string
+  readonly Name: string
+  readonly Path: string
+  readonly Args: readonly string[]
+  readonly Config: {
+    readonly Image: string
+    readonly Env: readonly string[] | null
+    readonly Labels: Readonly<Record<string, string>> | null
+    readonly WorkingDir: string
+  }
+  readonly HostConfig: {
+    readonly PortBindings: Readonly<
+      Record<string, readonly { HostIp: string; HostPort: string }[] | null>
+    > | null
+  }
+  readonly NetworkSettings: { readonly Networks: Readonly<Record<string, unknown>> | null }
+}
+
+async function fromContainer(
+  engine: HttpClient,
+  container: InspectedContainer,
+): Promise<FoundTraefik> {
+  const { Id, Name, Args, Path, Config, HostConfig, NetworkSettings } = container
+  const service = Config.Labels?.['com.docker.swarm.service.name']
+  if (service !== undefined)
+    throw usageError(
+      `${Name.slice(1)} is a task, which lacks the ports and labels of its service`,
+      `name the service ${service}`,
+    )
+  const networks = await Promise.all(
+    Object.keys(NetworkSettings.Networks ?? {}).map((name) =>
+      get<{ Driver: string }>(engine, `/networks/${encodeURIComponent(name)}`).catch(() => null),
+    ),
+  )
+  const ports = Object.entries(HostConfig.PortBindings ?? {}).flatMap(([port, bindings]) =>
+    (bindings ?? []).map(({ HostIp, HostPort }) => ({
+      target: Number.parseInt(port),
+      published: Number.parseInt(HostPort),
+      protocol: port.split('/')[1] ?? 'tcp',
+      address: HostIp,
+    })),
+  )
+  return {
+    name: `container ${Name.slice(1)}`,
+    image: Config.Image,
+    args: [Path, ...Args],
+    env: variablesOf(Config.Env),
+    ports: networks.some((it) => isOpenNetwork(it?.Driver))
+      ? null
+      : ports.filter(({ published }) => published > 0),
+    constraints: [],
+    serviceLabels: {},
+    containerLabels: Config.Labels ?? {},
+    workingDirectory: Config.WorkingDir || '/',
+    files: containerFiles(engine, Id),
+  }
+}
+
+/** @param fetch - Returns a config or a network of the service's cluster, by its path in the API. */
+async function fromService(
+  engine: HttpClient,
+  { ID, Spec }: ApiService,
+  fetch: (path: string) => Promise<unknown>,
+): Promise<FoundTraefik> {
+  const { ContainerSpec: spec, Networks = [], Placement } = Spec.TaskTemplate
+  const mounts = (spec.Mounts ?? []).map(({ Type, Source, Target }): ConfigMount => ({
+    target: Target,
+    name: Type === 'bind' ? `${Source}, which is not on this machine` : `the volume ${Source}`,
+    source: Type === 'bind' ? Source : undefined,
+  }))
+  for (const { SecretName, File } of spec.Secrets ?? [])
+    mounts.push({
+      target: posix.resolve('/run/secrets', File?.Name ?? SecretName),
+      name: `the secret ${SecretName}`,
+    })
+  for (const { ConfigID, ConfigName, File } of spec.Configs ?? []) {
+    const { Data = '' } = ((await fetch(`/configs/${ConfigID}`)) as ApiData).Spec
+    const content = Buffer.from(Data, 'base64').toString()
+    mounts.push({ target: posix.resolve('/', File?.Name ?? ConfigName), name: ConfigName, content })
+  }
+  const networks = await Promise.all(
+    Networks.map(({ Target }) => fetch(`/networks/${Target}`).catch(() => ({ Driver: Target }))),
+  )
+  const isOpen = networks.some((it) => isOpenNetwork((it as { Driver: string }).Driver))
+  const ports = (Spec.EndpointSpec?.Ports ?? []).filter(({ PublishedPort }) => PublishedPort)
+  const own = () => filesByLabels(engine, [`com.docker.swarm.service.id=${ID}`])
+  return {
+    name: `service ${Spec.Name}`,
+    image: spec.Image,
+    args: [...(spec.Command ?? []), ...(spec.Args ?? [])],
+    env: variablesOf(spec.Env),
+    ports: isOpen
+      ? null
+      : ports.map((port) => ({
+          target: port.TargetPort,
+          published: port.PublishedPort ?? 0,
+          protocol: port.Protocol ?? 'tcp',
+          address: '',
+        })),
+    constraints: ports.every(({ PublishMode }) => PublishMode === 'host')
+      ? (Placement?.Constraints ?? [])
+      : [],
+    serviceLabels: Spec.Labels ?? {},
+    containerLabels: spec.Labels ?? {},
+    workingDirectory: spec.Dir || '/',
+    files: withFallback(mountedFiles([...mounts, ...imageMount(spec.Image)]), own),
+  }
+}
+
+async function fromFiles(
+  io: CliIo,
+  engine: HttpClient,
+  files: readonly string[],
+  wanted: string | undefined,
+): Promise<FoundTraefik> {
+  const diagnostics = new Diagnostics({ omitsDifferences: true })
+  const envFiles = io.env['COMPOSE_ENV_FILES']?.split(',')
+  const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
+  const options = {
+    files,
+    envFiles,
+    readFile,
+    env: io.env,
+    workingDirectory: process.cwd(),
+    profiles: ['*'],
+  }
+  const project = loadProject(options, diagnostics)
+  if (project === null) {
+    const what = diagnostics.errors.slice(0, 20).map((it) => formatDiagnostic(it, process.cwd()))
+    const hint = "name the Compose or stack file that defines Traefik, or Traefik's container"
+    throw new CommandError(exitCodes.error, { what: what.join('\nerror: '), hint })
+  }
+  const all = Object.entries(project.services)
+  const byImage = all.filter(([, { image = '' }]) => isTraefikImage(image))
+  const [found, ...others] =
+    wanted === undefined && byImage.length > 0
+      ? byImage
+      : all.filter(([key]) => key === (wanted ?? 'traefik'))
+  if (found === undefined || others.length > 0) {
+    const hint = `add its name, as in \`meshctl edge import ${files.join(' ')} ${found?.[0] ?? 'SERVICE'}\``
+    throw usageError(
+      `${files.join(', ')} defines ${found ? 'more than one Traefik' : `no ${wanted ?? 'Traefik'}`}`,
+      hint,
+    )
+  }
+  const [key, service] = found
+  // The other warnings concern the file as a stack.
+  for (const warning of diagnostics.warnings) {
+    if (warning.key.startsWith(`services.${key}.`) && warning.message.includes('is not set'))
+      io.err(`warning: ${formatDiagnostic(warning, process.cwd())}\n`)
+  }
+  const {
+    image = '',
+    deploy,
+    network_mode: mode,
+    networks = {},
+    environment = {},
+    ports = [],
+  } = service
+  const isOpen = Object.keys(networks).some((name) => {
+    const network = project.networks[name]
+    return isOpenNetwork(network?.driver) || network?.name === 'host'
+  })
+  const own = () =>
+    filesByLabels(
+      engine,
+      [`com.docker.compose.project=${project.name}`, `com.docker.compose.service=${key}`],
+      [`com.docker.swarm.service.name=${project.name}_${key}`],
+    )
+  return {
+    name: `service ${key} of ${files.join(', ')}`,
+    image,
+    args: [...(service.entrypoint ?? []), ...(service.command ?? [])],
+    env: Object.fromEntries(
+      Object.entries(environment).flatMap(([name, value]) =>
+        value === null ? [] : [[name, value]],
+      ),
+    ),
+    ports: isOpen || mode === 'host' ? null : ports.flatMap(composePortOf),
+    constraints: ports.every((port) => port.mode === 'host')
+      ? (deploy?.placement?.constraints ?? [])
+      : [],
+    serviceLabels: deploy?.labels ?? {},
+    containerLabels: service.labels ?? {},
+    workingDirectory: service.working_dir || '/',
+    files: withFallback(
+      mountedFiles([
+        ...composeMountsOf(service, project),
+        ...imageMount(service.build ? '' : image),
+      ]),
+      own,
+    ),
+  }
+}
+
+function composePortOf(port: NonNullable<ComposeService['ports']>[number]): TraefikPort[] {
+  const { target = 0, published, protocol = 'tcp', host_ip: address = '' } = port
+  return published ? [{ target, published: Number.parseInt(published), protocol, address }] : []
+}
+
+function composeMountsOf(service: ComposeService, project: ComposeProject): ConfigMount[] {
+  const volumes = (service.volumes ?? []).map(
+    ({ type, source = '', target = '/' }): ConfigMount => {
+      const { o, device } = project.volumes[source]?.driver_opts ?? {}
+      const path = type === 'bind' ? source : o?.includes('bind') ? device : undefined
+      return {
+        target,
+        name: path ? `${path}, which is not on this machine` : `the volume ${source}`,
+        source: path,
+      }
+    },
+  )
+  const grants = (['secrets', 'configs'] as const).flatMap((kind) =>
+    (service[kind] ?? []).map(({ source = '', target }): ConfigMount => {
+      const { file, content, variableValue } = project[kind][source] ?? {}
+      const path = posix.resolve(kind === 'secrets' ? '/run/secrets' : '/', target || source)
+      return {
+        target: path,
+        name: `${kind}.${source}`,
+        source: file,
+        content: content ?? variableValue,
+      }
+    }),
+  )
+  return [...volumes, ...grants]
+}

@@ -1,0 +1,219 @@
+// Reads all files of a Traefik, and makes the plan of its import. It needs no cluster.
+import { posix } from 'node:path'
+import { findDefaultsError } from '#model/edge/check-defaults.ts'
+import { importedDeclarationsOf } from '#model/edge/compile.ts'
+import {
+  flagEntriesOf,
+  staticFileCandidates,
+  variableEntriesOf,
+} from '#model/edge/import/deployment.ts'
+import { isProviderVariable } from '#model/edge/import/resolvers.ts'
+import { translateTraefik, type TraefikTranslation } from '#model/edge/import/translate.ts'
+import {
+  defaultEdgeSettings,
+  mergeDefaults,
+  type EdgeSettings,
+  type EntryPointSettings,
+} from '#model/edge/settings.ts'
+import { flatten, readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import type { OptionEntry } from '#model/edge/traefik/options.ts'
+import { parseAcmeJson } from '#model/formats/acme-json.ts'
+import { toCommandError, usageError, type CommandError } from '../session/command-error.ts'
+import {
+  certificatesIn,
+  mergeDynamicFiles,
+  parseConfig,
+  readFolder,
+  readRequired,
+  usersIn,
+  type NamedCertificate,
+} from './dynamic-files.ts'
+import type { FoundTraefik } from './find-traefik.ts'
+
+/** All that an import would do. `settings` includes the content of the files. */
+export interface ImportPlan extends TraefikTranslation {
+  /** The static file, `its flags` or `its variables`. */
+  readonly source: string
+  readonly dynamicFiles: readonly string[]
+  readonly certificates: readonly NamedCertificate[]
+}
+
+const reasonOf = (error: unknown): string => {
+  const { what, why } = toCommandError(error).text
+  return why?.startsWith('cannot') ? why : [what, why].filter(Boolean).join(': ')
+}
+
+/** As in Traefik, only one source counts: the file, else the flags, else the variables. */
+async function readStatic(traefik: FoundTraefik, notes: string[]) {
+  const flags = flagEntriesOf(traefik.args)
+  const named = flags.find(([path]) => /^configfile$/i.test(path))
+  const sources: [string, OptionEntry[]][] = [
+    ['its flags', flags.filter((flag) => flag !== named)],
+    ['its variables', variableEntriesOf(traefik.env)],
+  ]
+  let unreadable: CommandError | undefined
+  for (const candidate of staticFileCandidates(traefik)) {
+    const path = posix.resolve(traefik.workingDirectory, candidate)
+    const content = await traefik.files.read(path).catch(async (error: unknown) => {
+      // A mount of this very file, unlike one of its folder, shows that the file exists.
+      const isMounted = await traefik.files.read(`${path}~`).then(
+        () => true,
+        () => false,
+      )
+      if (isMounted || candidate === named?.[1]) throw error
+      unreadable ??= toCommandError(error)
+      return null
+    })
+    if (content === null && candidate === named?.[1])
+      notes.push(`--configFile names ${path}, which does not exist, so Traefik ignores it`)
+    if (content === null) continue
+    sources.unshift([path, flatten(await parseConfig(path, content))])
+    break
+  }
+  const [first, ...ignored] = sources.filter(
+    ([name, entries]) => name.startsWith('/') || entries.length > 0,
+  )
+  if (unreadable !== undefined && first === undefined) throw unreadable
+  if (unreadable !== undefined)
+    notes.push(
+      `${reasonOf(unreadable)}; if a static file is there, Traefik reads it in place of ${first?.[0]}`,
+    )
+  if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image))
+    throw usageError(
+      `${traefik.name} has no static configuration of Traefik 2 or 3 in a file, flags or variables`,
+    )
+  for (const [name, entries] of ignored)
+    notes.push(
+      `Traefik reads only ${first[0]}, and ignores ${name}: ${entries.map(([path]) => path).join(', ')}`,
+    )
+  return { source: first[0], entries: first[1] }
+}
+
+/** Reads the files that the variables `NAME_FILE` of the DNS providers name. */
+async function readVariables(traefik: FoundTraefik, notes: string[]): Promise<FoundTraefik['env']> {
+  const env = { ...traefik.env }
+  for (const [name, path] of Object.entries(traefik.env)) {
+    if (!isProviderVariable(name) || !name.endsWith('_FILE') || path === '') continue
+    const read = readRequired(traefik.files, posix.resolve(traefik.workingDirectory, path), name)
+    env[name.replace(/_FILE$/, '')] ||= (
+      await read.catch((error) => (notes.push(reasonOf(error)), ''))
+    ).trim()
+  }
+  return env
+}
+
+async function readDynamic(traefik: FoundTraefik, { dynamic, notes }: TraefikTranslation) {
+  if (dynamic === undefined) return new Map<string, string>()
+  const path = posix.resolve(traefik.workingDirectory, dynamic.path)
+  const content = dynamic.isFolder
+    ? await readFolder(traefik.files, path)
+    : await traefik.files.read(path)
+  if (content === null) notes.push(`${dynamic.key} names ${path}, which does not exist`)
+  return typeof content === 'string'
+    ? new Map([[path, content]])
+    : (content ?? new Map<string, string>())
+}
+
+const isMisplaced = ([path]: OptionEntry): boolean => /^(?:http|tcp|udp|tls)\./i.test(path)
+
+/**
+ * @param chosen - The ports that the operator has named for entry points.
+ * @throws CommandError if a file cannot be read or is malformed.
+ */
+export async function planImport(
+  traefik: FoundTraefik,
+  chosen: readonly EntryPointSettings[],
+): Promise<ImportPlan> {
+  const { files, workingDirectory: directory } = traefik
+  const read = (path: string, key: string) =>
+    readRequired(files, posix.resolve(directory, path), `cannot read ${key}`)
+  const early: string[] = []
+  const { source, entries } = await readStatic(traefik, early)
+  const env = await readVariables(traefik, early)
+  const translation = translateTraefik(
+    entries.filter((it) => !isMisplaced(it)),
+    { ...traefik, env },
+    chosen,
+  )
+  const { notes, failures, errors } = translation
+  notes.unshift(...early)
+  const contents = await readDynamic(traefik, translation)
+  const misplaced = entries.find(isMisplaced)?.[0]
+  if (misplaced !== undefined && !contents.has(source))
+    errors.push(
+      `${misplaced} has no effect in the static configuration; move it to a dynamic file, or remove it`,
+    )
+  const dynamic = await mergeDynamicFiles(contents, { files, env: traefik.env, directory }, true)
+  const { Acme, TraefikLabels: own = {} } = translation.settings
+  const labels = new Map(Object.entries(own))
+  for (const [label, path] of labels) {
+    if (!/\.basicauth\.usersfile$/i.test(label) || path === '') continue
+    const key =
+      [...labels.keys()].find((it) => `${it}file`.toLowerCase() === label.toLowerCase()) ??
+      label.slice(0, -4)
+    labels.set(key, [...usersIn(await read(path, label)), labels.get(key) ?? []].flat().join(','))
+    labels.delete(label)
+  }
+  const roots = await Promise.all(
+    translation.caFiles.map(async (path) =>
+      certificatesIn(await read(path, "the ACME server's CA"), path),
+    ),
+  )
+  const settings = {
+    ...translation.settings,
+    TraefikLabels: Object.fromEntries(labels),
+    ...(translation.dynamic && { Dynamic: dynamic.document }),
+    ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),
+  }
+  const stored = storedFormOf(settings)
+  const file = readDynamicFile(dynamic.document)
+  const imported = importedDeclarationsOf(stored)
+  const unusable = [...file.middlewares, ...imported.middlewares].flatMap(({ name, definition }) =>
+    definition.kind === 'invalid' ? { name, problem: definition.problem } : [],
+  )
+  failures.push(
+    ...unusable.map(
+      ({ name, problem }) => `middleware ${name}: ${problem}, so its routes are closed`,
+    ),
+  )
+  const warnings = [...dynamic.warnings, ...file.warnings, ...imported.problems]
+  notes.push(...warnings.filter((text) => !unusable.some(({ problem }) => text.endsWith(problem))))
+  errors.push(...[findDefaultsError(stored) ?? []].flat())
+  const certificates = [...dynamic.certificates]
+  for (const [resolver, path] of translation.storages) {
+    try {
+      certificates.push(
+        ...acmeCertificates(await read(path, `the certificates of ${resolver}`), path, resolver),
+      )
+    } catch (error) {
+      notes.push(
+        `${reasonOf(error)}; the certificates are ordered anew, unless you add them with \`meshctl cert add\``,
+      )
+    }
+  }
+  return { ...translation, settings, source, dynamicFiles: [...contents.keys()], certificates }
+}
+
+/** The settings that a new cluster has after the import. */
+export function storedFormOf({
+  EntryPointDefaults = {},
+  ...settings
+}: ImportPlan['settings']): EdgeSettings {
+  const all = [...defaultEdgeSettings.EntryPoints, ...settings.EntryPoints]
+  const byName = new Map(all.map((one) => [one.Name, one]))
+  const defaults = mergeDefaults(defaultEdgeSettings, EntryPointDefaults, [...byName.keys()])
+  return { ...settings, Enabled: true, EntryPoints: [...byName.values()], ...defaults }
+}
+
+const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
+
+function acmeCertificates(content: string, path: string, resolver: string): NamedCertificate[] {
+  const entries = /^\s*(?:\{\s*\})?\s*$/.test(content) ? [] : parseAcmeJson(content, resolver)
+  if (entries === null) throw usageError(`${path} has no certificates of ${resolver}`)
+  return entries.map(({ name, certificate, key }) => ({
+    name,
+    ChainPem: decode(certificate),
+    KeyPem: decode(key),
+    Source: 'imported',
+  }))
+}

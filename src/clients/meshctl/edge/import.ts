@@ -1,0 +1,144 @@
+// `meshctl edge import`.
+import { createHash } from 'node:crypto'
+import { directoryOf } from '#model/edge/acme-settings.ts'
+import { defaultsOf } from '#model/edge/settings.ts'
+import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import { FlagValues } from '../flags/flag-values.ts'
+import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+import { addCertificates, changeEdge } from './edge.ts'
+import { findTraefik, openEngine } from './find-traefik.ts'
+import { planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
+import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
+
+/**
+ * Prints the plan, and applies it unless it has errors.
+ *
+ * @throws CommandError before any change if the plan has errors, and at the end if a part could not be kept.
+ */
+export async function importTraefik(
+  session: Session,
+  words: readonly string[],
+  options: { readonly dryRun?: boolean },
+): Promise<void> {
+  const { io } = session
+  const flags = new FlagValues(options, io.env)
+  const isDryRun = options.dryRun === true
+  const chosen = (flags.texts('entrypoint-add') ?? [])
+    .flatMap((list) => list.split(','))
+    .map(parseEntryPoint)
+  using engine = openEngine(io)
+  const traefik = await findTraefik(session, engine, words)
+  const plan = await planImport(traefik, chosen)
+  const section = (title: string, lines: readonly string[]): void =>
+    io.out(lines.length === 0 ? '' : `${title}\n${lines.map((line) => `  ${line}\n`).join('')}`)
+  section(`The edge takes from ${traefik.name}, configured by ${plan.source}:`, describe(plan))
+  section('Without a counterpart:', plan.notes)
+  if (plan.errors.length > 0) {
+    const errors = plan.errors.map(
+      (text) => `${plan.source.startsWith('/') ? plan.source : traefik.name}: ${text}`,
+    )
+    throw new CommandError(exitCodes.error, {
+      what: [...errors, 'nothing was changed'].join('\nerror: '),
+    })
+  }
+  if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
+  const failures = [...plan.failures, ...(isDryRun ? [] : await apply(session, plan))]
+  if (failures.length === 0) return
+  const hint = 'keep Traefik running until these are solved; the import can be repeated'
+  throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
+}
+
+function describe({ settings, containers, dynamicFiles, certificates }: ImportPlan): string[] {
+  const stored = storedFormOf(settings)
+  const { Acme, Limits = {}, TraefikLabels = {} } = settings
+  const own = Object.keys(TraefikLabels).map((label) => label.split('.').slice(2, 4).join('.'))
+  const rows = {
+    constraint: settings.Constraints?.join(' && '),
+    'redirect-https': settings.RedirectHttps,
+    'tls-default': settings.TlsDefault,
+    'exposed-by-default': settings.ExposedByDefault,
+    'insecure-skip-verify': settings.InsecureSkipVerify,
+    'default-rule': settings.DefaultRule,
+    network: settings.Network,
+    trust: settings.Trust.join(','),
+    ping: settings.PingEntryPoint,
+    'access-log': settings.AccessLogFormat,
+    limits: Object.entries(Limits)
+      .flatMap((it) => (it[1] === 'default' ? [] : it.join('=')))
+      .join(' '),
+    containers:
+      containers &&
+      [containers.ExposedByDefault ? 'all' : 'those with traefik.enable', containers.Constraints]
+        .filter(Boolean)
+        .join(', if '),
+    acme:
+      Acme &&
+      [Acme.Challenge, Acme.Dns?.Provider, Acme.Email, directoryOf(Acme)].filter(Boolean).join(' '),
+    'dynamic files': dynamicFiles.join(' '),
+    'its own labels': [...new Set(own)].join(' '),
+    certificates: certificates.map(({ name }) => name).join(' '),
+  }
+  return [
+    ...stored.EntryPoints.map(({ Name, Port, Protocol }) =>
+      [
+        `entry point ${Name}: ${Port}/${Protocol}`,
+        ...formatDefaults(defaultsOf(stored, Name)),
+      ].join(' '),
+    ),
+    ...Object.entries(rows).flatMap(([name, value]) => (value ? `${name}: ${value}` : [])),
+  ]
+}
+
+/** Stores the settings with the secret of the DNS provider. A refusal leaves neither. */
+async function saveSettings(
+  { client }: Session,
+  { settings, credential }: ImportPlan,
+): Promise<string[]> {
+  const { Acme, ...others } = settings
+  const Removed = ['Email', 'Directory', 'CaPem', 'Dns']
+  const save = async (body: EdgeChange) => [
+    ...(await client.call('POST /mesh/edge', { body })).Warnings,
+  ]
+  if (Acme?.Dns === undefined || credential === undefined)
+    return save({ ...others, ...(Acme && { Acme: { ...Acme, Removed } }) })
+  // A secret cannot change, so other credentials need another name.
+  const Secret = `acme-dns-${createHash('sha256').update(credential).digest('hex').slice(0, 6)}`
+  const isNew = (await client.call('GET /secrets/{}', Secret).catch(nullIfNotFound)) === null
+  const body = { Name: Secret, Data: Buffer.from(credential).toString('base64') }
+  if (isNew) await client.call('POST /secrets/create', { body })
+  try {
+    return await save({ ...others, Acme: { ...Acme, Dns: { ...Acme.Dns, Secret }, Removed } })
+  } catch (error) {
+    if (isNew && refusalOf(error)) await client.call('DELETE /secrets/{}', Secret)
+    throw error
+  }
+}
+
+/** The certificates come before the edge opens, so that it orders none of them again. Returns the failures. */
+async function apply(session: Session, plan: ImportPlan): Promise<string[]> {
+  const { client, io } = session
+  const warnings = await saveSettings(session, plan)
+  // Enabling repeats the warnings about routes, and the plan has those of the files.
+  for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
+  await addCertificates(session, plan.certificates)
+  try {
+    await changeEdge(session, { Enabled: true })
+  } catch (error) {
+    const { exitCode, text } = toCommandError(error)
+    if (exitCode !== exitCodes.conflict) throw error
+    io.out(
+      `The settings are saved, but ${text.what}: ${text.why}.\nRemove that service, and run \`meshctl edge enable\`.\n`,
+    )
+    return []
+  }
+  const closed = (await client.call('GET /mesh/routes')).filter(({ State }) => State === 'closed')
+  if (closed.length + plan.failures.length === 0)
+    io.out(
+      'Check `meshctl route ls`, and stop Traefik. The edge opens each port as soon as it is free.\n',
+    )
+  return closed
+    .slice(0, 20)
+    .map(({ Name, Problems }) => `route ${Name} is closed: ${Problems.at(-1)}`)
+}

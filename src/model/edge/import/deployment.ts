@@ -1,0 +1,84 @@
+// How a Traefik runs, and the sources of its static configuration.
+import type { OptionEntry } from '../traefik/options.ts'
+
+/** A port of Traefik's container that its host publishes. */
+export interface TraefikPort {
+  readonly target: number
+  readonly published: number
+  readonly protocol: string
+  /** Empty: all addresses of the host. */
+  readonly address: string
+}
+
+/** A Traefik container or service, whatever defines it. */
+export interface TraefikDeployment {
+  /** Its entrypoint and command. */
+  readonly args: readonly string[]
+  readonly env: Readonly<Record<string, string>>
+  /** Null on the host's network or a macvlan, where clients reach every port. */
+  readonly ports: readonly TraefikPort[] | null
+  /** The placement constraints, if its ports are open only where it runs. */
+  readonly constraints: readonly string[]
+  readonly serviceLabels: Readonly<Record<string, string>>
+  readonly containerLabels: Readonly<Record<string, string>>
+}
+
+/** What a translation has to say, in sentences that begin with Traefik's name of the option. */
+export interface ImportRemarks {
+  /** It has no counterpart, and the sites work without it. */
+  readonly notes: string[]
+  /** The rest can be imported, but routes are closed or missing, or certificates are not renewed. */
+  readonly failures: string[]
+  /** Nothing may be imported. */
+  readonly errors: string[]
+}
+
+/** Reads `--a.b=c`, `--a.b c` and `--a.b`. As in Traefik, a repeated flag makes a list. */
+export function flagEntriesOf(args: readonly string[]): OptionEntry[] {
+  const flags = new Map<string, readonly [string, string]>()
+  for (const [at, arg] of args.entries()) {
+    const [, path, value] = /^--([^=]+)(?:=(.*))?$/s.exec(arg) ?? []
+    if (path === undefined) continue
+    const next = args[at + 1] ?? '-'
+    const text = value ?? (next.startsWith('-') ? 'true' : next)
+    const earlier = flags.get(path.toLowerCase())?.[1]
+    const isList = earlier !== undefined && /(?:ips|middlewares|sans|\.resolvers)$/i.test(path)
+    flags.set(path.toLowerCase(), [path, isList ? `${earlier},${text}` : text])
+  }
+  return [...flags.values()]
+}
+
+const sections =
+  /^TRAEFIK_(?:ACCESSLOG|API|CERTIFICATESRESOLVERS|CORE|ENTRYPOINTS|EXPERIMENTAL|GLOBAL|HOSTRESOLVER|LOG|METRICS|OCSP|PING|PROVIDERS|(?:TCP)?SERVERSTRANSPORT|SPIFFE|TRACING)(?:_|$)/i
+
+/** Reads the `TRAEFIK_*` variables. As in Traefik, the names of entry points lose their case. */
+export const variableEntriesOf = (env: TraefikDeployment['env']): OptionEntry[] =>
+  Object.entries(env)
+    .filter(([name]) => sections.test(name))
+    .map(([name, value]) => {
+      const path = name.slice('TRAEFIK_'.length).toLowerCase().replaceAll('_', '.')
+      return [path.replace(/\.domains\.(\d+)\./, '.domains[$1].'), value]
+    })
+
+/** Lists the paths at which Traefik looks for its static file, in its order. */
+export function staticFileCandidates({ args, env }: TraefikDeployment): string[] {
+  const named = flagEntriesOf(args).find(([path]) => path.toLowerCase() === 'configfile')?.[1]
+  const folders = [
+    '/etc/traefik',
+    env['XDG_CONFIG_HOME'] ?? '',
+    `${env['HOME'] ?? '/root'}/.config`,
+  ]
+  const bases = [...folders.map((folder) => `${folder}/traefik`), 'traefik']
+  return [
+    named ?? [],
+    ...bases.map((base) => ['toml', 'yaml', 'yml'].map((it) => `${base}.${it}`)),
+  ].flat()
+}
+
+/** Returns the entries below a top-level section, without its name. */
+export const sectionOf = (entries: readonly OptionEntry[], name: string): OptionEntry[] =>
+  entries.flatMap(([path, value]) =>
+    path.toLowerCase().startsWith(`${name}.`)
+      ? [[path.slice(name.length + 1), value] as const]
+      : [],
+  )

@@ -1,0 +1,278 @@
+// Translates Traefik's `entryPoints`.
+import {
+  canonicalEntryPoint,
+  httpEntryPoint,
+  httpsEntryPoint,
+  isBuiltInEntryPoint,
+  type EdgeSettings,
+  type EntryPointDefaults,
+  type EntryPointSettings,
+} from '../settings.ts'
+import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
+import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
+
+/** The part of the settings that follows from the entry points. */
+export interface ImportedEntryPoints {
+  readonly settings: Required<
+    Pick<
+      EdgeSettings,
+      'EntryPoints' | 'EntryPointDefaults' | 'RedirectHttps' | 'TlsDefault' | 'Trust' | 'Limits'
+    >
+  >
+  /** The edge's name of each entry point that it gets, by Traefik's. */
+  readonly names: ReadonlyMap<string, string>
+  /** The routers and middlewares that stand for options, as labels. */
+  readonly labels: Readonly<Record<string, string>>
+  /** The certificate resolver that an entry point names, or an empty string. */
+  readonly resolver: string
+}
+
+interface Declared {
+  readonly name: string
+  readonly options: OptionReader
+  readonly protocol: 'tcp' | 'udp'
+  /** In Traefik's container. */
+  readonly port: number
+  /** On the host. Absent if it is not published. */
+  readonly published: number | undefined
+  /** The only address at which clients reach it, or an empty string. */
+  readonly address: string
+}
+
+const isAnyAddress = (host: string): boolean => ['', '0.0.0.0', '::', '[::]'].includes(host)
+
+function declare(name: string, entries: OptionEntry[], { ports }: TraefikDeployment): Declared {
+  const options = new OptionReader(`entryPoints.${name}`, entries)
+  options.text('')
+  const [, host = '', number, udp] =
+    /^(.*):(\d{1,5})(?:\/tcp|(\/udp))?$/i.exec(options.text('address')) ?? []
+  if (number === undefined) options.reject('address', 'must be like :443 or :53/udp')
+  const protocol = udp === undefined ? 'tcp' : 'udp'
+  const port = Number(number)
+  const all = ports?.filter((one) => one.target === port && one.protocol === protocol)
+  const mapping =
+    all === undefined
+      ? { published: port, address: host }
+      : (all.find(({ address }) => isAnyAddress(address)) ?? all[0])
+  const address = mapping === undefined || isAnyAddress(mapping.address) ? '' : mapping.address
+  return { name, options, protocol, port, published: mapping?.published, address }
+}
+
+/** The edge always has `web` and `websecure`, so those on ports 80 and 443 get these names. */
+function assignNames(all: readonly Declared[]): Map<string, string> {
+  const names = new Map<string, string>()
+  for (const [builtIn, port] of [
+    [httpEntryPoint, 80],
+    [httpsEntryPoint, 443],
+  ] as const) {
+    const free = all.filter((one) => one.protocol === 'tcp' && !names.has(one.name))
+    const others = free.filter(({ name }) => !isBuiltInEntryPoint(canonicalEntryPoint(name)))
+    const found =
+      free.find(({ name }) => name === builtIn) ??
+      free.find(({ name }) => canonicalEntryPoint(name) === builtIn) ??
+      others.find((one) => one.published === port) ??
+      others.find((one) => one.port === port)
+    if (found !== undefined) names.set(found.name, builtIn)
+  }
+  for (const { name, port } of all)
+    names.getOrInsert(name, canonicalEntryPoint(name) === name ? name : `${name}-${port}`)
+  return names
+}
+
+/** Returns the port that the edge opens, or null if that would admit clients that Traefik does not get. */
+function choosePort(one: Declared, isNeeded: boolean, remarks: ImportRemarks): number | null {
+  const { name, options, port, published, address } = one
+  if (name === 'traefik' && !isNeeded) return null
+  if (published !== undefined && address === '') return published
+  if (isNeeded && options.has('http.redirections')) return published ?? port
+  const reach = address === '' ? 'is not published' : `is open only on ${address}`
+  const flag = `--entrypoint-add ${name}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
+  const text = `entryPoints.${name} ${reach}, but the edge listens on every address of its nodes`
+  if (isNeeded) remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}`)
+  else
+    remarks[address === '' ? 'notes' : 'failures'].push(
+      `${text}, so it is left out; ${flag} opens it`,
+    )
+  return null
+}
+
+const limitByOption = {
+  'transport.respondingtimeouts.readtimeout': 'upload-timeout',
+  'transport.respondingtimeouts.idletimeout': 'keep-alive-timeout',
+}
+
+const escapes = [
+  'slash',
+  'backslash',
+  'nullcharacter',
+  'semicolon',
+  'percent',
+  'questionmark',
+  'hash',
+]
+
+/**
+ * @param entries - Those below `entryPoints`.
+ * @param chosen - The ports that the operator has named, by Traefik's names or the edge's.
+ */
+export function translateEntryPoints(
+  entries: readonly OptionEntry[],
+  deployment: TraefikDeployment,
+  chosen: readonly EntryPointSettings[],
+  remarks: ImportRemarks,
+): ImportedEntryPoints {
+  const groups = groupEntries(entries.length > 0 ? entries : [['http.address', ':80']])
+  const all = groups.map(([name, group]) => declare(name, group, deployment))
+  const names = assignNames(all)
+  const unused = new Set(chosen)
+  const kept = all.flatMap((one) => {
+    const Name = names.get(one.name) ?? ''
+    const AsDefault = one.options.flag('asdefault')
+    const choice = chosen.find((it) => [one.name, Name].includes(canonicalEntryPoint(it.Name)))
+    if (choice !== undefined) unused.delete(choice)
+    const Port = choice?.Port ?? choosePort(one, AsDefault || isBuiltInEntryPoint(Name), remarks)
+    if (Port === null) names.delete(one.name)
+    return Port === null ? [] : { ...one, Name, Port, AsDefault, isChosen: choice !== undefined }
+  })
+  const absent = [httpEntryPoint, httpsEntryPoint].filter((it) => ![...names.values()].includes(it))
+  const hasDefault = kept.some(({ AsDefault }) => AsDefault)
+  const hasOthers = absent.length > 0 || names.has('traefik')
+  const labels: Record<string, string> = {}
+  const defaults = new Map<string, EntryPointDefaults>()
+  const trusted = new Set<string>()
+  const limits = new Map<string, number>()
+  let resolver = ''
+  for (const { name, Name, options, protocol, AsDefault } of kept) {
+    const to = options.text('http.redirections.entrypoint.to')
+    const target = kept.find((one) => one.name === to)
+    if (to !== '' && target === undefined && !/^:\d+$/.test(to))
+      options.reject('http.redirections.entrypoint.to', 'names no entry point that the edge gets')
+    // Traefik redirects to the port in its container, which a router in front may forward.
+    const isSamePort = target !== undefined && (target.isChosen || target.port === target.Port)
+    const port = target === undefined ? to.slice(1) : `${isSamePort ? target.Port : target.port}`
+    const isRouter = to !== '' && addRedirectRouter(name, Name, port, options, labels)
+    const Tls = options.section('http.tls')
+    resolver = options.text('http.tls.certresolver') || resolver
+    defaults.set(Name, {
+      Alias: canonicalEntryPoint(name) === Name ? '' : name,
+      AsDefault: hasDefault ? AsDefault : hasOthers && protocol === 'tcp' && name !== 'traefik',
+      Middlewares: [
+        ...addEscapeMiddleware(Name, options, labels),
+        ...options.list('http.middlewares'),
+      ],
+      Tls,
+      TlsOptions: options
+        .text('http.tls.options')
+        .replace(/@file$/, '')
+        .replace(/^default$/, ''),
+      Domains: options
+        .indexed('http.tls.domains')
+        .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)]),
+      RedirectTo: to === '' || isRouter ? '' : isSamePort ? target.Name : `:${port}`,
+    })
+    for (const section of ['forwardedheaders', 'proxyprotocol']) {
+      options.section(section)
+      for (const range of options.ranges(`${section}.trustedips`)) trusted.add(range)
+      if (options.flag(`${section}.insecure`))
+        options.warn(
+          `${section}.insecure`,
+          'lets any client state its address; name the proxies with `meshctl edge update --trust`',
+        )
+    }
+    for (const [path, limit] of Object.entries(limitByOption)) {
+      const ms = options.durationMs(path)
+      if (ms !== null) limits.set(limit, Math.max(limits.get(limit) ?? 0, ms || Infinity))
+    }
+    if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
+    if (!options.flag('http.sanitizepath', true))
+      options.warn(
+        'http.sanitizepath',
+        'needs the label mesh.route.sanitize-path=false on each service',
+      )
+    options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections')
+    options.ignore('transport.respondingtimeouts.writetimeout', 'transport', 'udp', 'http2')
+    options.ignore('observability', 'allowacmebypass', 'forwardedheaders', 'http.maxheaderbytes')
+    options.ignore('http.encodequerysemicolons')
+    // As in Traefik, an unknown option is fatal. It could be a guard.
+    remarks.errors.push(...options.finish())
+    remarks.notes.push(...options.warnings)
+  }
+  if (remarks.errors.length === 0)
+    remarks.notes.push(
+      ...absent.map(
+        (name) =>
+          `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
+      ),
+    )
+  if (trusted.size > 0 && kept.length > 1)
+    remarks.notes.push('trustedIPs: the edge trusts these proxies on every entry point')
+  const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
+  const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
+  if (RedirectHttps)
+    defaults.set(httpEntryPoint, { ...defaults.get(httpEntryPoint), RedirectTo: '' })
+  if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
+  const Limits = Object.values(limitByOption).map(
+    (name) => [name, formatLimit(limits.get(name))] as const,
+  )
+  const settings = {
+    EntryPoints: [
+      ...kept.map(({ Name, protocol, Port }) => ({ Name, Protocol: protocol, Port })),
+      ...unused,
+    ],
+    EntryPointDefaults: Object.fromEntries(defaults),
+    RedirectHttps,
+    TlsDefault,
+    Trust: [...trusted],
+    Limits: Object.fromEntries(Limits),
+  }
+  return { settings, names, labels, resolver }
+}
+
+/** Formats a timeout for `Limits`. Traefik's 0, which means none, has become `Infinity`. */
+export const formatLimit = (ms: number | undefined): string =>
+  ms === undefined || ms === Infinity ? 'default' : ms % 1000 === 0 ? `${ms / 1000}s` : `${ms}ms`
+
+/** A redirect that is temporary, or that routers may outrank, becomes a router, as inside Traefik. */
+function addRedirectRouter(
+  name: string,
+  entryPoint: string,
+  port: string,
+  options: OptionReader,
+  labels: Record<string, string>,
+): boolean {
+  const path = 'http.redirections.entrypoint'
+  const scheme = options.text(`${path}.scheme`) || 'https'
+  const isPermanent = options.flag(`${path}.permanent`, true)
+  const priority = options.integer(`${path}.priority`, -(2 ** 63), 2 ** 63)
+  if (scheme === 'https' && isPermanent && priority === null) return false
+  const id = `${name}-redirect`
+  const router = {
+    rule: 'HostRegexp(`^.+$`)',
+    entrypoints: entryPoint,
+    priority: `${priority ?? 2 ** 31}`,
+    middlewares: id,
+    service: 'noop@internal',
+  }
+  for (const [key, value] of Object.entries(router))
+    labels[`traefik.http.routers.${id}.${key}`] = value
+  for (const [key, value] of Object.entries({ scheme, port, permanent: `${isPermanent}` }))
+    labels[`traefik.http.middlewares.${id}.redirectscheme.${key}`] = value
+  return true
+}
+
+/** Returns the reference to a middleware that refuses the escapes which the entry point refuses. */
+function addEscapeMiddleware(
+  name: string,
+  options: OptionReader,
+  labels: Record<string, string>,
+): string[] {
+  const allowed = escapes.filter((it) =>
+    options.flag(`http.encodedcharacters.allowencoded${it}`, true),
+  )
+  if (allowed.length === escapes.length) return []
+  for (const escape of escapes) {
+    const label = `traefik.http.middlewares.${name}-escapes.encodedcharacters.allowencoded${escape}`
+    labels[label] = `${allowed.includes(escape)}`
+  }
+  return [`${name}-escapes@swarm`]
+}

@@ -1,0 +1,41 @@
+// The labels on Traefik itself. They often define the middlewares of other stacks, a redirect, or wildcard names.
+import { splitReference } from '../reference.ts'
+import { readTraefikLabels } from '../traefik/labels.ts'
+import type { ImportRemarks } from './deployment.ts'
+
+type Labels = Readonly<Record<string, string>>
+
+const objectOf = (label: string): string => label.toLowerCase().split('.').slice(1, 4).join('.')
+
+/**
+ * Returns the labels that outlive Traefik: its middlewares, and its HTTP routers on the entry points that
+ * the edge gets. A router that led to Traefik's own port answers 404 after its middlewares.
+ */
+export function keepOwnLabels(
+  labels: Labels,
+  entryPoints: ReadonlyMap<string, string>,
+  remarks: ImportRemarks,
+): Record<string, string> {
+  const ports = [{ protocol: 'tcp', targetPort: 80 }]
+  const { routers, backends } = readTraefikLabels({ name: 'traefik', labels, ports }).declarations
+  const all = Object.entries(labels)
+  const kept = all.filter(([label]) => /^traefik\.(?:http|tcp)\.middlewares\./i.test(label))
+  for (const { protocol, name, backend, entryPoints: wanted, problem } of routers) {
+    const prefix = `${protocol}.routers.${name}`
+    const own = all.filter(([label]) => objectOf(label) === prefix.toLowerCase())
+    const target = splitReference(backend)
+    const isSelf =
+      backend === '' ||
+      (!['file', 'internal'].includes(target.provider) &&
+        backends.some((it) => it.name === target.name))
+    const isServed = wanted.length === 0 || wanted.some((one) => entryPoints.has(one))
+    if (own.length === 0 || !isServed || (isSelf && protocol !== 'http')) continue
+    if (problem !== undefined) {
+      remarks.failures.push(`router ${name} in Traefik's own labels is left out: ${problem}`)
+      continue
+    }
+    kept.push(...own.filter(([label]) => !/\.service$/i.test(label)))
+    kept.push([`traefik.${prefix}.service`, isSelf ? 'api@internal' : backend])
+  }
+  return Object.fromEntries(kept)
+}

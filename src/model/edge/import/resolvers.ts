@@ -1,0 +1,135 @@
+// Translates Traefik's `certificatesResolvers` into the cluster's one ACME account.
+import type { AcmeDnsSettings, AcmeSettings } from '../acme-settings.ts'
+import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
+import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
+
+/** What follows from the resolvers. */
+export interface ImportedResolvers {
+  /** Absent if there is no resolver, or if it cannot be imported. It lacks `CaPem` and `Dns.Secret`. */
+  readonly acme?: AcmeSettings
+  /** The content of the secret for the DNS provider. */
+  readonly credential?: string
+  /** The paths of the root certificates to trust for the directory. */
+  readonly caFiles: readonly string[]
+  /** The path of each resolver's `acme.json`, by its name. */
+  readonly storages: ReadonlyMap<string, string>
+}
+
+/** The variables of the DNS providers. `NAME_FILE` may name a file with the value. */
+export const isProviderVariable = (name: string): boolean =>
+  /^(?:CF|CLOUDFLARE|RFC2136|HTTPREQ)_/.test(name)
+
+type Variables = TraefikDeployment['env']
+
+/** Returns the provider with its credential, or why it cannot be imported. */
+function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, string] | string {
+  if (name === 'cloudflare') {
+    const token = env['CF_DNS_API_TOKEN'] || env['CLOUDFLARE_DNS_API_TOKEN']
+    return token
+      ? [{ Provider: name }, token]
+      : 'needs an API token in CF_DNS_API_TOKEN; a global API key does not work'
+  }
+  if (name === 'rfc2136') {
+    const { RFC2136_NAMESERVER: Endpoint, RFC2136_TSIG_KEY: key, RFC2136_TSIG_SECRET: secret } = env
+    if (!Endpoint || !key || !secret)
+      return 'needs RFC2136_NAMESERVER, RFC2136_TSIG_KEY and RFC2136_TSIG_SECRET'
+    const algorithm = (env['RFC2136_TSIG_ALGORITHM'] || 'hmac-sha1').replace(/\.$/, '')
+    return [{ Provider: name, Endpoint }, `${algorithm}:${key}:${secret}`]
+  }
+  if (name !== 'httpreq')
+    return `${name} is not supported; the edge has cloudflare, rfc2136 and a webhook`
+  const { HTTPREQ_ENDPOINT: Endpoint, HTTPREQ_USERNAME: user, HTTPREQ_PASSWORD: password } = env
+  if (!Endpoint || env['HTTPREQ_MODE'] === 'RAW')
+    return 'needs HTTPREQ_ENDPOINT, without the mode RAW'
+  return [{ Provider: 'webhook', Endpoint }, user && password ? `${user}:${password}` : '']
+}
+
+/**
+ * @param entries - Those below `certificatesResolvers`.
+ * @param preferred - The resolver that an entry point names.
+ */
+export function translateResolvers(
+  entries: readonly OptionEntry[],
+  env: Variables,
+  preferred: string,
+  remarks: ImportRemarks,
+): ImportedResolvers {
+  const all = groupEntries(entries).flatMap(([name, group]) => {
+    const options = new OptionReader(`certificatesResolvers.${name}`, group)
+    if (!options.has('acme')) {
+      remarks.failures.push(
+        `certificatesResolvers.${name} is no ACME resolver; add its certificates with \`meshctl cert add\``,
+      )
+      return []
+    }
+    const directory = options.text('acme.caserver')
+    const isStaging = directory.includes('staging')
+    // Only a DNS challenge can renew a wildcard.
+    const rank =
+      (isStaging ? 0 : 4) + (options.has('acme.dnschallenge') ? 2 : 0) + Number(name === preferred)
+    return { name, options, directory, isStaging, rank }
+  })
+  const [first, ...others] = all.toSorted((left, right) => right.rank - left.rank)
+  if (first === undefined) return { caFiles: [], storages: new Map() }
+  for (const { name } of others)
+    remarks.notes.push(
+      `certificatesResolvers.${name}: the cluster has one ACME account, so ${first.name} orders all certificates`,
+    )
+  const storages = new Map(
+    all
+      .filter(({ isStaging }) => isStaging === first.isStaging)
+      .map(({ name, options }) => [name, options.text('acme.storage') || 'acme.json']),
+  )
+  const { options, directory } = first
+  const caFiles = [
+    ...options.list('acme.cacertificates'),
+    ...(env['LEGO_CA_CERTIFICATES']?.split(':') ?? []),
+  ]
+  const refuse = (path: string, reason: string): ImportedResolvers => {
+    remarks.failures.push(
+      `certificatesResolvers.${first.name}.acme.${path} ${reason}. No certificate is ordered or renewed until you set up ACME with \`meshctl edge update\``,
+    )
+    return { caFiles: [], storages }
+  }
+  if (options.has('acme.eab')) return refuse('eab', 'is not supported')
+  if (!/^(?:https:\/\/|$)/.test(directory)) return refuse('caServer', 'is no HTTPS URL')
+  const isDns = options.section('acme.dnschallenge')
+  const provider = isDns ? readProvider(options.text('acme.dnschallenge.provider'), env) : null
+  if (typeof provider === 'string') return refuse('dnsChallenge.provider', provider)
+  const Resolvers = options
+    .list('acme.dnschallenge.resolvers')
+    .filter((it) => /^(?:[\d.:]+|\[.*)$/.test(it))
+  const DelayMs =
+    options.durationMs('acme.dnschallenge.propagation.delaybeforechecks') ??
+    options.durationMs('acme.dnschallenge.delaybeforecheck')
+  // A delay replaces the check here, so it is taken only where Traefik makes no check either.
+  const isUnchecked = ['disablepropagationcheck', 'propagation.disablechecks'].some((path) =>
+    options.flag(`acme.dnschallenge.${path}`),
+  )
+  const Email = options.text('acme.email')
+  const hasEmail = /^[\w.+-]+@[a-z\d.-]+\.[a-z]{2,}$/i.test(Email)
+  if (!hasEmail && Email !== '') options.warn('acme.email', 'is no address, and ignored')
+  const acme: AcmeSettings = {
+    ...(hasEmail && { Email }),
+    ...(directory !== '' && { Directory: directory }),
+    Challenge: isDns ? 'dns-01' : options.section('acme.tlschallenge') ? 'tls-alpn-01' : 'http-01',
+    ...(provider && {
+      Dns: {
+        ...provider[0],
+        ...(Resolvers.length > 0 && { Resolvers: Resolvers.slice(0, 8) }),
+        ...(isUnchecked && { DelayMs: DelayMs ?? 0 }),
+      },
+    }),
+  }
+  options.skip('acme.dnschallenge', 'acme.tlschallenge', 'acme.httpchallenge')
+  remarks.notes.push(
+    ...options.warnings,
+    ...options.unreadOptions(2).map((path) => `${path} is not supported, and ignored`),
+  )
+  return {
+    acme,
+    ...(provider?.[1] && { credential: provider[1] }),
+    caFiles: caFiles.filter(Boolean),
+    storages,
+  }
+}

@@ -1,0 +1,184 @@
+// Translates Traefik's static configuration as a whole.
+import type { AcmeSettings } from '../acme-settings.ts'
+import type { EdgeSettings, EntryPointSettings } from '../settings.ts'
+import { findDefaultRuleError } from '../traefik/default-rule.ts'
+import { OptionReader, parseGoBool, type OptionEntry } from '../traefik/options.ts'
+import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
+import { formatLimit, translateEntryPoints } from './entry-points.ts'
+import { keepOwnLabels } from './own-labels.ts'
+import { translateResolvers, type ImportedResolvers } from './resolvers.ts'
+
+/** The options of Traefik's provider for containers or for services. */
+interface ProviderOptions {
+  readonly ExposedByDefault: boolean
+  readonly Network: string
+  readonly Constraints: string
+}
+
+/** The edge's settings for one Traefik, and the files that are still to be read. */
+export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
+  readonly settings: Omit<EdgeSettings, 'Enabled' | 'Acme'> & { readonly Acme?: AcmeSettings }
+  /** Present if Traefik routes to the stand-alone containers of its machine. */
+  readonly containers?: ProviderOptions
+  /** The file provider's folder or file, as a path in Traefik's container. */
+  readonly dynamic?: { readonly key: string; readonly path: string; readonly isFolder: boolean }
+}
+
+const alternatives = {
+  api: "Traefik's dashboard and API answer 404; `meshctl dashboard` and `meshctl route ls` replace them",
+  metrics: 'every node serves metrics of its own, under other names',
+  tracing: 'the edge sends no traces',
+}
+
+/**
+ * @param entries - The one source that Traefik reads: its file, its flags or its variables.
+ * @param chosen - The ports that the operator has named for entry points.
+ */
+export function translateTraefik(
+  entries: readonly OptionEntry[],
+  deployment: TraefikDeployment,
+  chosen: readonly EntryPointSettings[] = [],
+): TraefikTranslation {
+  const remarks: ImportRemarks = { notes: [], failures: [], errors: [] }
+  const options = new OptionReader('', entries)
+  const entryPoints = translateEntryPoints(
+    sectionOf(entries, 'entrypoints'),
+    deployment,
+    chosen,
+    remarks,
+  )
+  const resolverEntries = sectionOf(entries, 'certificatesresolvers')
+  const { acme, ...resolvers } = translateResolvers(
+    resolverEntries,
+    deployment.env,
+    entryPoints.resolver,
+    remarks,
+  )
+  const { services, containers, DefaultRule } = readProviders(options)
+  const dynamic = readFileProvider(options)
+  const ownLabels = [
+    [services, deployment.serviceLabels],
+    [containers, deployment.containerLabels],
+  ] as const
+  const exposed = ownLabels.flatMap(([provider, labels]) => {
+    const enable = Object.entries(labels).find(([label]) => /^traefik\.enable$/i.test(label))?.[1]
+    const isExposed = provider && (parseGoBool(enable ?? '') ?? provider.ExposedByDefault)
+    return isExposed ? Object.entries(labels) : []
+  })
+  const hasPing = options.section('ping') && !options.flag('ping.manualrouting')
+  const ping = entryPoints.names.get(options.text('ping.entrypoint') || 'traefik')
+  if (hasPing && ping === undefined)
+    options.warn('ping', 'moves: every entry point answers /ping, unless a route matches')
+  const hasAccessLog = options.section('accesslog')
+  const format = options.text('accesslog.format').toLowerCase() === 'json' ? 'json' : 'common'
+  if (options.skip('accesslog.filepath'))
+    options.warn('accessLog.filePath', 'is /var/log/meshd/access.log on each node')
+  const timeoutOf = (name: string): string =>
+    formatLimit(options.durationMs(`serverstransport.forwardingtimeouts.${name}`) || undefined)
+  const settings: TraefikTranslation['settings'] = {
+    ...entryPoints.settings,
+    Limits: {
+      ...entryPoints.settings.Limits,
+      'connect-timeout': timeoutOf('dialtimeout'),
+      'response-timeout': timeoutOf('responseheadertimeout'),
+    },
+    ...(deployment.constraints.length > 0 && { Constraints: deployment.constraints }),
+    ...(services && { Network: services.Network }),
+    ExposedByDefault: services?.ExposedByDefault ?? false,
+    InsecureSkipVerify: options.flag('serverstransport.insecureskipverify'),
+    DefaultRule,
+    PingEntryPoint: (hasPing && ping) || '',
+    ...(hasAccessLog && { AccessLogFormat: format }),
+    TraefikLabels: {
+      ...keepOwnLabels(Object.fromEntries(exposed), entryPoints.names, remarks),
+      ...entryPoints.labels,
+    },
+    ...(acme && { Acme: acme }),
+  }
+  reportRest(options, remarks)
+  return {
+    ...remarks,
+    ...resolvers,
+    settings,
+    ...(containers && { containers }),
+    ...(dynamic && { dynamic }),
+  }
+}
+
+/** In Traefik 2, `providers.docker.swarmMode` is what `providers.swarm` is in Traefik 3. */
+function readProviders(options: OptionReader) {
+  let DefaultRule = ''
+  const read = (path: string): ProviderOptions | undefined => {
+    if (!options.section(path)) return undefined
+    const rule = options.text(`${path}.defaultrule`)
+    const ruleError = rule === '' ? null : findDefaultRuleError(rule)
+    if (ruleError !== null) options.reject(`${path}.defaultRule`, `is not supported: ${ruleError}`)
+    DefaultRule ||= rule
+    const provider = {
+      ExposedByDefault: options.flag(`${path}.exposedbydefault`, true),
+      Network: options.text(`${path}.network`),
+      Constraints: options.text(`${path}.constraints`),
+    }
+    if (options.text(`${path}.endpoint`).startsWith('ssh:'))
+      options.warn(`${path}.endpoint`, 'is another machine, which must join the cluster')
+    if (options.flag(`${path}.usebindportip`))
+      options.warn(`${path}.useBindPortIP`, "is ignored: the edge dials a container's own address")
+    options.skip(path)
+    return provider
+  }
+  const isSwarmMode = options.flag('providers.docker.swarmmode')
+  const swarm = read('providers.swarm')
+  const docker =
+    read('providers.docker') ??
+    (isSwarmMode ? { ExposedByDefault: true, Network: '', Constraints: '' } : undefined)
+  return {
+    services: isSwarmMode ? docker : swarm,
+    containers: isSwarmMode ? undefined : docker,
+    DefaultRule,
+  }
+}
+
+/** As in Traefik, a folder comes before a file. */
+function readFileProvider(options: OptionReader): TraefikTranslation['dynamic'] {
+  const [found] = ['directory', 'filename'].flatMap((name) => {
+    const key = `providers.file.${name}`
+    const path = options.text(key)
+    return path === '' ? [] : { key, path, isFolder: name === 'directory' }
+  })
+  options.skip('providers.file')
+  return found
+}
+
+/** Names every option that has not been read. */
+function reportRest(options: OptionReader, { notes, failures, errors }: ImportRemarks): void {
+  options.skip(
+    'entrypoints',
+    'certificatesresolvers',
+    'configfile',
+    'global',
+    'log',
+    'core',
+    'ping',
+  )
+  options.skip('accesslog.bufferingsize', 'providers.providersthrottleduration', 'pilot')
+  for (const [section, text] of Object.entries(alternatives)) {
+    if (options.section(section)) notes.push(`${section}: ${text}`)
+    options.skip(section)
+  }
+  for (const path of options
+    .unreadOptions(3)
+    .filter((it) => /^experimental\.\w*plugins\./i.test(it))) {
+    failures.push(
+      `${path}: plugins are not supported, so every route with such a middleware is closed`,
+    )
+    options.skip(path.toLowerCase())
+  }
+  for (const path of options.unreadOptions(2)) {
+    if (/^providers\./i.test(path))
+      failures.push(`${path} is not supported, so its routes are missing`)
+    else notes.push(`${path} is not supported, and ignored`)
+    options.skip(path.toLowerCase())
+  }
+  errors.push(...options.finish())
+  notes.push(...options.warnings)
+}

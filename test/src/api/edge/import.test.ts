@@ -1,0 +1,390 @@
+// `meshctl edge import` and `edge apply FOLDER` against the API of a fake cluster. What "Traefik" does here
+// was seen with Traefik 3.7.1.
+import assert from 'node:assert/strict'
+import { mkdirSync, mkdtempDisposableSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { test } from 'node:test'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
+import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
+
+/** Writes files into a new folder. An object is written as JSON, which is YAML too. */
+function folderWith(files: Readonly<Record<string, string | object>>) {
+  const folder = mkdtempDisposableSync(join(tmpdir(), 'edge-import-'))
+  for (const [name, content] of Object.entries(files)) {
+    const path = join(folder.path, name)
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, typeof content === 'string' ? content : JSON.stringify(content))
+  }
+  return folder
+}
+
+const ports = ['80:80', '443:443']
+const base = ['--entrypoints.web.address=:80', '--entrypoints.websecure.address=:443']
+const composeWith = (traefik: object) => ({
+  'compose.yaml': { services: { proxy: { image: 'traefik:v3.7', ports, ...traefik } } },
+})
+const settingsOf = (api: ApiServer) => storedEdgeSettings(api.mesh.view().catalog)
+const noEngine = { DOCKER_HOST: 'unix:///nonexistent' }
+
+async function runImport(
+  api: ApiServer | null,
+  files: Record<string, string | object>,
+  ...flags: string[]
+) {
+  using folder = folderWith(files)
+  const args = ['edge', 'import', join(folder.path, 'compose.yaml'), ...flags]
+  return await meshctl(api?.socketPath ?? '/nonexistent', args, { env: noEngine })
+}
+const dryRun = (traefik: object, files = {}, ...flags: string[]) =>
+  runImport(null, { ...composeWith(traefik), ...files }, '--dry-run', ...flags)
+
+async function apply(api: ApiServer, files: Record<string, string | object>, env = {}) {
+  using folder = folderWith(files)
+  return await meshctl(api.socketPath, ['edge', 'apply', folder.path], { env })
+}
+
+const base64 = (text: string): string => Buffer.from(text).toString('base64')
+
+test('one command takes the settings, the files and the certificates, and can be repeated', async () => {
+  await using api = await startApi()
+  const Labels = labelsOf('app', { 'r.app.entrypoints': 'Lan', 'r.app.middlewares': 'office' })
+  const TaskTemplate = { ContainerSpec: { Image: 'x' } }
+  await api.call('POST', '/services/create', { Name: 'app', Labels, TaskTemplate })
+  const own = testCertificate('own', 'own.test')
+  const ordered = testCertificate('ordered', 'acme.test')
+  const Certificates = [
+    {
+      domain: { main: 'acme.test' },
+      certificate: base64(ordered.chainPem),
+      key: base64(ordered.keyPem),
+    },
+  ]
+  const files = {
+    ...composeWith({
+      volumes: ['./etc:/etc/traefik', './acme.json:/acme.json'],
+      command: ['--api'],
+      environment: { CF_DNS_API_TOKEN_FILE: '/etc/traefik/token', NAS: '192.0.2.7' },
+      deploy: {
+        labels: {
+          'traefik.enable': 'true',
+          'traefik.http.middlewares.office.ipallowlist.sourcerange': '192.0.2.0/24',
+        },
+      },
+    }),
+    'etc/traefik.yml': 'entryPoints: {ignored: {address: ":81"}}',
+    'etc/traefik.toml': `
+      [entryPoints.plain]
+      address = ":80"
+      http.redirections.entryPoint.to = "Lan"
+      [entryPoints.Lan]
+      address = ":443"
+      http.middlewares = ["login@file"]
+      http.tls.domains = [{ main = "a.test", sans = ["*.a.test"] }]
+      transport.respondingTimeouts.readTimeout = 600
+      [providers.swarm]
+      exposedByDefault = false
+      [providers.file]
+      directory = "/etc/traefik/rules"
+      [certificatesResolvers.le.acme]
+      email = "ops@a.test"
+      storage = "acme.json"
+      dnsChallenge.provider = "cloudflare"`,
+    'etc/token': 'canary-token\n',
+    'etc/users': `# staff\n${htpasswd}\n`,
+    'etc/own.pem': own.chainPem + own.keyPem,
+    'etc/rules/login.TOML': 'http.middlewares.login.basicAuth.usersFile = "etc/traefik/users"',
+    'etc/rules/sub/nas.yml': `
+      http: {services: {nas: {loadBalancer: {servers: [url: 'http://{{ env "NAS" }}']}}}}
+      tls: {certificates: [{certFile: /etc/traefik/own.pem, keyFile: /etc/traefik/own.pem}]}`,
+    'acme.json': { le: { Certificates } },
+  }
+  const dry = await succeeded(runImport(api, files, '--dry-run'))
+  assert.deepEqual(settingsOf(api), defaultEdgeSettings)
+  assert.match(dry.out, /reads only \/etc\/traefik\/traefik.toml, and ignores its flags: api/)
+  const first = await succeeded(runImport(api, files))
+  const settings = settingsOf(api)
+  assert.doesNotMatch(first.out + first.err + JSON.stringify(settings), /canary|PRIVATE KEY/)
+  assert.deepEqual(settings.EntryPointDefaults, {
+    web: { Alias: 'plain' },
+    websecure: { Alias: 'Lan', Middlewares: ['login@file'], Domains: ['a.test', '*.a.test'] },
+  })
+  assert.deepEqual(
+    [settings.Enabled, settings.RedirectHttps, settings.TlsDefault, settings.Limits],
+    [true, true, true, { 'upload-timeout': '600s' }],
+  )
+  assert.match(JSON.stringify(settings.Dynamic), /"users":\["user:.*"url":"http:\/\/192.0.2.7"/)
+  const show = async (line: string) =>
+    (await succeeded(meshctl(api.socketPath, line.split(' ')))).out
+  assert.equal(
+    await show('route ls --format {{.State}}/{{.Middlewares}}'),
+    'active/login@file,office\n',
+  )
+  assert.match(
+    await show('cert ls --format {{.Names}}/{{.Source}}'),
+    /acme\.test\/imported[^]*own\.test\/own/,
+  )
+  await succeeded(runImport(api, files))
+  assert.deepEqual(settingsOf(api), settings)
+  assert.equal(await show('secret ls --format {{.Name}}'), `${settings.Acme?.Dns?.Secret}\n`)
+})
+
+const filesWith = (...flags: string[]) => ({
+  ...composeWith({
+    command: [...base, '--providers.file.filename=/d.yml', ...flags],
+    volumes: ['./d.yml:/d.yml'],
+  }),
+  'd.yml': { http: { middlewares: { ban: { plugin: { crowdsec: { enabled: true } } } } } },
+})
+
+test('a plugin closes its routes and fails the import, and on an entry point it changes nothing', async () => {
+  await using api = await startApi()
+  const Labels = labelsOf('app', { 'r.app.middlewares': 'ban@file' })
+  const TaskTemplate = { ContainerSpec: { Image: 'x' } }
+  await api.call('POST', '/services/create', { Name: 'app', Labels, TaskTemplate })
+  const refused = await runImport(api, filesWith('--entrypoints.web.http.middlewares=ban@file'))
+  assert.match(
+    refused.err,
+    /entry point web needs the middleware ban@file: plugin is not supported/,
+  )
+  assert.deepEqual([refused.code, settingsOf(api)], [1, defaultEdgeSettings])
+  const closed = await runImport(api, filesWith())
+  assert.match(closed.err, /error: route app is closed: middleware ban@file: plugin/)
+  assert.deepEqual([closed.code, settingsOf(api).Enabled], [1, true])
+})
+
+test('a refusal by the manager leaves no secret, and a port that a service holds leaves the edge disabled', async () => {
+  await using api = await startApi()
+  const command = [...base, '--certificatesresolvers.le.acme.dnschallenge.provider=cloudflare']
+  const files = composeWith({ command, environment: { CF_DNS_API_TOKEN: 't' } })
+  assert.match(
+    (await runImport(api, files, '--entrypoint-add', 'web=443')).err,
+    /both use port 443/,
+  )
+  assert.deepEqual(api.mesh.view().catalog.list('secret'), [])
+  await succeeded(
+    meshctl(api.socketPath, 'service create -d --name old -p 80:80 traefik'.split(' ')),
+  )
+  assert.match((await succeeded(runImport(api, files))).out, /service old publishes it/)
+  assert.equal(settingsOf(api).Enabled, false)
+})
+
+/** A Traefik, the exit code of its dry run, and what that prints. */
+const cases: readonly (readonly [string, object, number, RegExp])[] = [
+  [
+    'variables fold the case of a name',
+    {
+      environment: {
+        TRAEFIK_ENTRYPOINTS_LAN_ADDRESS: ':80',
+        TRAEFIK_ENTRYPOINTS_LAN_HTTP_TLS_DOMAINS_0_MAIN: 'a.test',
+      },
+    },
+    0,
+    /web: 80\/tcp tls=true domains=a.test as-default=true alias=lan/,
+  ],
+  [
+    'flags replace variables',
+    { command: base, environment: { TRAEFIK_API: 'true', TRAEFIK_HOST: 'x' } },
+    0,
+    /only its flags, and ignores its variables: api\n/,
+  ],
+  [
+    'a missing --configFile falls back to the flags',
+    { command: ['--configFile=/x.yml', ...base] },
+    0,
+    /configured by its flags[^]*\/x.yml, which does not exist/,
+  ],
+  [
+    'a mounted static file must be read',
+    { command: base, volumes: ['/nonexistent/t.yml:/traefik.yml'] },
+    2,
+    /cannot read \/traefik.yml, which comes from \/nonexistent/,
+  ],
+  [
+    'a flag may have its value as the next word',
+    { command: '--entrypoints.web.address :80 --accesslog --accesslog.format json' },
+    0,
+    /access-log: json/,
+  ],
+  [
+    'an unknown option of an entry point is an error',
+    { command: [...base, '--entrypoints.web.http.middleware=a'] },
+    1,
+    /entryPoints.web.http.middleware is unknown/,
+  ],
+  [
+    'other ports on the host, with the redirect to the one in the container',
+    {
+      ports: ['8080:80', '8443:443'],
+      command: [...base, '--entrypoints.web.http.redirections.entrypoint.to=websecure'],
+    },
+    0,
+    /web: 8080\/tcp redirect-to=:443/,
+  ],
+  [
+    'a redirect with a priority becomes a router',
+    {
+      command: [
+        ...base,
+        '--entrypoints.web.http.redirections.entrypoint.to=:443',
+        '--entrypoints.web.http.redirections.entrypoint.priority=1',
+      ],
+    },
+    0,
+    /labels: routers.web-redirect middlewares.web-redirect/,
+  ],
+  [
+    'a port on one address is not opened on all',
+    { ports: ['80:80', '100.64.0.1:443:443'], command: base },
+    1,
+    /websecure is open only on 100.64.0.1.*--entrypoint-add websecure=443/,
+  ],
+  [
+    'a Traefik behind a VPN container is not opened',
+    { ports: [], network_mode: 'service:vpn', command: base },
+    1,
+    /web is not published/,
+  ],
+  [
+    'an unpublished entry point is left out',
+    { command: [...base, '--entrypoints.lan.address=:81'] },
+    0,
+    /lan is not published.*left out/,
+  ],
+  [
+    'refused escapes become a middleware',
+    { command: [...base, '--entrypoints.web.http.encodedCharacters.allowEncodedSlash=false'] },
+    0,
+    /web: 80\/tcp middlewares=web-escapes@swarm/,
+  ],
+  [
+    'swarmMode of Traefik 2 is the provider of services',
+    { command: [...base, '--providers.docker.swarmMode', '--providers.docker.network=n'] },
+    0,
+    /exposed-by-default: true\n {2}network: n\n/,
+  ],
+  [
+    'a default rule with sprig is refused',
+    { command: [...base, '--providers.docker.defaultRule=Host(`{{ lower .Name }}`)'] },
+    1,
+    /providers.docker.defaultRule is not supported/,
+  ],
+  [
+    'another DNS provider fails',
+    { command: [...base, '--certificatesresolvers.le.acme.dnschallenge.provider=ovh'] },
+    1,
+    /provider ovh is not supported/,
+  ],
+  [
+    'a staging resolver comes last',
+    {
+      command: [
+        ...base,
+        '--certificatesresolvers.a.acme.caserver=https://staging.test',
+        '--certificatesresolvers.b.acme.tlschallenge',
+      ],
+    },
+    0,
+    /acme: tls-alpn-01 https:\/\/acme-v02/,
+  ],
+  [
+    'another provider fails',
+    { command: [...base, '--providers.redis.endpoints=r:6379'] },
+    1,
+    /providers.redis is not supported/,
+  ],
+  [
+    'http: in the static configuration is refused',
+    { command: [...base, '--tls.options.default.minVersion=VersionTLS13'] },
+    1,
+    /tls.options.default.minVersion has no effect in the static/,
+  ],
+]
+
+for (const [name, traefik, code, pattern] of cases) {
+  test(`a dry run without a cluster: ${name}`, async () => {
+    const result = await dryRun(traefik)
+    assert.match(result.out + result.err, pattern)
+    assert.equal(result.code, code)
+  })
+}
+
+test('a port that the operator names is opened', async () => {
+  const { out } = await succeeded(
+    dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),
+  )
+  assert.match(out, /web: 8080\/tcp\n.*websecure: 8443\/tcp\n/)
+})
+
+const gzip = (name: string) => ({ http: { middlewares: { [name]: { compress: {} } } } })
+
+test('edge apply reads the files of a folder that Traefik reads', async () => {
+  await using api = await startApi()
+  using other = folderWith({ 'linked.yml': gzip('linked'), 'folder/skipped.yml': gzip('skipped') })
+  using folder = folderWith({
+    'm.yml': `${JSON.stringify(gzip('first'))}\n---\n${JSON.stringify(gzip('second'))}`,
+    'm/z.YAML': gzip('deep'),
+    '.hidden.yml': gzip('hidden'),
+    'again.yml': gzip('hidden'),
+    'empty.yml': '# {{ env "UNSET" }}',
+    'static.yml': { providers: { file: {} }, entryPoints: {} },
+    'a.json': gzip('json'),
+    'a.yml.bak': gzip('bak'),
+  })
+  symlinkSync(join(other.path, 'linked.yml'), join(folder.path, 'link.yml'))
+  symlinkSync(join(other.path, 'folder'), join(folder.path, 'folder'))
+  const { err } = await succeeded(meshctl(api.socketPath, ['edge', 'apply', folder.path]))
+  const names = JSON.stringify(settingsOf(api).Dynamic).match(/\w+(?=":\{"compress)/g)
+  assert.deepEqual([names, err], [['hidden', 'linked', 'deep', 'first'], ''])
+})
+
+const auth = (basicAuth: object) => ({ http: { middlewares: { a: { basicAuth } } } })
+
+test('edge apply names the file and the key of an error in a folder, and changes nothing', async () => {
+  await using api = await startApi()
+  const refused = async (files: Record<string, string | object>, pattern: RegExp) => {
+    const { err, code } = await apply(api, files)
+    assert.match(err, pattern)
+    assert.notEqual(code, 0)
+    assert.deepEqual(settingsOf(api), defaultEdgeSettings)
+  }
+  await refused(
+    { '10.yml': gzip('a'), '9.yml': auth({ users: [htpasswd] }) },
+    /9\.yml: http.middlewares.a is defined differently in .*10\.yml/,
+  )
+  await refused(
+    { 'a.yml': gzip('b'), 'b.yml': auth({ usersFile: 'gone' }) },
+    /b\.yml: http.middlewares.a.basicAuth: cannot read the usersFile gone/,
+  )
+  await refused(
+    { 'a.yml': auth({ user: 'x' }) },
+    /a\.yml: middleware a@file: basicauth.user is unknown/,
+  )
+  await refused({ 'a.yml': 'x: {{ env "UNSET" }}' }, /a\.yml needs the variable UNSET/)
+  await refused({ 'a.yml': '# {{ split "a" "b" }}' }, /template in .*a\.yml\nwhy: \{\{ split/)
+  await refused({ 'a.toml': '[http' }, /cannot parse .*a\.toml/)
+  await refused({ 'a.txt': '' }, /has no \.yml/)
+})
+
+test('as in Traefik, users replace those of usersFile, and a missing certificate costs only itself', async () => {
+  await using api = await startApi()
+  const old = `user:{SHA}${'A'.repeat(27)}=`
+  const { err } = await succeeded(
+    apply(api, {
+      users: `${old}\nann${htpasswd.slice(4)}`,
+      'a.yml': {
+        http: { middlewares: { a: { basicAuth: { users: [htpasswd], usersFile: 'users' } } } },
+        tls: { certificates: [{ certFile: 'gone.pem', keyFile: 'gone.key' }] },
+      },
+    }),
+  )
+  assert.match(err, /a\.yml: tls: gone\.pem is left out/)
+  assert.deepEqual(settingsOf(api).Dynamic, {
+    http: { middlewares: { a: { basicAuth: { users: [htpasswd, `ann${htpasswd.slice(4)}`] } } } },
+  })
+})
