@@ -1,6 +1,5 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { readFile } from 'node:fs/promises'
-import { oneLine } from '#mesh/base/mesh-error.ts'
 import { countOf } from '#model/diagnosis/report.ts'
 import type {
   LostMount,
@@ -19,6 +18,7 @@ import {
   formatError,
   toCommandError,
 } from '../session/command-error.ts'
+import { createRepeat, type Repeat } from '../session/repeat.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { restoreMount } from '../volume/restore-mount.ts'
 import { describeBackup, describeSources, startConfirmed } from '../volume/restore.ts'
@@ -37,35 +37,11 @@ type OnFailure = (name: string, cause: unknown) => void
 
 /** A session whose `repeat` runs a step again while the cluster or the target is unavailable. */
 interface RecoverySession extends Session {
-  /** The step must do only what is missing. */
-  readonly repeat: <T>(step: () => Promise<T>) => Promise<T>
+  readonly repeat: Repeat
 }
 
-const retryDelayMs = 2000
-/** Steps fail once none has succeeded for this long. It is enough for a reboot, or for a new leader. */
-const maxOutageMs = 120_000
-
-function withRepeats(session: Session): RecoverySession {
-  const { io } = session
-  let deadlineMs: number | null = null
-  const repeat: RecoverySession['repeat'] = async (step) => {
-    for (; ; await io.sleep(retryDelayMs)) {
-      try {
-        const result = await step()
-        deadlineMs = null
-        return result
-      } catch (error) {
-        if (!isTransient(error) || io.nowMs() >= (deadlineMs ?? Infinity)) throw error
-        if (deadlineMs !== null) continue
-        deadlineMs = io.nowMs() + maxOutageMs
-        io.err(
-          `warning: ${oneLine(toCommandError(error).text.what)}; trying again for two minutes\n`,
-        )
-      }
-    }
-  }
-  return { ...session, repeat }
-}
+/** Enough for a reboot, or for a new leader. */
+const maxOutageMinutes = 2
 
 /** @throws CommandError if the operator does not confirm, or a volume is left without its data. */
 export async function recoverCluster(
@@ -73,8 +49,9 @@ export async function recoverCluster(
   Address: string,
   flags: RecoverFlags,
 ): Promise<void> {
-  const session = withRepeats(plainSession)
-  const { client, io, repeat } = session
+  const repeat = createRepeat(plainSession, { maxOutageMinutes, isInterruption: isTransient })
+  const session: RecoverySession = { ...plainSession, repeat }
+  const { client, io } = session
   // A daemon that is absent, or no manager, is an error at once.
   await client.call('GET /swarm')
   const { credentials: file, passwordFile } = flags

@@ -11,6 +11,7 @@ import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { ImagePlatform } from '#model/responses/images.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
+import { createRepeat } from '../session/repeat.ts'
 import { printWarnings, type Session } from '../session/session.ts'
 import { decodersOf, findArchivedImage, unpackArchive, type UnpackedFile } from './archive.ts'
 import { LayerProgress } from './layer-progress.ts'
@@ -24,9 +25,8 @@ export interface PinnedImage {
 }
 
 const chunkBytes = 256 * 1024
-const retryDelayMs = 2000
 /** A push fails if nothing more arrives for this long after an interruption. That is enough for a reboot. */
-const maxOutageMs = 300_000
+const maxOutageMinutes = 5
 
 /**
  * Uploads the blobs that the cluster lacks, and gives the image its name there. After an interruption it goes on
@@ -44,7 +44,13 @@ export async function pushImage(
   try {
     const local = await inspectLocalImage(session.io, reference)
     await using upload = new BlobUpload(session, name, local, progress)
-    const result = await repeatInterrupted(session, upload, async () => {
+    const repeat = createRepeat(session, {
+      maxOutageMinutes,
+      // A cluster that has never answered is an error at once.
+      isInterruption: (error) => upload.steps.size > 0 && isInterruption(error),
+      progress: () => upload.steps.size,
+    })
+    const result = await repeat(async () => {
       const body = { Config: await upload.run() }
       progress.showWait('copying to the other managers')
       return session.client.call('POST /mesh/images/{*}/push', name, { body })
@@ -57,30 +63,12 @@ export async function pushImage(
   }
 }
 
-/** Repeats `work` while the cluster is unavailable. A cluster that has never answered is an error at once. */
-async function repeatInterrupted<T>(
-  { io }: Session,
-  upload: BlobUpload,
-  work: () => Promise<T>,
-): Promise<T> {
-  let deadlineMs = 0
-  for (let steps = 0; ; await io.sleep(retryDelayMs)) {
-    try {
-      return await work()
-    } catch (error) {
-      const { exitCode, text } = toCommandError(error)
-      // A manager that was lost may have had the only copy of a blob. Free space does not return by itself.
-      const isTransient =
-        exitCode === exitCodes.unreachable
-          ? !/too little space/.test(text.why ?? '')
-          : text.what.startsWith('the cluster lacks')
-      const hasProgressed = upload.steps.size > steps
-      if (hasProgressed) deadlineMs = io.nowMs() + maxOutageMs
-      if (!isTransient || io.nowMs() >= deadlineMs) throw error
-      if (hasProgressed) io.err(`warning: ${text.what}; the push goes on when that ends\n`)
-      steps = upload.steps.size
-    }
-  }
+/** A manager that was lost may have had the only copy of a blob. Free space does not return by itself. */
+function isInterruption(error: unknown): boolean {
+  const { exitCode, text } = toCommandError(error)
+  return exitCode === exitCodes.unreachable
+    ? !/too little space/.test(text.why ?? '')
+    : text.what.startsWith('the cluster lacks')
 }
 
 type ExportedImage = NonNullable<Awaited<ReturnType<typeof findArchivedImage>>>
