@@ -223,12 +223,18 @@ export class Restic {
   /** Lists the snapshots, oldest first, without invalid and unreadable ones, which a worker can add. */
   async snapshots({ id: only, onUnreadable }: SnapshotQuery = {}): Promise<ResticSnapshot[]> {
     const args = ['snapshots', ...(only === undefined ? [] : [only])]
-    const list = await this.#query(args, z.array(z.unknown()).nullable(), {
-      hasFailed(output, errors) {
-        for (const [id, reason] of unreadableSnapshots(errors)) onUnreadable?.(id, reason)
-        return isListIncomplete(output, errors)
-      },
-    })
+    let skipped: ReturnType<typeof unreadableSnapshots> = []
+    const read = () =>
+      this.#query(args, z.array(z.unknown()).nullable(), {
+        hasFailed(output, errors) {
+          skipped = unreadableSnapshots(errors)
+          return isListIncomplete(output, errors)
+        },
+      })
+    let list = await read()
+    // restic also skips a snapshot if the server goes down meanwhile. A second run then fails, or reads it.
+    if (skipped.length > 0) list = await read()
+    for (const [id, reason] of skipped) onUnreadable?.(id, reason)
     return (list ?? [])
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
       .map(({ id, time, tags, paths }) => ({

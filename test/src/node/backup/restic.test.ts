@@ -233,3 +233,12 @@ for (const [version, line] of [
     assert.match(skipped.join(), /^abababab .*load snapshot abababab: invalid data returned$/)
   })
 }
+
+test('a snapshot that is skipped during an outage of the server is not reported as unreadable', async (t) => {
+  const list = JSON.stringify([{ id: 'c'.repeat(64), time: '2020-01-01T00:00:00Z', paths: [] }])
+  const skip = `: >"$0.ran"; echo 'could not load snapshot abababab: 503' >&2; echo '${list}'`
+  const onUnreadable = t.mock.fn()
+  fakeRestic(t, `[ -e "$0.ran" ] && { echo 'connection reset' >&2; exit 1; }; ${skip}`)
+  await assert.rejects(resticOf(repository).snapshots({ onUnreadable }), /connection reset/)
+  assert.equal(onUnreadable.mock.callCount(), 0)
+})
