@@ -74,6 +74,8 @@ const maxAdvanceMs = minuteMs
 const maxRunningNodes = 8
 /** A run that lasts longer may be stuck, so the runs of other nodes no longer wait for it. */
 const maxTurnMs = 15 * minuteMs
+/** The turn among the replicas of a service. This head start keeps their pauses apart, which last only seconds. */
+const maxReplicaTurnMs = 2 * minuteMs
 
 /**
  * Returns the next transactions. Runs start only once nothing else is left to write, so each
@@ -173,8 +175,12 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   return subject.body
 }
 
-const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number): boolean =>
-  Math.abs(nowMs - StartedAtMs) > maxTurnMs
+const hasHadTurn = ({ StartedAtMs }: BackupRun, nowMs: number, turnMs = maxTurnMs): boolean =>
+  Math.abs(nowMs - StartedAtMs) > turnMs
+
+/** The method `stop` keeps a replica down for minutes, so the next replica waits for the whole turn. */
+const replicaTurnMs = ({ volume, body }: BackupSubject): number =>
+  !volume || backupSettingsOf(body.Labels ?? {}).method === 'stop' ? maxTurnMs : maxReplicaTurnMs
 
 /** Whether a step that any manager can perform may be stuck on a former leader. */
 const isOverdueElsewhere = (run: BackupRun, { leader, nowMs }: BackupPlanInput): boolean =>
@@ -469,7 +475,10 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   const recent = running.filter(({ body: { Run } }) => Run && !hasHadTurn(Run, nowMs))
   // A long pruning on a manager does not hold up the other volumes of the home.
   const busy = running.filter(({ volume, body }) => !volume || !body.Run?.Pruning)
-  const locks = new Set([...recent.flatMap(locksOf), ...busy.flatMap((it) => locksOf(it)[0] ?? [])])
+  const inTurn = recent.filter(
+    (it) => it.body.Run && !hasHadTurn(it.body.Run, nowMs, replicaTurnMs(it)),
+  )
+  const locks = new Set([...inTurn.flatMap(locksOf), ...busy.flatMap((it) => locksOf(it)[0] ?? [])])
   const homes = new Set(recent.flatMap(({ volume }) => volume?.home ?? []))
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)

@@ -221,6 +221,25 @@ describe('a run', () => {
     ])
   })
 
+  for (const [method, minutes] of [
+    ['pause', 2],
+    ['stop', 15],
+  ] as const) {
+    test(`that is stuck with the method ${method} holds up another replica for ${minutes} minutes`, () => {
+      const cluster = new BackupCluster(['n1', 'n2'])
+      for (const at of [0, 1]) cluster.addVolume(`v${at}`, at)
+      cluster.putService('db', ['v0', 'v1'], { 'mesh.backup.method': method })
+      cluster.addTarget()
+      cluster.settle()
+      cluster.settle(minute)
+      const volumeRuns = () => cluster.running.filter((it) => it.startsWith('backup v')).length
+      cluster.settle(minutes * minute)
+      assert.equal(volumeRuns(), 1)
+      cluster.settle(1)
+      assert.equal(volumeRuns(), 2)
+    })
+  }
+
   test('that is stuck holds up other nodes for a quarter of an hour, and its own node for longer', () => {
     const cluster = new BackupCluster(Array.from({ length: 9 }, (_, at) => `n${at + 1}`))
     for (let at = 0; at < 9; at++) cluster.addVolume(`v${at}`, at)
