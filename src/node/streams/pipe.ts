@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 import * as z from 'zod'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
+import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
 import { entryScripts, productFiles } from '#platform/runtime/paths.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 
@@ -96,6 +97,7 @@ function joinStreams(client: Socket, stream: Duplex, cut: AbortController): void
   client.once('close', () => stream.destroy())
   stream.once('close', () => client.destroySoon())
   client.pipe(stream).pipe(client)
+  client.on('data', (chunk: Buffer) => countBufferGarbage(chunk.length))
 }
 
 /**
