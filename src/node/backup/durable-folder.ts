@@ -1,7 +1,9 @@
 // Puts a repository's files on the disk of a target. rclone flushes nothing and writes under the final
 // name, and restic flushes nothing over SFTP (findings/sftp-uploads-are-not-flushed.sh).
-import { constants, lstat, open, rename, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { constants, lstat, mkdir, open, rename, rm, stat } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
+import { Writable, type Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 
 /** The folder of one repository. A path is relative to it, and a failure is thrown. */
@@ -11,6 +13,8 @@ export interface DurableFolder {
   /** Fails if `to` exists. */
   rename(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
+  /** Creates a file with its folders, and fails unless `body` has `bytes`. Only a local folder has this. */
+  readonly write?: (path: string, body: Readable, bytes: number) => Promise<void>
 }
 
 /** Ends the name of a file that is being uploaded. restic ignores a name that is no id. */
@@ -41,6 +45,7 @@ export async function commitRemoval(folder: DurableFolder, path: string): Promis
 
 /** A slow disk must not take all threads of the pool, which also writes the Raft log. */
 const flushes = new SerialQueue()
+const writes = new SerialQueue()
 
 /** Returns a folder of this node. */
 export function localFolder(root: string): DurableFolder {
@@ -60,5 +65,34 @@ export function localFolder(root: string): DurableFolder {
       await rename(join(root, from), join(root, to))
     },
     remove: (path) => rm(join(root, path), { force: true }),
+    write: (...args) => writeAsOwner(root, ...args),
   }
+}
+
+/** Creates what rclone would create, as the owner of `root`. It follows no link, because rclone may have made it. */
+async function writeAsOwner(
+  root: string,
+  path: string,
+  body: Readable,
+  bytes: number,
+): Promise<void> {
+  const { uid, gid } = await stat(root)
+  await using scope = new AsyncDisposableStack()
+  let parent = root
+  const enter = async (name: string, flags: number | string) => {
+    const handle = scope.use(await open(join(parent, name), flags))
+    // Some network file systems refuse this, and give all files one owner.
+    await handle.chown(uid, gid).catch(() => {})
+    parent = `/proc/self/fd/${handle.fd}`
+    return handle
+  }
+  for (const name of dirname(path).split('/')) {
+    await mkdir(join(parent, name), { recursive: true })
+    await enter(name, constants.O_DIRECTORY | constants.O_NOFOLLOW)
+  }
+  const file = await enter(basename(path), 'wx')
+  const writev = (batch: { chunk: Buffer }[], done: (error?: Error) => void): void =>
+    void writes.run(() => file.writev(batch.map(({ chunk }) => chunk))).then(() => done(), done)
+  await pipeline(body, new Writable({ highWaterMark: 2 ** 20, writev }))
+  if ((await file.stat()).size !== bytes) throw new Error('the upload was cut')
 }

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict'
+import { chown, mkdir, mkdtempDisposable, readdir, readFile, stat, symlink } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { test } from 'node:test'
+import { localFolder } from '#node/backup/durable-folder.ts'
+
+const write = async (root: string, path: string, bytes = 4): Promise<void> =>
+  localFolder(root).write?.(path, Readable.from([Buffer.from('pa'), Buffer.from('ck')]), bytes)
+
+test("a pack and its new folders belong to the repository's owner", async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
+  if (process.getuid?.() === 0) await chown(root.path, 61_100, 61_100)
+  await write(root.path, 'data/ab/abc')
+  assert.equal(await readFile(join(root.path, 'data/ab/abc'), 'utf8'), 'pack')
+  for (const path of ['data', 'data/ab', 'data/ab/abc'])
+    assert.equal((await stat(join(root.path, path))).uid, (await stat(root.path)).uid)
+})
+
+test('a pack is refused if it is incomplete, exists already, or lies behind a link', async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
+  await assert.rejects(write(root.path, 'data/ab/abc', 5), /was cut/)
+  await assert.rejects(write(root.path, 'data/ab/abc'), /EEXIST/)
+  const other = join(root.path, 'other')
+  await mkdir(other)
+  await symlink(other, join(root.path, 'data/cd'))
+  await assert.rejects(write(root.path, 'data/cd/cde'), /ENOTDIR|ELOOP/)
+  assert.deepEqual(await readdir(other), [])
+})
