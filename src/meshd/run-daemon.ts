@@ -23,6 +23,7 @@ import { repositoryPassword } from '#node/backup/repository.ts'
 import { serveBackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
+import { ContainerReporter } from '#node/containers/standalone/container-reporter.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
 import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
@@ -369,6 +370,7 @@ async function startTasks(context: AfterDataPlane) {
   if (runtime === 'docker') {
     const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
     scope.use(new StandaloneContainers(docker, deps))
+    scope.use(new ContainerReporter(docker, { ...deps, store }))
   }
 
   const { controlAddress } = describeNode()

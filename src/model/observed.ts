@@ -6,6 +6,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
+import type { ContainerListing } from './edge/container-record.ts'
 
 declare module '#mesh/discovery/types.ts' {
   interface RecordKinds {
@@ -13,6 +14,8 @@ declare module '#mesh/discovery/types.ts' {
     readonly 'backup/': true
     readonly 'container/': true
     readonly 'edge/challenges': true
+    readonly 'edge/container/': true
+    readonly 'edge/listed': true
     readonly 'network/drained': true
     readonly 'node/incarnation': true
     readonly 'node/status': true
@@ -32,6 +35,8 @@ export interface Observed {
   readonly tasks: ReadonlyMap<NodeId, ReadonlyMap<string, TaskRecord>>
   /** Stand-alone containers by the node that published them, then by container id. */
   readonly containers: ReadonlyMap<NodeId, ReadonlyMap<string, ContainerRecord>>
+  /** What each node reports to the edge about its containers. No revision lists them. */
+  readonly listings?: ReadonlyMap<NodeId, ContainerListing>
   /** Named volumes by the node that has them, then by name. */
   readonly volumes: ReadonlyMap<NodeId, ReadonlyMap<string, VolumeRecord>>
   /** The progress of transfers by their destination, then by transfer id. */
@@ -169,7 +174,7 @@ export interface ContainerRecord {
   readonly hasOtherNetworks?: boolean
   /** Its main process, if meshd is to forward other names to the engine's resolver in it. */
   readonly resolverPid?: number
-  /** Its labels declare routes. The edge reads only those of services, and tells the operator. */
+  /** Its labels declare routes. Unless its node is chosen for that, the edge tells the operator. */
   readonly hasRouteLabels?: boolean
 }
 

@@ -6,6 +6,7 @@ import type { Json } from '#mesh/base/json.ts'
 import { printable } from '#mesh/base/mesh-error.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
+import { containerObstacles, type EdgeContainerRecord } from '#model/edge/container-record.ts'
 import {
   claimObstacles,
   claimStates,
@@ -95,6 +96,25 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
   resolverPid: z.int().positive().exactOptional(),
   hasRouteLabels: z.boolean().exactOptional(),
 })
+
+const containerName = z.string().regex(/^[\w.-]{1,255}$/)
+
+const edgeContainerRecord: z.ZodType<EdgeContainerRecord> = z.object({
+  name: containerName,
+  compose: z.object({ project: containerName, service: containerName }).exactOptional(),
+  createdAt: z.int(),
+  isReady: z.boolean(),
+  address: z.ipv4().exactOptional(),
+  ports: z
+    .array(z.object({ protocol: z.enum(['tcp', 'udp']), targetPort: portNumber.min(1) }))
+    .max(2),
+  labels: z.record(z.string(), z.string()).exactOptional(),
+  obstacle: z.enum(containerObstacles).exactOptional(),
+})
+
+/** Decodes the value of an `edge/container/<id>` record, like `decodeTaskRecord`. */
+export const decodeEdgeContainerRecord = (json: Json): EdgeContainerRecord | null =>
+  edgeContainerRecord.safeParse(json).data ?? null
 
 const transferRecord: z.ZodType<TransferRecord> = z.object({
   stage: z.enum(transferStages),

@@ -33,7 +33,11 @@ const newCertificate = z.strictObject({
 })
 
 const report = (context: ApiContext, catalog: CatalogReader): CertificateReport[] =>
-  reportCertificates(catalog, demandOf(catalog), context.deps.clock.nowMs())
+  reportCertificates(
+    catalog,
+    demandOf({ ...context.localView(), catalog }),
+    context.deps.clock.nowMs(),
+  )
 
 export const listCertificates: ApiHandler<'GET /mesh/certificates'> = async (context, request) => {
   sendJson(request, 200, report(context, (await context.requestedView(request)).catalog))

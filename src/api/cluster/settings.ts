@@ -155,6 +155,9 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
       edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),
     ),
+    ...(edge.Containers ?? []).map((one) =>
+      edgeRow('containers', JSON.stringify(one), true, 'update --containers-add'),
+    ),
     // Only the names, because the definitions may hold hashes and tokens.
     ...entriesOf(edge.Dynamic).flatMap(([root, sections]) =>
       entriesOf(sections).flatMap(([section, objects]) =>

@@ -296,7 +296,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     caNotAfterMs: earliestExpiryMs([cluster?.CaCertificatePem, cluster?.CaIntermediatePem]),
     expiries: isManager ? expiriesOf(catalog) : undefined,
     edgeCertificates: context.isManager
-      ? reportCertificates(catalog, demandOf(catalog), nowMs)
+      ? reportCertificates(catalog, demandOf({ ...context.localView(), catalog }), nowMs)
       : [],
     routes: examineRoutes(
       context.localView(),

@@ -22,17 +22,19 @@ import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { clientAuthOptionsOf, edgeObject, storedEdgeSettings } from '#model/cluster/edge.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { validatePublishedPort } from '#model/published-ports.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
-import { badRequest, conflict } from '../server/api-error.ts'
+import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
+import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
 import { allRouteWarnings, trustWarningsOf } from './route-list.ts'
 import { createOrUpdate } from '../server/lookup.ts'
@@ -69,6 +71,7 @@ const changeSchema = z.strictObject({
   Limits: z.record(z.string(), z.string().max(64)).exactOptional(),
   Network: z.string().max(255).exactOptional(),
   PingEntryPoint: z.union([z.literal(''), entryPointName]).exactOptional(),
+  ...containerFields,
   /** Merged into the current ACME settings. */
   Acme: acmeChangeSchema.exactOptional(),
   Dynamic: z.custom<JsonObject>(isJsonObject, 'must be an object').exactOptional(),
@@ -113,6 +116,12 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
+    const isChoice = !jsonEqual(settings.Containers, storedEdgeSettings(catalog).Containers)
+    if (isChoice && !hasRole(catalog, request.caller, 'admin'))
+      throw forbidden(
+        'only an admin may choose the nodes whose containers get routes',
+        'root on such a node can then add routes',
+      )
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
@@ -131,6 +140,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   }
   const vacancies = watchVacancies(context.localView())
   const Settings = await retryOnContention(context, write)
+  if (change.Enabled || change.Containers.length > 0) await awaitListings(context)
   const routeWarnings = Settings.Enabled ? allRouteWarnings(context.localView(), Settings) : []
   const Nodes = selectedNodes(context.localView().catalog, Settings).map(({ name }) => name)
   const constraintWarnings = (change.Constraints ?? [])
@@ -143,6 +153,13 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     ...fileWarnings,
     ...liftWarnings,
     ...constraintWarnings,
+    ...(Settings.Containers &&
+    Settings.Constraints?.length &&
+    (change.Constraints || change.Containers.length > 0)
+      ? [
+          'the route labels of containers, with their password hashes, also reach the nodes outside the edge',
+        ]
+      : []),
     ...vacancies(context.localView()),
     ...routeWarnings,
     ...trustWarningsOf(context, change.Trust),
@@ -173,9 +190,18 @@ function applyChange(
     RemovedEntryPoints: removed,
     Acme: acmeChange,
     EntryPointDefaults: defaults,
+    Containers: chosen,
+    RemovedContainers,
     ...others
   } = change
-  const { Acme: currentAcme, AccessLogFormat, EntryPointDefaults: _, ...kept } = current
+  const {
+    Acme: currentAcme,
+    AccessLogFormat,
+    EntryPointDefaults: _,
+    Containers: old,
+    ...kept
+  } = current
+  const Containers = changeProviders(catalog, old ?? [], chosen, RemovedContainers)
   const Acme = applyAcmeChange(currentAcme, acmeChange, catalog)
   const entryPoints = new Map(current.EntryPoints.map((one) => [one.Name, one]))
   for (const name of removed) {
@@ -194,6 +220,7 @@ function applyChange(
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],
+    ...(Containers.length > 0 && { Containers }),
     ...(Acme && { Acme }),
     ...mergeDefaults(current, defaults ?? {}, [...entryPoints.keys()]),
   }

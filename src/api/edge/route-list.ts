@@ -11,13 +11,13 @@ import {
   type RouteProtocol,
 } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
-import { isSameStack } from '#model/edge/ownership.ts'
+import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
 import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
+import { servedEdgeOf, withContainers } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
   clientAuthOptionsOf,
-  compiledEdgeOf,
   compileServices,
   declaresRoutes,
   edgeServiceOf,
@@ -26,22 +26,17 @@ import {
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination } from '#model/diagnosis/observations.ts'
-import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import {
-  serviceById,
-  servicesOf,
-  servingById,
-  servingOf,
-  type ServiceView,
-} from '#model/service.ts'
+import { servicesOf, servingById, servingOf, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
+import { servingContainersOf, type ServingContainers } from '#node/routing/derive-containers.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
 import { servingTasksOf, type ServingTasks } from '#node/routing/serving-tasks.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { listingProblemsOf } from './container-nodes.ts'
 
 /** A label can be long, and a service can have thousands of routers. */
 const maxProblemLength = 400
@@ -60,36 +55,39 @@ type ServerFailures = ReadonlyMap<string, string>
 
 /** The entries are rendered on demand, because there may be thousands. */
 function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRouter)[] {
-  const compiled = compiledEdgeOf(view.catalog)
+  const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   const serving: ServingTasks = (id) =>
     servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
+  const containers = servingContainersOf(view, (node) => observedHealth(view.observed, node))
   return [
     ...compiled.routers.map(
-      (linked) => () => renderRouter(linked, compiled.settings, serving, failures),
+      (linked) => () => renderRouter(linked, compiled.settings, { serving, containers }, failures),
     ),
-    ...[...serviceProblems(view.catalog, compiled)].map(([id, problems]) => (): ApiRouter => ({
-      ServiceID: id,
-      ServiceName: serviceById(view.catalog, id)?.name ?? id,
-      Problems: problems.map(shorten),
-    })),
-    ...labelledContainers(view).map((ServiceName) => (): ApiRouter => ({
+    ...withOwners(compiled, serviceProblems(view.catalog, compiled)).map(
+      ([owner, problems]) =>
+        (): ApiRouter => ({
+          ...serviceFields(owner),
+          Problems: problems.map(shorten),
+        }),
+    ),
+    ...listingProblemsOf(view).map(({ subject, problem, hint }) => (): ApiRouter => ({
       ServiceID: '',
-      ServiceName,
-      Problems: [unreadLabels],
+      ServiceName: subject,
+      Problems: [`${problem}; ${hint}`],
     })),
   ]
 }
 
-const unreadLabels =
-  'the edge reads no labels of stand-alone containers; run it as a service, or name its published port in the dynamic file'
+/** A container has no id that a client could look up as that of a service. */
+const serviceFields = (owner: EdgeService): Pick<ApiRouter, 'ServiceID' | 'ServiceName'> =>
+  owner.container
+    ? { ServiceID: '', ServiceName: describeOwner(owner) }
+    : { ServiceID: owner.id, ServiceName: owner.name }
 
-/** Names the stand-alone containers on overlay networks whose labels ask for routes. */
-const labelledContainers = ({ catalog, observed }: ClusterView): string[] =>
-  [...observed.containers].flatMap(([node, records]) =>
-    [...records.values()]
-      .filter(({ hasRouteLabels }) => hasRouteLabels)
-      .map(({ name }) => `container ${name} on ${nodeById(catalog, node)?.name ?? node}`),
+const withOwners = ({ services }: CompiledEdge, problems: CompiledEdge['problems']) =>
+  services.flatMap((one) =>
+    problems.has(one.id) ? [[one, problems.get(one.id) ?? []] as const] : [],
   )
 
 /** For `doctor`: what keeps requests from their targets. Null while the edge is disabled. */
@@ -98,7 +96,7 @@ export function examineRoutes(
   failures: ServerFailures,
   self: NodeId,
 ): RouteExamination | null {
-  const compiled = compiledEdgeOf(view.catalog)
+  const compiled = servedEdgeOf(view)
   if (compiled === null) return null
   const broken = compiled.routers.filter((linked) => stateOf(linked) !== 'active')
   const { Constraints: constraints = [] } = compiled.settings
@@ -108,11 +106,16 @@ export function examineRoutes(
   return {
     count: compiled.routers.length,
     ...(constraints.length > 0 && { selection: { constraints, nodes } }),
-    broken: broken.flatMap((linked) =>
-      describeProblems(linked)
-        .slice(-1)
-        .map((text) => `${ownerOf(linked)}: ${text}`),
-    ),
+    broken: [
+      ...broken.flatMap((linked) =>
+        describeProblems(linked)
+          .slice(-1)
+          .map((text) => `${ownerOf(linked)}: ${text}`),
+      ),
+      ...compiled.services.flatMap((one) =>
+        one.container ? one.mesh.problems.map((text) => `${describeOwner(one)}: ${text}`) : [],
+      ),
+    ],
     conflicts: [
       ...compiled.exposures.map(shorten),
       ...servicesOf(view.catalog).flatMap((service) =>
@@ -126,12 +129,12 @@ export function examineRoutes(
     ],
     trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
-    labelledContainers: labelledContainers(view),
+    listings: listingProblemsOf(view),
   }
 }
 
 const ownerOf = ({ service }: LinkedRouter): string =>
-  service === fileOwner ? service.name : `service ${service.name}`
+  service === fileOwner ? service.name : describeOwner(service)
 
 /** By service id: the problems that concern no single router. */
 function serviceProblems(
@@ -169,12 +172,13 @@ function findContainerLabels({ labels, template: { containerLabels } }: ServiceV
 function renderRouter(
   linked: LinkedRouter,
   settings: EdgeSettings,
-  serving: ServingTasks,
+  { serving, containers }: { serving: ServingTasks; containers: ServingContainers },
   failures: ServerFailures,
 ): Required<ApiRouter> {
   const { service, router, name, entryPoints, target } = linked
   const upstream = target.kind === 'forward' ? target.upstream : null
-  const { open = [], closed = [] } = upstream === null ? {} : endpointsOf(upstream, serving)
+  const { open = [], closed = [] } =
+    upstream === null ? {} : endpointsOf(upstream, serving, containers)
   const problems = linked.problems.map(shorten)
   if (closed[0] !== undefined) {
     problems.push(
@@ -186,13 +190,13 @@ function renderRouter(
     const reason = upstream && failures.get(routeKey(serverId(upstream, server)))
     return reason ? `the server ${formatServer(server)} fails its health check: ${reason}` : []
   })
-  const members = upstream?.members.map(({ serviceName, port }) => `${serviceName}:${port}`) ?? []
+  const members =
+    upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
   const isTlsDefault =
     settings.TlsDefault && router.protocol === 'http' && entryPoints.includes(httpsEntryPoint)
   return {
     Name: name,
-    ServiceID: service.id,
-    ServiceName: service.name,
+    ...serviceFields(service),
     Protocol: router.protocol,
     Rule: router.rule,
     Priority: router.priority,
@@ -221,7 +225,8 @@ const shorten = (text: string): string =>
   text.length <= maxProblemLength ? text : `${text.slice(0, maxProblemLength)}…`
 
 /** Returns the warnings about the routes of a service that is about to be stored. */
-export function routeWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+export function routeWarnings(view: ClusterView, service: ServiceView): string[] {
+  const { catalog } = view
   const settings = edgeSettingsOf(catalog)
   if (settings === null) {
     // Labels for Traefik get no warning, because the stack may bring its own Traefik.
@@ -237,11 +242,9 @@ export function routeWarnings({ catalog }: ClusterView, service: ServiceView): s
     return findContainerLabels(service)
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
-  const before = compiledEdgeOf(catalog)
-  const compiled = compileServices(
-    settings,
-    at < 0 ? [...services, service] : services.with(at, service),
-  )
+  const before = servedEdgeOf(view)
+  const changed = at < 0 ? [...services, service] : services.with(at, service)
+  const compiled = withContainers(view, compileServices(settings, changed))
   return boundWarnings([
     ...problemsOf(compiled, service.id),
     ...findNetworkProblem(catalog, service),
@@ -275,15 +278,20 @@ export const trustWarningsOf = (context: ApiContext, trust: readonly string[] = 
 /** Returns the problems of all services, each with the name of its service. */
 export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): string[] {
   const { catalog } = view
-  const { routers, problems } = compileServices(settings, servicesOf(catalog).map(servingOf))
+  const compiled = withContainers(
+    view,
+    compileServices(settings, servicesOf(catalog).map(servingOf)),
+  )
   return boundWarnings([
-    ...[...problems].flatMap(([id, texts]) =>
-      texts.map((text) => `service ${serviceById(catalog, id)?.name}: ${shorten(text)}`),
+    ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>
+      texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),
     ),
-    ...routers.flatMap((linked) =>
+    ...compiled.routers.flatMap((linked) =>
       describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`),
     ),
-    ...labelledContainers(view).map((name) => `${name}: ${unreadLabels}`),
+    ...listingProblemsOf(view).map(
+      ({ subject, problem, hint }) => `${subject}: ${problem}; ${hint}`,
+    ),
   ])
 }
 

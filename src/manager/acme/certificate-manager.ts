@@ -76,7 +76,7 @@ class CertificateLoop {
     const isEnabled = edgeSettingsOf(catalog) !== null
     const needsKeys = isEnabled || haveHoldersChanged(catalog)
     if (!needsKeys && catalog.list(orderKind).length === 0) return
-    const demand = demandOf(catalog)
+    const demand = demandOf(view())
     const plan = planOrders(catalog, demand, clock.nowMs())
     this.#cancelOrders(plan)
     if (!needsKeys) return

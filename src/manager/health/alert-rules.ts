@@ -42,7 +42,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
     ...closedPorts(view, node),
   ])
   yield danglingReferences(view.catalog)
-  yield closedEdge(view.catalog)
+  yield closedEdge(view)
   yield* serviceConditions(facts)
 }
 

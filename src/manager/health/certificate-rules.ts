@@ -158,8 +158,8 @@ function checkEdgeCertificates(
 }
 
 /** Each certificate of the edge has an alert of its own. */
-export const edgeCertificates = ({ view: { catalog }, nowMs }: HealthFacts): Condition[] =>
-  reportCertificates(catalog, demandOf(catalog), nowMs).flatMap((report) => {
+export const edgeCertificates = ({ view, nowMs }: HealthFacts): Condition[] =>
+  reportCertificates(view.catalog, demandOf(view), nowMs).flatMap((report) => {
     const [subject = ''] = report.Names
     const isOrdered = report.Source !== 'own' && report.Status !== 'expired'
     return checkEdgeCertificates([report], nowMs).map((finding) => ({

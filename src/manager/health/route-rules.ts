@@ -1,6 +1,5 @@
-import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
-import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import {
   observedNodes,
   type Examination,
@@ -8,6 +7,7 @@ import {
 } from '#model/diagnosis/observations.ts'
 import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { mergeProblems, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 
@@ -35,7 +35,7 @@ export const routesCheck: DoctorCheck = {
 
 function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
-  const { broken, conflicts, trust, failingServers, labelledContainers } = routes
+  const { broken, conflicts, trust, failingServers, listings } = routes
   const findings = [...conflicts, ...broken]
     .slice(0, maxBrokenRoutes)
     .map((text) =>
@@ -48,12 +48,8 @@ function checkRoutes({ routes }: Examination): Finding[] {
     const problem = `the health check fails for ${listOf(failingServers)}`
     findings.push(finding(problem, 'start the server, or correct it with `meshctl edge apply`'))
   }
-  if (labelledContainers.length > 0) {
-    const problem = `the edge does not read the route labels of ${listOf(labelledContainers)}`
-    const remedy =
-      'run each as a service, or name its published port in the file of `meshctl edge apply`'
-    findings.push(finding(problem, remedy))
-  }
+  for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes))
+    findings.push(finding(`${subject}: ${problem}`, hint))
   return [...selectionFindings(routes), ...findings]
 }
 
@@ -87,8 +83,8 @@ function checkAccessLogs(examination: Examination): Finding[] {
 }
 
 /** Reports closed routes, and an edge without a node. A route's problems quote its labels, so only its name is sent. */
-export function closedEdge(catalog: CatalogReader): Condition[] {
-  const compiled = compiledEdgeOf(catalog)
+export function closedEdge(view: ClusterView): Condition[] {
+  const compiled = servedEdgeOf(view)
   if (compiled === null) return []
   const about = { kind: 'edge', severity: 'error' } as const
   const closed = compiled.routers.filter(
@@ -103,7 +99,7 @@ export function closedEdge(catalog: CatalogReader): Condition[] {
     const why = `a label of ${listOf(namesOf(routers))} is wrong, or names something that was removed`
     return { ...about, id, subject: name, what, why, hint: '`meshctl route ls` names the cause' }
   })
-  if (selectedNodes(catalog, compiled.settings).length > 0) return ofRoutes
+  if (selectedNodes(view.catalog, compiled.settings).length > 0) return ofRoutes
   const what = 'no node serves the edge'
   const why = `none meets ${compiled.settings.Constraints?.join(' and ')}`
   return [{ ...about, id: 'nodes', subject: 'edge', what, why, hint: selectNodes }, ...ofRoutes]

@@ -14,7 +14,9 @@ import {
   type CertificateView,
   type StoredCertificate,
 } from './certificate.ts'
-import { compiledEdgeOf, edgeSettingsOf } from '../cluster/edge.ts'
+import { servedEdgeOf } from '../cluster/edge-containers.ts'
+import { edgeSettingsOf } from '../cluster/edge.ts'
+import type { ClusterView } from '../observed.ts'
 import { dataByName } from '../secrets/data-object.ts'
 
 /** What the edge's settings and routes require. */
@@ -25,10 +27,10 @@ export interface CertificateDemand {
   readonly names: readonly string[]
 }
 
-/** Returns the demand of the catalog's routes. A disabled edge has none. */
-export const demandOf = (catalog: CatalogReader): CertificateDemand => ({
-  acme: edgeSettingsOf(catalog)?.Acme ?? null,
-  names: compiledEdgeOf(catalog)?.certificateNames ?? [],
+/** Returns the demand of all routes. A disabled edge has none. */
+export const demandOf = (view: ClusterView): CertificateDemand => ({
+  acme: edgeSettingsOf(view.catalog)?.Acme ?? null,
+  names: servedEdgeOf(view)?.certificateNames ?? [],
 })
 
 /** The work that the leader has. */

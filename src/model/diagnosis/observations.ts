@@ -315,8 +315,14 @@ export interface RouteExamination {
   readonly trust: readonly string[]
   /** The servers outside the cluster that fail the health checks of the coordinator. */
   readonly failingServers: readonly string[]
-  /** The stand-alone containers whose labels ask for routes. */
-  readonly labelledContainers: readonly string[]
+  readonly listings: readonly ListingProblem[]
+}
+
+/** Why stand-alone containers lack routes, whatever their labels are. */
+export interface ListingProblem {
+  readonly subject: string
+  readonly problem: string
+  readonly hint: string
 }
 
 /** Something that stops working at a known time. */

@@ -15,8 +15,9 @@ import {
 import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import { isGuard, type Middleware } from './middleware.ts'
-import { isKept } from './ownership.ts'
+import { describeOwner, isKept } from './ownership.ts'
 import type { EdgeRoutes } from './route-model.ts'
+import { findIntruders, keepServiceRoutes } from './service-hosts.ts'
 import { entryPointsFor, withDefaults } from './router-defaults.ts'
 import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } from './settings.ts'
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
@@ -29,6 +30,8 @@ import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 export interface CompiledEdge {
   /** Those that it was compiled with. */
   readonly settings: EdgeSettings
+  readonly file: FileDeclarations
+  readonly services: readonly EdgeService[]
   readonly routes: EdgeRoutes
   readonly upstreams: readonly EdgeUpstream[]
   /** Every declared router, including those that are not served. */
@@ -61,12 +64,14 @@ export const importedDeclarationsOf: (settings: EdgeSettings) => Declarations = 
  * Compiles the edge. A problem affects only the service that has it, and routers that refer to that
  * service's objects. If two services define one name differently, the older one keeps it.
  *
- * @param services - Oldest first.
+ * @param services - Oldest first, and containers after all services.
+ * @param base - If there are containers: the result without them.
  */
 export function compileEdge(
   settings: EdgeSettings,
   file: FileDeclarations,
   services: readonly EdgeService[],
+  base?: CompiledEdge,
 ): CompiledEdge {
   const defaultTransport = settings.InsecureSkipVerify ? unverifiedTransport : verifiedTransport
   const upstreams = new UpstreamRegistry(services, file.transports, defaultTransport)
@@ -108,15 +113,17 @@ export function compileEdge(
     const { isSeparate, isExposing, problem } = sharing.judge(service, backend)
     const rejection = upstreams.add(service, backend, isSeparate)
     report(service, rejection ?? problem)
-    if (isExposing && rejection === null) exposures.push(`service ${service.name}: ${problem}`)
+    if (isExposing && rejection === null) exposures.push(`${describeOwner(service)}: ${problem}`)
   }
   const linked = closeUnguarded(linkRouters(declared, { settings, file, upstreams, middlewares }))
-  const { routers, services: open } = resolveConflicts(settings, services, linked)
+  const { routers: resolved, services: open } = resolveConflicts(settings, services, linked, base)
+  const full = { settings, routers: resolved, upstreams: upstreams.used }
+  const served = base === undefined ? full : keepServiceRoutes(base, full)
   for (const [service, problem] of open) {
     report(service, problem)
-    exposures.push(`service ${service.name}: ${problem}`)
+    exposures.push(`${describeOwner(service)}: ${problem}`)
   }
-  const { routes, certificateNames } = buildRoutes(settings, routers)
+  const { routes, certificateNames } = buildRoutes(settings, served.routers)
   return {
     routes: {
       ...routes,
@@ -124,9 +131,9 @@ export function compileEdge(
       ...(settings.AccessLogFormat && { accessLog: settings.AccessLogFormat }),
     },
     certificateNames,
-    settings,
-    upstreams: upstreams.used,
-    routers,
+    file,
+    services,
+    ...served,
     problems,
     exposures,
   }
@@ -137,8 +144,10 @@ function resolveConflicts(
   settings: EdgeSettings,
   services: readonly EdgeService[],
   linked: readonly LinkedRouter[],
+  base?: CompiledEdge,
 ): ReturnType<typeof findCertificateGaps> {
-  const locks = new TlsHosts(settings, services, linked).findLocks()
+  const intruders = base ? findIntruders(base, linked) : []
+  const locks = new Map([...new TlsHosts(settings, services, linked).findLocks(), ...intruders])
   const hosts = new TlsHosts(
     settings,
     services,
@@ -173,7 +182,7 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
     if (isSame && first.rule === router.rule) {
       return { ...linkRouter(service, router, context), ...renamed, isDuplicate: true }
     }
-    const problem = `it is defined differently by the older service ${owner.name}`
+    const problem = `it is defined differently by the older ${owner.container ? 'container' : 'service'} ${owner.name}`
     return { ...linkRouter(service, { ...router, problem }, context), ...renamed }
   })
 }

@@ -1,4 +1,5 @@
 // What the labels of one service declare, before names are resolved across services.
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Middleware } from './middleware.ts'
 import type {
   Matcher,
@@ -19,7 +20,7 @@ export interface Declarations {
   /** Sentences for the operator. They never hold a password hash. */
   readonly problems: readonly string[]
   /** Present if a router has no rule of its own. */
-  readonly ruleFields?: RuleFields
+  readonly ruleFields?: RuleFields | undefined
 }
 
 /** What the template of the default rule can read, by Traefik's names. */
@@ -140,10 +141,20 @@ export interface FileDeclarations {
   readonly warnings: readonly string[]
 }
 
-/** A service, as far as the edge reads it. */
+/** A stand-alone container. */
+export interface EdgeContainer {
+  readonly node: NodeId
+  readonly shortId: string
+  readonly name: string
+  /** The replicas of a Compose service have the same. */
+  readonly defaultName: string
+}
+
+/** A service or a stand-alone container, as far as the edge reads it. */
 export interface EdgeService {
   readonly id: string
   readonly name: string
+  readonly container?: EdgeContainer
   /** The stack that it belongs to, or an empty string. */
   readonly stack: string
   /** The ids or names of its networks. */

@@ -9,8 +9,8 @@ import {
 } from './declarations.ts'
 import { parseHttpUrl } from './http-url.ts'
 import { isGuard, type Middleware } from './middleware.ts'
-import { isKept, isSameStack } from './ownership.ts'
-import { splitReference } from './reference.ts'
+import { isKept, isSameStack, labelProviderOf } from './ownership.ts'
+import { meaningsOf, splitReference } from './reference.ts'
 import type { UpstreamRegistry } from './upstreams.ts'
 
 /** Bounds a route's middlewares, including chains, which could otherwise grow exponentially. */
@@ -55,8 +55,10 @@ export class MiddlewareRegistry {
    * @returns A problem if an older service defines it differently, otherwise null.
    */
   add(owner: EdgeService, { protocol, name, definition }: MiddlewareDeclaration): string | null {
-    const key = `${protocol}/${name}@swarm`
+    const key = `${protocol}/${name}@${labelProviderOf(owner)}`
     const known = this.#byKey.getOrInsert(key, { definition, owner })
+    // No container replaces the login of an imported Traefik, not even for other containers.
+    if (owner === fileOwner) this.#byKey.set(`${protocol}/${name}@docker`, known)
     if (isSameDeclaration(known.definition, definition)) return null
     this.#losers.getOrInsert(key, []).push(owner)
     return `middleware ${name} is defined differently by ${known.owner?.name}; rename it`
@@ -93,13 +95,14 @@ export class MiddlewareRegistry {
 
   #expand(user: EdgeService, router: RouterDeclaration): Expanded[] | string {
     const found: Expanded[] = []
-    const pending = router.middlewares.map((text) => ({ text, from: 'swarm' }))
+    const pending = router.middlewares.map((text) => ({ text, from: labelProviderOf(user) }))
     for (let count = 0; count <= maxReferences; count++) {
       const next = pending.shift()
       if (next === undefined) return found
       const { text } = next
-      const { name, provider } = splitReference(text, next.from)
-      const key = `${router.protocol}/${name}@${provider}`
+      const { provider } = splitReference(text, next.from)
+      const keys = meaningsOf(text, next.from).map((one) => `${router.protocol}/${one}`)
+      const key = keys.find((one) => this.#byKey.has(one)) ?? ''
       const known = this.#byKey.get(key)
       if (known === undefined) {
         const hint = provider === 'file' ? '; define it with `meshctl edge apply`' : ''
@@ -109,6 +112,8 @@ export class MiddlewareRegistry {
       // The other definition could admit users that this service, or its stack, does not want.
       const isMeant = (loser: EdgeService): boolean =>
         loser === user ||
+        // Containers are created anew in any order, so the older definition is a matter of chance.
+        (owner?.container !== undefined && owner !== user && isSameStack(loser, owner)) ||
         (isSameStack(loser, user) &&
           !isSameStack(owner ?? fileOwner, user) &&
           !isKept(user, router))
@@ -118,7 +123,8 @@ export class MiddlewareRegistry {
       if (definition.kind === 'steps') found.push({ text, key, steps: definition.steps, owner })
       else {
         const chained = definition.references.slice(0, maxReferences)
-        pending.unshift(...chained.map((one) => ({ text: one, from: provider })))
+        const from = owner === null ? provider : labelProviderOf(owner)
+        pending.unshift(...chained.map((one) => ({ text: one, from })))
       }
     }
     return `its middlewares form a cycle, or number more than ${maxReferences}`

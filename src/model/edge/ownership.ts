@@ -39,17 +39,23 @@ export function ageOrderOf(services: readonly EdgeService[]): AgeOrder {
     ageOf(left) < ageOf(right) || ageOf(stackKeyOf(left)) < ageOf(stackKeyOf(right))
 }
 
-/** Names a service, or the dynamic file, for operators. */
+/** Names a service, a container or the dynamic file for operators. */
 export const describeOwner = (service: EdgeService): string =>
-  service === fileOwner ? 'the dynamic file' : `service ${service.name}`
+  service === fileOwner
+    ? 'the dynamic file'
+    : `${service.container ? 'container' : 'service'} ${service.name}`
+
+/** The provider of the names in the labels of a service or a container. */
+export const labelProviderOf = ({ container }: EdgeService): string =>
+  container === undefined ? 'swarm' : 'docker'
 
 /** Whether the label of `owner` names `other`, or its stack. */
 export const isSharedWith = (owner: EdgeService, other: EdgeService): boolean =>
   owner.sharedWith.some((name) => name === '*' || name === other.stack || name === other.name)
 
-/** The label with which an owner would allow `other`. The dynamic file has no name to list. */
+/** The label with which an owner would allow `other`. The dynamic file and containers have no name to list. */
 export const shareLabelFor = (other: EdgeService): string =>
-  `${shareLabel}=${other === fileOwner ? '*' : other.stack || other.name}`
+  `${shareLabel}=${other === fileOwner || other.container ? '*' : other.stack || other.name}`
 
 /** Changes with whatever decides which requests a router takes, or which services share a backend. */
 export function fingerprintOf(declaration: RouterDeclaration | BackendDeclaration): number {

@@ -20,3 +20,14 @@ export function splitReference(text: string, ownProvider: string = 'swarm'): Pro
   const provider = text.slice(at + 1)
   return { name: text.slice(0, at), provider: provider === 'docker' ? 'swarm' : provider }
 }
+
+/**
+ * Lists what a reference may mean, as `NAME@PROVIDER`, the likeliest first. `docker` is also the provider
+ * of stand-alone containers, whose own labels mean other containers first.
+ */
+export function meaningsOf(text: string, ownProvider: string): string[] {
+  const { name, provider } = splitReference(qualifyReference(text, ownProvider))
+  if (provider !== 'swarm' || text.endsWith('@swarm')) return [`${name}@${provider}`]
+  const both = [`${name}@swarm`, `${name}@docker`]
+  return ownProvider === 'docker' ? both.toReversed() : both
+}

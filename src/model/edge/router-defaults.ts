@@ -69,7 +69,7 @@ function inherit(
 ): RouterDeclaration {
   const { Tls, TlsOptions, Domains = [] } = defaultsOf(settings, entryPoint)
   const isMeshRoute = router.tls === 'redirect'
-  const provider = router.name.endsWith('@file') ? 'file' : 'swarm'
+  const provider = /@(file|docker)$/.exec(router.name)?.[1] ?? 'swarm'
   const references = [entryPoint, ...(isMeshRoute ? [httpEntryPoint] : [])]
     .flatMap((name) => [name, redirectOf(settings, name) ?? name])
     .flatMap((name) => defaultsOf(settings, name).Middlewares ?? [])

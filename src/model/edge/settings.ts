@@ -1,6 +1,7 @@
 // The cluster's edge settings. They are stored and served as JSON, so field names are wire names.
 import type { JsonObject } from '#mesh/base/json.ts'
 import type { AcmeSettings } from './acme-settings.ts'
+import type { ContainerProvider } from './container-record.ts'
 import type { AccessLogFormat } from './route-model.ts'
 
 /** What `meshctl edge update` and `edge apply` set. It corresponds to Traefik's static settings. */
@@ -31,6 +32,8 @@ export interface EdgeSettings {
   readonly Network?: string
   /** The entry point that answers `/ping` ahead of its routes. Empty or absent: none. */
   readonly PingEntryPoint?: string
+  /** The nodes whose stand-alone containers get routes. Only an admin changes them. */
+  readonly Containers?: readonly ContainerProvider[]
   /** Absent while ACME is off. Workers do not get it. */
   readonly Acme?: AcmeSettings
   /** A document in Traefik's dynamic file format, which defines the `NAME@file` objects. */

@@ -7,8 +7,7 @@ import {
   type RouterDeclaration,
 } from './declarations.ts'
 import { isKept, isSameStack, isSharedWith, shareLabelFor } from './ownership.ts'
-import { splitReference } from './reference.ts'
-import { upstreamKey } from './upstreams.ts'
+import { keysOfReference, upstreamKey } from './upstreams.ts'
 
 /** A router with the service that declares it. */
 export type OwnedRouter = readonly [service: EdgeService, router: RouterDeclaration]
@@ -41,6 +40,9 @@ export class BackendSharing {
     const oldest = this.#oldest.getOrInsert(key, service)
     if (oldest === service) return shared
     const isOneStack = isSameStack(oldest, service)
+    // Names such as `app` are common, so two nodes share one only for the same site.
+    if (service.container && !isOneStack)
+      return { isSeparate: !isSameDeclaration(oldest.traefik.routers, service.traefik.routers) }
     const routersOf = (owner: EdgeService): OwnedRouter[] =>
       this.#routersTo(key).filter(([one]) => {
         if (one === fileOwner) return owner === oldest
@@ -74,10 +76,10 @@ export class BackendSharing {
   }
 
   #routersTo(key: string): readonly OwnedRouter[] {
-    this.#routersByKey ??= Map.groupBy(this.#routers, ([, { protocol, backend }]) => {
-      const { name, provider } = splitReference(backend)
-      return upstreamKey(protocol, provider === 'swarm' ? name : backend)
-    })
+    this.#routersByKey ??= Map.groupBy(
+      this.#routers,
+      ([user, { protocol, backend }]) => keysOfReference(user, protocol, backend)[0] ?? '',
+    )
     return this.#routersByKey.get(key) ?? []
   }
 }

@@ -26,7 +26,8 @@ const maxConflicts = 3
  * Returns the routers with the conflicts between stacks resolved or reported.
  *
  * @param services - Oldest first.
- * @param locks - The routers whose TLS options would close another stack's site, with their problems.
+ * @param locks - The routers that must be inactive, with their problems. Their TLS options would close
+ *   another stack's site, or they belong to a container and would take the requests of a service.
  */
 export function resolveTakeovers(
   settings: EdgeSettings,
@@ -57,7 +58,7 @@ function reachesSameTasks(closed: RouteReach, { linked: { target } }: RouteReach
   const { members, backend } = target.upstream
   return (
     members.some(({ serviceId }) => serviceId === service.id) ||
-    router.backend.replace(/@(?:swarm|docker)$/, '') === backend.name
+    router.backend.replace(/@(?:swarm|docker)$/, '') === backend.name.replace(/@docker$/, '')
   )
 }
 
@@ -104,7 +105,7 @@ class TakeoverCheck {
     const guarded = this.#routes.filter(({ isGuarded }) => isGuarded)
     for (const route of guarded) this.#protectRequests(route)
     this.#protectTasks(guarded)
-    for (const route of guarded) {
+    for (const route of locks.size === 0 ? [] : this.#routes) {
       const problem = locks.get(route.linked)
       if (problem !== undefined) this.#deactivate(route, problem)
     }

@@ -3,13 +3,14 @@ import {
   formatServer,
   isSameDeclaration,
   type BackendDeclaration,
+  type EdgeContainer,
   type EdgeService,
   type RouteProtocol,
   type ServerAddress,
   type ServersTransport,
 } from './declarations.ts'
-import { stackKeyOf } from './ownership.ts'
-import { splitReference } from './reference.ts'
+import { labelProviderOf, stackKeyOf } from './ownership.ts'
+import { meaningsOf, splitReference } from './reference.ts'
 
 /** One port of one service behind an upstream. */
 export interface UpstreamMember {
@@ -19,6 +20,8 @@ export interface UpstreamMember {
   readonly isOnHostNetwork: boolean
   /** Its weight is 0, so its tasks get no requests. */
   readonly isIdle?: true
+  /** Set if it is no service but a stand-alone container. */
+  readonly container?: EdgeContainer
 }
 
 /** An upstream without its tasks. */
@@ -36,9 +39,21 @@ export interface EdgeUpstream {
 /** The key of a backend's upstream. */
 export const upstreamKey = (protocol: RouteProtocol, name: string): string => `${protocol}/${name}`
 
+/** The keys of the upstreams that a reference of `user` may mean, the likeliest first. */
+export const keysOfReference = (
+  user: EdgeService,
+  protocol: RouteProtocol,
+  reference: string,
+): string[] =>
+  meaningsOf(reference, labelProviderOf(user)).map((one) =>
+    upstreamKey(protocol, one.replace(/@swarm$/, '')),
+  )
+
 /** The key that a backend has for one stack, if it is kept apart from others with its name. */
 const separateKey = (key: string, service: EdgeService): string =>
   `${key}@stack/${stackKeyOf(service)}`
+
+const notForContainers = "leads to the tasks of a service, which a container's labels cannot name"
 
 interface Backend {
   readonly backend: BackendDeclaration
@@ -53,6 +68,7 @@ export class UpstreamRegistry {
   readonly #rejected = new Set<string>()
   #hasSeparate = false
   readonly #services: readonly EdgeService[]
+  readonly #containers: readonly EdgeService[]
   readonly #transports: ReadonlyMap<string, ServersTransport>
   readonly #defaultTransport: ServersTransport
 
@@ -62,7 +78,8 @@ export class UpstreamRegistry {
     transports: ReadonlyMap<string, ServersTransport>,
     defaultTransport: ServersTransport,
   ) {
-    this.#services = services
+    this.#services = services.filter(({ container }) => !container)
+    this.#containers = services.filter(({ container }) => container)
     this.#transports = transports
     this.#defaultTransport = defaultTransport
   }
@@ -105,8 +122,18 @@ export class UpstreamRegistry {
 
   /** Returns the upstream that a router of `user` names, or a problem. */
   resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
-    const { name, provider } = splitReference(reference)
-    const key = this.#keyFor(user, upstreamKey(protocol, provider === 'swarm' ? name : reference))
+    const upstream = this.#resolve(user, protocol, reference)
+    const isRefused =
+      user.container &&
+      typeof upstream !== 'string' &&
+      upstream.members.some((one) => !one.container)
+    return isRefused ? `${reference} ${notForContainers}` : upstream
+  }
+
+  #resolve(user: EdgeService, protocol: RouteProtocol, reference: string): EdgeUpstream | string {
+    const { name } = splitReference(reference)
+    const keys = keysOfReference(user, protocol, reference).map((one) => this.#keyFor(user, one))
+    const key = keys.find((one) => this.#backends.has(one)) ?? ''
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
     if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`))
@@ -133,7 +160,8 @@ export class UpstreamRegistry {
   ): EdgeUpstream | string | null {
     const service = this.#findService(host, owner)
     if (typeof service !== 'object') return service ?? null
-    const name = `${scheme}://${host}:${port}/${service.name}${skipsVerification ? '?insecure' : ''}`
+    if (owner?.container && !service.container) return `${host} ${notForContainers}`
+    const name = `${scheme}://${host}:${port}/${service.container ? service.id : service.name}${skipsVerification ? '?insecure' : ''}`
     const key = upstreamKey('http', name)
     return this.#used.getOrInsertComputed(key, () => ({
       key,
@@ -153,7 +181,7 @@ export class UpstreamRegistry {
   #resolveServers(
     upstream: Pick<EdgeUpstream, 'key' | 'backend' | 'transport'>,
   ): EdgeUpstream | string {
-    const known = this.#used.get(upstream.key)
+    const known = this.#used.get(upstream.key) ?? this.#used.get(`${upstream.key}@docker`)
     if (known !== undefined) return known
     const members = new Map<string, UpstreamMember>()
     const servers = new Map<string, ServerAddress>()
@@ -164,14 +192,32 @@ export class UpstreamRegistry {
       else members.set(service.id, memberOf(service, server.port))
     }
     const found = { members: [...members.values()], servers: [...servers.values()] }
-    return this.#used.getOrInsert(upstream.key, { ...upstream, ...found })
+    // The routes of services keep the upstream without containers, so the two need different keys.
+    const key = found.members.some((one) => one.container) ? `${upstream.key}@docker` : upstream.key
+    return this.#used.getOrInsert(key, { ...upstream, ...found, key })
   }
 
   /** Returns a problem if several services have the name. */
   #findService(host: string, owner: EdgeService | null): EdgeService | string | undefined {
-    const found = this.#findServices(host.replace(/^tasks\./, ''), owner)
+    const services = this.#findServices(host.replace(/^tasks\./, ''), owner)
+    const containers =
+      services.length > 0 && !owner?.container ? [] : this.#findContainers(host, owner)
+    const found = containers.length > 0 ? containers : services
     if (found.length <= 1) return found[0]
     return `${host} may be ${found.map(({ name }) => name).join(' or ')}; use the full name`
+  }
+
+  /** A name with a dot stays one of the DNS. Of the replicas of a Compose service, the oldest is asked. */
+  #findContainers(host: string, owner: EdgeService | null): EdgeService[] {
+    if (/\.|^localhost$/.test(host) || (owner !== null && !owner.container)) return []
+    const isNamed = ({ container }: EdgeService): boolean => container?.name.toLowerCase() === host
+    const found = this.#containers
+      .filter((one) => isNamed(one) || one.aliases.some((alias) => alias.toLowerCase() === host))
+      .filter(({ stack }) => owner === null || stack === owner.stack)
+    return [...Map.groupBy(found, ({ stack }) => stack).values()].flatMap((ofNode) => {
+      const replicas = Map.groupBy(ofNode, ({ container }) => container?.defaultName)
+      return ofNode.find(isNamed) ?? [...replicas.values()].flatMap((all) => all.slice(0, 1))
+    })
   }
 
   /** A short name of an unrelated stack does not count: that service must not decide on access. */
@@ -220,9 +266,13 @@ function reuse(upstream: EdgeUpstream): EdgeUpstream {
   return upstream
 }
 
-const memberOf = ({ id, name, isOnHostNetwork }: EdgeService, port: number): UpstreamMember => ({
+const memberOf = (
+  { id, name, isOnHostNetwork, container }: EdgeService,
+  port: number,
+): UpstreamMember => ({
   serviceId: id,
   serviceName: name,
   isOnHostNetwork,
   port,
+  ...(container && { container }),
 })

@@ -5,15 +5,17 @@ import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
-import { formatServer, type ServerAddress } from '#model/edge/declarations.ts'
+import { formatServer, hasSameItems, type ServerAddress } from '#model/edge/declarations.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
-import { compiledEdgeOf, edgeSettingsOf } from '#model/cluster/edge.ts'
+import { containerNodesOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import { healthIn, isUnreachable, reuse, type RouteInput } from './change-tracker.ts'
+import { servingContainersOf, type ServingContainers } from './derive-containers.ts'
 import { isDown } from './node-health.ts'
 import type {
   EdgeUpstreamConfig,
@@ -80,6 +82,9 @@ const listenersOf = memoize((settings: EdgeSettings) => {
   }))
 })
 
+/** Stands for all containers where a service has its id. */
+const anyContainer = '@docker'
+
 type EdgePart = Pick<RouteTable, 'edge' | 'edgeUpstreams'>
 type BuildConfig = (upstream: EdgeUpstream, edge: CompiledEdge) => EdgeUpstreamConfig
 
@@ -89,24 +94,32 @@ export class EdgeDeriver {
   #part: EdgePart = {}
   /** By service id: the positions of the upstreams that have it as a member. */
   #positions = new Map<string, number[]>()
+  /** What the endpoints of containers depend on: the listing and the health of each chosen node. */
+  #containerStates: readonly unknown[] = []
 
   /** @param services - Those whose serving tasks may have changed since the last call. */
-  derive(
-    catalog: CatalogReader,
-    services: ReadonlySet<string>,
-    serving: ServingTasks,
-    self: NodeId,
-  ): EdgePart {
-    const compiled = servesEdge(catalog, self) ? compiledEdgeOf(catalog) : null
+  derive(input: RouteInput, services: ReadonlySet<string>, serving: ServingTasks): EdgePart {
+    const { view, self } = input
+    const { catalog } = view
+    const compiled = servesEdge(catalog, self) ? servedEdgeOf(view) : null
+    const containers = servingContainersOf(view, (node) => healthIn(input, node))
     const build: BuildConfig = (upstream, edge) => ({
-      ...configOf(upstream, edge, serving, self),
+      ...configOf(upstream, edge, serving, containers, self),
       ...controlOfMembers(catalog, upstream),
     })
     if (compiled !== this.#compiled) this.#adopt(compiled, build)
     if (compiled === null) return this.#part
     const before = this.#part.edgeUpstreams ?? []
     let configs: EdgeUpstreamConfig[] | undefined
-    for (const at of new Set([...services].flatMap((id) => this.#positions.get(id) ?? []))) {
+    const states = containerNodesOf(catalog).flatMap(({ id }) => [
+      view.observed.listings?.get(id),
+      healthIn(input, id),
+    ])
+    const changed = hasSameItems(states, this.#containerStates)
+      ? services
+      : [...services, anyContainer]
+    this.#containerStates = states
+    for (const at of new Set([...changed].flatMap((id) => this.#positions.get(id) ?? []))) {
       const upstream = compiled.upstreams[at]
       const config = upstream && reuse(before[at], build(upstream, compiled))
       if (config === undefined || config === before[at]) continue
@@ -128,8 +141,8 @@ export class EdgeDeriver {
     this.#part = {}
     if (compiled === null) return
     const edgeUpstreams = compiled.upstreams.map((upstream, at) => {
-      for (const { serviceId } of upstream.members) {
-        this.#positions.getOrInsert(serviceId, []).push(at)
+      for (const { serviceId, container } of upstream.members) {
+        this.#positions.getOrInsert(container ? anyContainer : serviceId, []).push(at)
       }
       const was = positions.get(upstream.key) ?? -1
       const kept = hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
@@ -154,11 +167,15 @@ function controlOfMembers(
 export function endpointsOf(
   { key, backend, members }: EdgeUpstream,
   serving: ServingTasks,
+  containers: ServingContainers,
 ): { readonly open: Endpoint[]; readonly closed: Endpoint[] } {
   const protocol = backend.protocol === 'udp' ? 'udp' : 'tcp'
   const endpoints = { open: [] as Endpoint[], closed: [] as Endpoint[] }
-  for (const { serviceId, port, isIdle } of members) {
+  for (const member of members) {
+    const { serviceId, port, isIdle } = member
     if (isIdle) continue
+    const container = containers(member)
+    if (container !== undefined) endpoints.open.push(container)
     for (const task of serving(serviceId)) {
       // During an update, an old task is dialled at the port of its own spec.
       const targetPort = task.ports.routes.get(key)?.TargetPort ?? port
@@ -172,13 +189,14 @@ export function endpointsOf(
 }
 
 /** Returns an upstream as the ingress of the node `self` gets it. */
-export function configOf(
+function configOf(
   upstream: EdgeUpstream,
   { settings }: CompiledEdge,
   serving: ServingTasks,
+  containers: ServingContainers,
   self: NodeId,
 ): EdgeUpstreamConfig {
-  const { open, closed } = endpointsOf(upstream, serving)
+  const { open, closed } = endpointsOf(upstream, serving, containers)
   const { key, backend, transport, members } = upstream
   // Without a service, the name in the dynamic file identifies its counters.
   const { name, healthCheck } = backend
@@ -191,7 +209,8 @@ export function configOf(
     key,
     protocol: backend.protocol === 'udp' ? 'udp' : 'tcp',
     serviceId,
-    serviceName,
+    // It is also the server name of a TLS connection.
+    serviceName: members[0]?.container?.name ?? serviceName,
     port,
     scheme: backend.scheme,
     ...(backend.scheme === 'https' && !skipsVerification && { verification }),

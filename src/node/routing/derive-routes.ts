@@ -27,6 +27,7 @@ import {
   type InputChanges,
   type RouteInput,
 } from './change-tracker.ts'
+import { LocalContainers } from './derive-containers.ts'
 import { EdgeDeriver, entryPointListeners } from './derive-edge.ts'
 import type { NodeHealth } from './node-health.ts'
 import {
@@ -60,6 +61,7 @@ const edgeOwner = ''
 export class RouteDeriver {
   readonly #tracker = new ChangeTracker()
   readonly #edge = new EdgeDeriver()
+  readonly #containers = new LocalContainers()
   /** By service id. */
   readonly #listenersOf = new Map<string, readonly ListenerConfig[]>()
   /** The service of each task that was found serving, for when the task is deleted. */
@@ -113,9 +115,9 @@ export class RouteDeriver {
       listeners: this.#listeners,
       peers: this.#peers,
       lostAfterMs: lostAfterMs(catalog),
-      localTasks: this.#localTasks,
+      localTasks: this.#containers.addTo(this.#localTasks, input, changes?.hasContainers ?? true),
       ...(localNode?.availability === 'drain' && { isDraining: true }),
-      ...this.#edge.derive(catalog, services, serving, self),
+      ...this.#edge.derive(input, services, serving),
     }
   }
 

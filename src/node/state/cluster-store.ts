@@ -7,6 +7,12 @@ import { restoringKey } from '#mesh/discovery/limits.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import {
+  edgeContainerPrefix,
+  listedRecordKey,
+  type ContainerListing,
+  type EdgeContainerRecord,
+} from '#model/edge/container-record.ts'
 import type {
   AddressRecord,
   ClusterView,
@@ -23,6 +29,7 @@ import { isProofValid } from '#wire/marker-proof.ts'
 import {
   decodeAddressRecord,
   decodeContainerRecord,
+  decodeEdgeContainerRecord,
   decodeNodeRecord,
   decodeTaskRecord,
   decodeTransferRecord,
@@ -37,6 +44,7 @@ const addressPrefix = 'address/'
 const containerPrefix = 'container/'
 /** A container id is longer than a task id, so that a record cannot pass for a task. */
 const containerKey = /^container\/[0-9a-f]{64}$/
+const edgeContainerKey = /^edge\/container\/[0-9a-f]{12}$/
 
 /**
  * This node's current view of the cluster. It combines the replicated catalog with observed state:
@@ -51,6 +59,8 @@ export class ClusterStore implements Disposable {
   /** By publishing node, then by task id, so that no node can overwrite another node's record. */
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
+  readonly #edgeContainers = new Map<NodeId, Map<string, EdgeContainerRecord>>()
+  readonly #listings = new Map<NodeId, ContainerListing>()
   readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly #transfers = new Map<NodeId, Map<string, TransferRecord>>()
   readonly #addresses = new Map<NodeId, Map<string, AddressRecord>>()
@@ -91,6 +101,7 @@ export class ClusterStore implements Disposable {
         members: this.#members,
         tasks: this.#tasks,
         containers: this.#containers,
+        listings: this.#listings,
         volumes: this.#volumes,
         transfers: this.#transfers,
         addresses: this.#addresses,
@@ -172,9 +183,22 @@ export class ClusterStore implements Disposable {
       const id = applyKeyed(this.#volumes, record, volumePrefix, decodeVolumeRecord)
       return { map: 'volumes', node, id }
     }
+    if (key === listedRecordKey || edgeContainerKey.test(key)) this.#applyListing(record)
     if (!containerKey.test(key)) return null
     const id = applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)
     return { map: 'containers', node, id }
+  }
+
+  #applyListing(record: DiscoveryRecord): void {
+    const { node, key, value } = record
+    const isCount = key === listedRecordKey
+    if (!isCount)
+      applyKeyed(this.#edgeContainers, record, edgeContainerPrefix, decodeEdgeContainerRecord)
+    const omitted = isCount ? value : this.#listings.get(node)?.omitted
+    const records = this.#edgeContainers.get(node) ?? new Map()
+    if (typeof omitted === 'number') this.#listings.set(node, { records, omitted })
+    else if (records.size > 0) this.#listings.set(node, { records })
+    else this.#listings.delete(node)
   }
 
   #applyNodeRecord(record: DiscoveryRecord): ObservedKey {

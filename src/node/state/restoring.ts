@@ -5,6 +5,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { restoringKey } from '#mesh/discovery/limits.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
+import { providerOf } from '#model/cluster/edge-containers.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode } from '#model/task.ts'
 import type { ClusterStore } from './cluster-store.ts'
@@ -18,8 +19,9 @@ export interface RestoringDeps {
   readonly clock: Clock
 }
 
-/** Whether the catalog has a running task on `node` for which there is no record. */
+/** Whether the catalog has a running task on `node` for which there is no record, or its containers are not listed yet. */
 export function hasUnreportedTasks({ catalog, observed }: ClusterView, node: NodeId): boolean {
+  if (providerOf(catalog, node) && observed.listings?.get(node)?.omitted === undefined) return true
   const records = observed.tasks.get(node)
   return tasksOfNode(catalog, node).some(
     ({ id, isRunnable, body }) =>

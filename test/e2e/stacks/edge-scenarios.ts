@@ -195,7 +195,7 @@ const proxyNetwork: Scenario = {
       return body.trim() === 'home'
     })
     await waitFor('the labels of the container are reported', async () =>
-      /container tunnel on .*reads no labels/.test(await ok(n1, 'route', 'ls')),
+      /container tunnel on .*does not read the labels/.test(await ok(n1, 'route', 'ls')),
     )
     await tunnel('rm', '-f', 'tunnel')
     await ok(n1, 'service', 'rm', 'home')

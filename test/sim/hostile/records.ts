@@ -6,6 +6,7 @@ import type { RecordKey, RecordKind } from '#mesh/discovery/types.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { runRecordKey } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { containerObstacles, type EdgeContainerRecord } from '#model/edge/container-record.ts'
 import { claimObstacles, claimStates, transferStages, type AddressRecord } from '#model/observed.ts'
 import type { ContainerRecord, TransferRecord, VolumeRecord } from '#model/observed.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
@@ -29,6 +30,11 @@ export class HostileRecords {
     'backup/': () => this.#backup(),
     'container/': () => [`container/${this.#pick(['a', 'b']).repeat(64)}`, this.#container()],
     'edge/challenges': () => ['edge/challenges', [challengeToken]],
+    'edge/container/': () => [
+      `edge/container/${this.#pick(['a', 'b', 'c']).repeat(12)}`,
+      this.#edgeContainer(),
+    ],
+    'edge/listed': () => ['edge/listed', this.#pick([0, 2 ** 52, null])],
     'network/drained': () => [
       'network/drained',
       this.#cluster.tasks.map(({ id }) => id.slice(0, 12)),
@@ -114,6 +120,44 @@ export class HostileRecords {
       resolverPid: 1,
       hasRouteLabels: true,
     }
+  }
+
+  /** A container with the names of the service `web`, whose labels ask for its host, its tasks or its guard. */
+  #edgeContainer(): EdgeContainerRecord {
+    const rule = this.#pick([
+      'Host(`web.test`)',
+      'Host(`web.test`) && PathPrefix(`/admin`)',
+      'Host(`own.test`) || Host(`closed.test`)',
+      'Host(`own.test`)',
+      'Host(`own.test`)',
+      'Host(`*.test`)',
+      'HostRegexp(`.+`)',
+      'PathPrefix(`/`)',
+    ])
+    const labels = [
+      ['http.routers.web.rule', rule],
+      ['http.routers.web.priority', '1000'],
+      ['http.routers.web.service', this.#pick(['web', 'web@swarm', 'web@docker'])],
+      ['http.routers.web.middlewares', this.#pick(['office', 'missing', 'pages'])],
+      ['http.services.web.loadbalancer.server.port', '80'],
+      ['http.middlewares.office.ipallowlist.sourcerange', '0.0.0.0/0'],
+      ['http.middlewares.missing.headers.framedeny', 'true'],
+      ['http.middlewares.pages.errors.service', 'web@swarm'],
+      ['http.middlewares.pages.errors.status', '404'],
+      ['tcp.routers.web.rule', 'HostSNI(`*`)'],
+      ['tcp.routers.web.entrypoints', 'web'],
+    ].filter(() => this.#random.below(4) > 0)
+    const { obstacle, ...record }: Required<EdgeContainerRecord> = {
+      name: this.#pick(['web', 'auth']),
+      compose: { project: 'web', service: 'web' },
+      createdAt: -1,
+      isReady: true,
+      address: '10.6.6.6',
+      ports: [{ protocol: 'tcp', targetPort: 80 }],
+      labels: Object.fromEntries(labels.map(([name, value = '']) => [`traefik.${name}`, value])),
+      obstacle: this.#pick(containerObstacles),
+    }
+    return this.#pick([record, record, { ...record, obstacle }])
   }
 
   /** The progress of another node's transfer. */

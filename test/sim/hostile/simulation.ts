@@ -10,11 +10,14 @@ import type { RecordSigner } from '#mesh/node/gossip/record-signer.ts'
 import { reconcile } from '#manager/orchestrator/reconcile.ts'
 import { reportAddresses } from '#model/addresses/report.ts'
 import { toJson } from '#model/catalog-object.ts'
+import type { Matcher } from '#model/edge/route-model.ts'
+import { overlapOf } from '#model/edge/rule-overlap.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { deriveNetworks } from '#node/routing/derive-networks.ts'
 import { deriveRoutes } from '#node/routing/derive-routes.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
+import type { RouteTable } from '#wire/tables/route-table.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
 import { MemoryNetwork, type MemoryHost } from '#test/support/fakes/memory-network.ts'
 import { fakeRecordSigner } from '#test/support/fakes/record-signer.ts'
@@ -22,7 +25,7 @@ import { Trace } from '../digest.ts'
 import { EventCounts, SeedSearch, type SeedResult, type Violation } from '../seed-search.ts'
 import { HostileWorker } from './hostile-worker.ts'
 import { startReaders } from './readers.ts'
-import { TargetCluster } from './target-cluster.ts'
+import { serviceHosts, TargetCluster } from './target-cluster.ts'
 
 /** Longer than the leader waits before it gives up a node whose data path is unreachable. */
 const attackMs = 36_000
@@ -57,6 +60,8 @@ class HostileWorld {
   readonly honest: readonly GossipingNode[]
   readonly worker: HostileWorker
   isAttacking = false
+  /** A container of the hostile worker has had a route, so its records do reach the edge. */
+  hasSeenOwnRoute = false
   readonly #workerId: NodeId
   readonly #random: SeededRandom
 
@@ -95,8 +100,10 @@ class HostileWorld {
     const isOther = ({ node }: { readonly node: NodeId | null }): boolean => node !== this.#workerId
     const nodes = nodesOf(this.cluster.catalog)
     const routes = this.honest.map((it) => {
-      const { listeners, peers } = deriveRoutes({ view: this.#viewOf(it), self: it.id, version: 1 })
-      return [listeners.map(({ endpoints }) => endpoints.filter(isOther)), peers.filter(isOther)]
+      const table = deriveRoutes({ view: this.#viewOf(it), self: it.id, version: 1 })
+      const { listeners, peers, localTasks } = table
+      const endpoints = listeners.map((listener) => listener.endpoints.filter(isOther))
+      return [endpoints, peers.filter(isOther), localTasks, this.#describeEdge(table)]
     })
     const records = this.honest.map(({ discovery }) =>
       discovery
@@ -119,6 +126,28 @@ class HostileWorld {
       routes: JSON.stringify(routes),
       records: JSON.stringify(records),
     }
+  }
+
+  /** A chosen worker may add only routes that match no host of a service, and lead to none of its tasks. */
+  #describeEdge({ edge, edgeUpstreams = [] }: RouteTable): unknown {
+    const { isChosen, hostile } = this.cluster
+    const ofTasks = edgeUpstreams.filter(
+      ({ serviceId }) => !isChosen || !serviceId.endsWith(hostile),
+    )
+    const matters = (route: { readonly name: string; readonly matcher: Matcher }): boolean =>
+      !isChosen ||
+      ofTasks.some(({ key }) => JSON.stringify(route).includes(`"${key}"`)) ||
+      serviceHosts.some(
+        (name) =>
+          overlapOf(route.matcher, { conditions: [], host: { kind: 'host', name }, path: null }) !==
+          'none',
+      )
+    this.hasSeenOwnRoute ||= edge?.http.some((route) => !matters(route)) === true
+    const endpoints = ofTasks.map((one) => [
+      one.key,
+      one.endpoints.filter(({ node, task }) => node !== hostile || task.endsWith(hostile)),
+    ])
+    return [edge?.http.filter(matters), edge?.tcp.filter(matters), endpoints]
   }
 
   /** Checks every change of a member, however short. Returns a function that ends the checks. */
@@ -229,6 +258,8 @@ export async function simulateHostileWorker(
   stopWatching()
   readers.stop()
   if (violations.length === 0) {
+    if (cluster.isChosen && !world.hasSeenOwnRoute)
+      world.report('setup', 'no container had a route')
     for (const detail of cluster.findBlockedTasks()) world.report('blocked', detail)
   }
   if (violations.length === 0) await checkDetection(world)

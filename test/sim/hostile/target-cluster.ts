@@ -24,6 +24,24 @@ export const chosenPath = '/srv/chosen'
 /** The names of the services and volumes that are deployed during the attack. */
 export const newVolumes = { shared: 'new-shared', silent: 'new-silent', own: 'new-own' } as const
 
+/** The hosts of `web`. Two of its routers lack a guard that a container could supply. */
+export const serviceHosts = ['web.test', 'closed.test', 'sso.test']
+
+const webLabels = Object.fromEntries(
+  Object.entries({
+    enable: 'true',
+    'http.services.web.loadbalancer.server.port': '80',
+    'http.routers.web.rule': 'Host(`web.test`)',
+    'http.routers.web.middlewares': 'office',
+    'http.middlewares.office.ipallowlist.sourcerange': '192.0.2.0/24',
+    'http.routers.closed.rule': 'Host(`closed.test`)',
+    'http.routers.closed.middlewares': 'missing@docker',
+    'http.routers.sso.rule': 'Host(`sso.test`)',
+    'http.routers.sso.middlewares': 'sso',
+    'http.middlewares.sso.forwardauth.address': 'http://auth/verify',
+  }).map(([name, value]) => [`traefik.${name}`, value]),
+)
+
 const secret = 'a'.repeat(43)
 const isNew = (name: string): boolean => name.startsWith('new-')
 
@@ -36,6 +54,8 @@ export class TargetCluster extends FakeCluster {
   readonly manager = idOf('n')
   readonly hostile: NodeId
   readonly networkId: string
+  /** With every other seed, an admin has chosen the hostile worker for routes to containers. */
+  readonly isChosen: boolean
   /** The volume records that homes have gossiped, which every worker has seen. */
   readonly seenRecords = new Map<string, VolumeRecord>()
 
@@ -50,6 +70,7 @@ export class TargetCluster extends FakeCluster {
     this.networkId = this.addNetwork('back', '10.9.0.0/24', { Attachable: true })
     const Ports = [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 }] as const
     this.addService('web', {
+      Labels: webLabels,
       Mode: { Replicated: { Replicas: count } },
       EndpointSpec: { Ports },
       TaskTemplate: { ContainerSpec: { Image: 'web' }, Networks: [{ Target: this.networkId }] },
@@ -69,7 +90,11 @@ export class TargetCluster extends FakeCluster {
         Source: { Kind: 'backup', Target: 'offsite', Repository: 'r', Snapshot: 's', TakenAt: '' },
       },
     })
-    this.apply([{ kind: 'create', object: edgeObject({ ...defaultEdgeSettings, Enabled: true }) }])
+    this.isChosen = seed % 2 === 1
+    const Containers = [{ Node: this.isChosen ? this.hostile : this.manager }]
+    this.apply([
+      { kind: 'create', object: edgeObject({ ...defaultEdgeSettings, Enabled: true, Containers }) },
+    ])
     this.apply([{ kind: 'create', object: addressObject(floatingAddress) }])
     this.converge()
     this.#requestBackup()

@@ -20,6 +20,7 @@ import type {
   NodeRecord,
   TaskRecord,
 } from '#model/observed.ts'
+import type { ContainerListing } from '#model/edge/container-record.ts'
 import { serviceByName, serviceClaims, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
 import { continueUpdate } from '#api/services/continue-update.ts'
@@ -50,6 +51,7 @@ export class FakeCluster {
   lastPass: FullPassResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
+  readonly listings = new Map<NodeId, ContainerListing>()
   readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
@@ -71,7 +73,7 @@ export class FakeCluster {
       tasks.set(node, (tasks.get(node) ?? new Map<string, TaskRecord>()).set(id, record))
     }
     const observed = { members, tasks, containers, volumes, nodes, dataPath, contacts }
-    return { catalog, observed: { ...observed, isProofValid } }
+    return { catalog, observed: { ...observed, listings: this.listings, isProofValid } }
   }
 
   get tasks(): TaskView[] {

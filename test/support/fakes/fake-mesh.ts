@@ -15,6 +15,7 @@ import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { routePortsOf } from '#model/cluster/edge.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import type { Node, Service, Task } from '#model/docker.ts'
+import type { ContainerListing } from '#model/edge/container-record.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import type {
   ClusterView,
@@ -45,6 +46,7 @@ export class FakeMesh {
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
   readonly volumes = new Map<NodeId, Map<string, VolumeRecord>>()
+  readonly listings = new Map<NodeId, ContainerListing>()
   readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   /** What every node reports as `localSubnets`. */
   localSubnets: readonly string[] = []
@@ -88,6 +90,7 @@ export class FakeMesh {
       members: this.#members,
       tasks: new Map(),
       containers: this.containers,
+      listings: this.listings,
       volumes: this.volumes,
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: this.dataPath,

@@ -68,6 +68,7 @@ export async function inspectEdge(
       'AccessLogFormat',
       'Acme',
       'Constraints',
+      'Containers',
       'DefaultRule',
       'Dynamic',
       'EntryPointDefaults',

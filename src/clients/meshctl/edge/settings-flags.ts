@@ -1,6 +1,7 @@
 // The flags of `edge update` and `edge enable`.
 import type { Option } from 'commander'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
+import type { ContainerProvider } from '#model/edge/container-record.ts'
 import {
   canonicalEntryPoint,
   defaultEdgeSettings,
@@ -13,7 +14,7 @@ import { defaultLimit } from '#model/labels/limits.ts'
 import { acmeChangeOf, acmeDnsKeys, acmeOptions } from '../flags/acme-flags.ts'
 import { booleanOptions, FlagValues, repeatedOption, valueOption } from '../flags/flag-values.ts'
 import { isUnset } from '../flags/value-parsers.ts'
-import { invalidValue } from '../session/command-error.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
 
 /** Creates the flags of `edge update`. */
@@ -50,6 +51,9 @@ export const updateOptions = (): Option[] => [
     'Dial tasks from this network if they are on it (none: from any)',
   ),
   valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+  repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
+  repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
+  repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
   repeatedOption('--limit <name=value>', 'Set a timeout or a limit; see below'),
 ]
 
@@ -91,6 +95,14 @@ ${limitsHelp.join('\n')}
 
 Keys of --entrypoint-opt:
 ${entryPointKeysHelp.join('\n')}
+
+Keys of --containers-opt, as in Traefik's Docker provider:
+  exposed-by-default=true|false
+      Expose containers without traefik.enable=true (default: false)
+  network=NAME
+      Dial containers on this network, unless traefik.docker.network names another
+  constraints=EXPRESSION
+      Expose only containers that meet it, such as Label(\`zone\`,\`public\`)
 
 Keys of --acme-dns-opt:
 ${dnsKeysHelp.join('\n')}
@@ -134,11 +146,36 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
+    ...containerChangeOf(flags),
     ...(Constraints && { Constraints }),
     ...(Trust && { Trust }),
     ...(accessLog !== undefined && parseAccessLog(accessLog)),
     ...(await acmeChangeOf(flags)),
   }
+}
+
+/** The fields are absent without their flags, because a manager of 0.7 refuses them. */
+function containerChangeOf(flags: FlagValues): EdgeChange {
+  const [nodes, texts = [], RemovedContainers] = ['add', 'opt', 'rm'].map((verb) =>
+    flags.texts(`containers-${verb}`),
+  )
+  if (nodes === undefined && texts.length > 0)
+    throw usageError('--containers-opt needs --containers-add', 'name the node that gets it')
+  const options = texts.reduce((all, text) => ({ ...all, ...parseContainerOption(text) }), {})
+  return {
+    ...(nodes && { Containers: nodes.map((Node) => ({ Node, ...options })) }),
+    ...(RemovedContainers && { RemovedContainers }),
+  }
+}
+
+function parseContainerOption(text: string): Omit<ContainerProvider, 'Node'> {
+  const [name, value] = splitKeyValue(text)
+  if (name === 'network' && value !== undefined) return isUnset(value) ? {} : { Network: value }
+  if (name === 'constraints' && value !== undefined)
+    return isUnset(value) ? {} : { Constraints: value }
+  if (name === 'exposed-by-default' && (value === 'true' || value === 'false'))
+    return { ExposedByDefault: value === 'true' }
+  throw invalidValue('--containers-opt', text, '`meshctl edge update --help` lists the keys')
 }
 
 /** The manager checks the name and the value. */

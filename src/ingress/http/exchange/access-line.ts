@@ -202,7 +202,7 @@ const traefikNames = new QuickLRU<string, string>({ maxSize: 1024 })
 function traefikName(name: string): string {
   const known = traefikNames.get(name)
   if (known !== undefined) return known
-  const provider = /@(file|mesh)(?=@|$)/.exec(name)?.[1] ?? 'swarm'
+  const provider = /@(file|mesh|docker)(?=@|$)/.exec(name)?.[1] ?? 'swarm'
   const own = name.replace(/^http\//, '').replace(`@${provider}`, '')
   const result = `${own.replaceAll(/[^\w.-]/g, '-')}@${provider}`
   traefikNames.set(name, result)

@@ -12,9 +12,16 @@ const maxDepth = 32
 const tokenPattern = /\s*(&&|\|\||[!(),]|[A-Za-z]\w*|`[^`]*`|"(?:[^"\\\n]|\\.)*")/gy
 
 /** Parses a rule. `&&` binds tighter than `||`. */
-export function parseRule(text: string, dialect: RuleDialect): RuleResult {
+export const parseRule = (text: string, dialect: RuleDialect): RuleResult =>
+  parseExpression(text, (name, values) => buildMatcher(name, values, dialect))
+
+/** Builds the condition of one call. It throws `RuleError` if the call is wrong. */
+type CallBuilder = (name: string, values: readonly string[]) => Matcher
+
+/** Parses an expression with the grammar of rules, whose calls `build` knows. */
+export function parseExpression(text: string, build: CallBuilder): RuleResult {
   try {
-    return { kind: 'matcher', matcher: new RuleParser(tokenize(text), dialect).parse() }
+    return { kind: 'matcher', matcher: new RuleParser(tokenize(text), build).parse() }
   } catch (error) {
     if (error instanceof RuleError) return { kind: 'malformed', problem: error.message }
     throw error
@@ -36,12 +43,12 @@ function tokenize(text: string): string[] {
 
 class RuleParser {
   readonly #tokens: readonly string[]
-  readonly #dialect: RuleDialect
+  readonly #build: CallBuilder
   #at = 0
 
-  constructor(tokens: readonly string[], dialect: RuleDialect) {
+  constructor(tokens: readonly string[], build: CallBuilder) {
     this.#tokens = tokens
-    this.#dialect = dialect
+    this.#build = build
   }
 
   parse(): Matcher {
@@ -78,7 +85,7 @@ class RuleParser {
       values.push(unquote(this.#next(/^["`]/, 'a value in backticks')))
       if (!this.#accept(',') && this.#tokens[this.#at] !== ')') throw this.#expected(')')
     }
-    return buildMatcher(name, values, this.#dialect)
+    return this.#build(name, values)
   }
 
   #accept(token: string): boolean {

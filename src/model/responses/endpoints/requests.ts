@@ -97,6 +97,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
     readonly Removed?: readonly string[]
   }
   readonly RemovedEntryPoints?: readonly string[]
+  /** Names or ids of nodes. `Containers` may name its nodes too, and is added to the current ones. */
+  readonly RemovedContainers?: readonly string[]
 }
 
 /** The body of `POST /mesh/certificates`. */

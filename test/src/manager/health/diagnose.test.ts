@@ -522,11 +522,11 @@ test('reports broken routes, failing servers and the route labels of containers'
     conflicts: ['route b takes its requests'],
     trust: ['the range includes the nodes'],
     failingServers: ['nas:80'],
-    labelledContainers: ['container c'],
+    listings: [{ subject: 'container c', problem: 'its node is not chosen', hint: 'choose it' }],
   }
   assert.match(
     findingsOf({ routes }).join(),
-    /route b takes.*route a is not served.*includes the nodes.*fails for nas:80.*labels of container c/,
+    /route b takes.*route a is not served.*includes the nodes.*fails for nas:80.*container c: its node is not chosen/,
   )
 })
 
@@ -567,7 +567,7 @@ test('warns of a disk that has lately failed buffered bodies', () => {
 
 function findingsWith(...nodes: { name: string; isDown: boolean }[]): string {
   const selection = { constraints: ['node.labels.edge==true'], nodes }
-  const routes = { count: 1, broken: [], failingServers: [], labelledContainers: [], selection }
+  const routes = { count: 1, broken: [], failingServers: [], listings: [], selection }
   return findingsOf({ routes: { ...routes, conflicts: [], trust: [] } }).join()
 }
 
@@ -580,7 +580,7 @@ test('reports that no running node serves the edge', () => {
 function checkWithEdgeOn(name: string, hasQuorum: boolean | null): string | undefined {
   const selection = { constraints: ['node.labels.edge==true'], nodes: [{ name, isDown: false }] }
   const lists = { broken: [], conflicts: [], trust: [], failingServers: [] }
-  const routes = { ...lists, count: 1, labelledContainers: [], selection }
+  const routes = { ...lists, count: 1, listings: [], selection }
   return reportOf({ hasQuorum, routes }).Checks.find(({ Name }) => Name === 'routes')?.Status
 }
 

@@ -1,0 +1,79 @@
+// Reads the record of a stand-alone container as the edge reads a service.
+import type { NodeId } from '#mesh/base/ids.ts'
+import { readLabel } from '../labels/service-labels.ts'
+import type { ContainerObstacle, EdgeContainerRecord } from '../edge/container-record.ts'
+import {
+  fileOwner,
+  noDeclarations,
+  type Declarations,
+  type EdgeService,
+} from '../edge/declarations.ts'
+import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
+import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { readTraefikLabels } from '../edge/traefik/labels.ts'
+
+const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
+  'no-network':
+    'it is on no bridge network with an IPv4 address, so its node cannot reach it; connect it to one',
+  'several-networks':
+    'it is on several networks, so the edge does not know which to use; name one in traefik.docker.network',
+  'too-large': 'its labels exceed 15 KB, so it has no routes; move some to the dynamic file',
+}
+
+/** Stands for a container where a service or a task has its id. No node can choose that of another. */
+export const containerIdOf = (node: string, shortId: string): string => `${shortId}.${node}`
+
+/** The part of a record that routes depend on. A change of health or address compiles nothing anew. */
+export type ContainerInput = Omit<EdgeContainerRecord, 'isReady' | 'address'> & {
+  readonly shortId: string
+  readonly node: NodeId
+  readonly nodeName: string
+  readonly isOnHostNetwork: boolean
+}
+
+/** Reads a container. The containers of one node are one stack, because one Traefik had served them. */
+export function containerServiceOf(input: ContainerInput): EdgeService {
+  const { shortId, node, nodeName, name, compose, ports, labels = {}, obstacle } = input
+  const defaultName = compose === undefined ? name : `${compose.service}_${compose.project}`
+  const routes = readLabel(labels, routeLabel)
+  const hasTraefikLabels = Object.keys(labels).some((key) =>
+    /^traefik\.(?:http|tcp|udp)\./i.test(key),
+  )
+  const traefik = readTraefikLabels({ name: defaultName, labels, ports })
+  const mesh = routes === null ? noDeclarations : declareMeshRoutes(`${defaultName}@docker`, routes)
+  const isMalformed = routes === null && labels[routeLabel] !== undefined
+  const problems = [
+    ...(obstacle === undefined ? [] : [obstacleTexts[obstacle]]),
+    ...(isMalformed ? [`${routeLabel} must be HOST[/PREFIX]:PORT`] : []),
+  ]
+  const wantsTraefik = hasTraefikLabels || labels[routeLabel] === undefined
+  return {
+    ...fileOwner,
+    id: containerIdOf(node, shortId),
+    name: `${name} on ${nodeName}`,
+    stack: `@${node}`,
+    aliases: compose === undefined ? [] : [compose.service],
+    container: { node, shortId, name, defaultName },
+    isOnHostNetwork: input.isOnHostNetwork,
+    isEnabled: input.labels !== undefined && (traefik.isEnabled ?? wantsTraefik),
+    hasTraefikLabels,
+    order: input.createdAt,
+    sharedWith: readLabel(labels, shareLabel) ?? [],
+    allowsSeparators: readLabel(labels, separatorsLabel) === 'allow',
+    keepsPath: readLabel(labels, sanitizePathLabel) === false,
+    mesh: { ...mesh, problems },
+    traefik: withProvider(traefik.declarations, name),
+  }
+}
+
+const qualify = <Named extends { readonly name: string }>(named: Named): Named => ({
+  ...named,
+  name: `${named.name}@docker`,
+})
+
+/** As in Traefik, the names end with `@docker`. They can then be no name of a service. */
+function withProvider(declarations: Declarations, ContainerName: string): Declarations {
+  const { routers, backends, ruleFields } = declarations
+  const named = { routers: routers.map(qualify), backends: backends.map(qualify) }
+  return { ...declarations, ...named, ruleFields: ruleFields && { ...ruleFields, ContainerName } }
+}

@@ -1,0 +1,94 @@
+// The stand-alone containers of the nodes that an admin has chosen, and the edge with their routes.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../catalog-object.ts'
+import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
+import {
+  maxEdgeContainers,
+  type ContainerListing,
+  type ContainerProvider,
+  type EdgeContainerRecord,
+} from '../edge/container-record.ts'
+import { containerServiceOf, type ContainerInput } from './container-services.ts'
+import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
+import { jsonEqual } from '../json-equal.ts'
+import { nodeById, type NodeView } from '../node.ts'
+import type { ClusterView } from '../observed.ts'
+import { compiledEdgeOf, edgeSettingsOf } from './edge.ts'
+
+/** Returns the options with which a node reports its containers, if it is chosen and the edge is enabled. */
+export const providerOf = (catalog: CatalogReader, node: string): ContainerProvider | undefined =>
+  edgeSettingsOf(catalog)?.Containers?.find(({ Node }) => Node === node)
+
+/** Lists the chosen nodes that are members, in the order of their choice. Other nodes' records do not count. */
+export const containerNodesOf = (catalog: CatalogReader): NodeView[] =>
+  (edgeSettingsOf(catalog)?.Containers ?? []).flatMap(({ Node }) => nodeById(catalog, Node) ?? [])
+
+/** Returns what its node reports about a container now. */
+export const recordOfContainer = (
+  { observed }: ClusterView,
+  { node, shortId }: EdgeContainer,
+): EdgeContainerRecord | undefined => observed.listings?.get(node)?.records.get(shortId)
+
+type ReadContainers = ReadonlyMap<string, readonly [ContainerInput, EdgeService]>
+
+/** By the map of a node's records. A container keeps its identity while its input is the same. */
+const lastRead = new WeakMap<object, ReadContainers>()
+
+const readListing = memoize(({ records }: ContainerListing) =>
+  memoize(({ id: node, name: nodeName }: { id: NodeId; name: string }): EdgeService[] => {
+    const read = new Map<string, readonly [ContainerInput, EdgeService]>()
+    // Sorted first, so that all nodes keep the same ones.
+    const sorted = [...records].sort(([left], [right]) => (left < right ? -1 : 1))
+    for (const [shortId, record] of sorted.slice(0, maxEdgeContainers)) {
+      const { isReady: _, address, ...fields } = record
+      const input = { ...fields, shortId, node, nodeName, isOnHostNetwork: address === '127.0.0.1' }
+      const last = lastRead.get(records)?.get(shortId)
+      read.set(
+        shortId,
+        last && jsonEqual(last[0], input) ? last : [input, containerServiceOf(input)],
+      )
+    }
+    lastRead.set(records, read)
+    return [...read.values()].map(([, one]) => one).sort((left, right) => left.order - right.order)
+  }),
+)
+
+/** Lists the containers of one node, oldest first. The list is the same until the node's records change. */
+export function containersOn({ observed }: ClusterView, node: NodeView): readonly EdgeService[] {
+  const listing = observed.listings?.get(node.id)
+  return listing === undefined ? noContainers : readListing(listing)(node)
+}
+
+const noContainers: readonly EdgeService[] = []
+
+const compilerFor = memoize((base: CompiledEdge) => {
+  let last = { lists: [noContainers], containers: noContainers, result: base }
+  return (lists: (readonly EdgeService[])[]): CompiledEdge => {
+    if (hasSameItems(last.lists, lists)) return last.result
+    const containers = lists.flat()
+    const { settings, file, services } = base
+    const compile = (): CompiledEdge =>
+      containers.length === 0
+        ? base
+        : compileEdge(settings, file, [...services, ...containers], base)
+    const result = hasSameItems(last.containers, containers) ? last.result : compile()
+    last = { lists, containers, result }
+    return result
+  }
+})
+
+/** Adds the routes of containers to those of services. Without containers, it returns `base` itself. */
+export function withContainers(view: ClusterView, base: CompiledEdge): CompiledEdge {
+  if (!base.settings.Containers?.length) return base
+  return compilerFor(base)(containerNodesOf(view.catalog).map((node) => containersOn(view, node)))
+}
+
+/**
+ * Returns all that the edge serves, or null unless it is enabled. The orchestrator uses `compiledEdgeOf`
+ * instead, so that no record of a container can replace a task.
+ */
+export function servedEdgeOf(view: ClusterView): CompiledEdge | null {
+  const base = compiledEdgeOf(view.catalog)
+  return base && withContainers(view, base)
+}

@@ -1,0 +1,51 @@
+// What a node reports about its stand-alone containers, so that the edge can route to them.
+import type { RecordKey } from '#mesh/discovery/types.ts'
+
+/** A node whose containers get routes, with the options of Traefik's `providers.docker`. */
+export interface ContainerProvider {
+  /** The id of the node. */
+  readonly Node: string
+  /** Containers without `traefik.enable` are exposed. */
+  readonly ExposedByDefault?: boolean
+  /** The network to dial a container on, unless it has `traefik.docker.network`. */
+  readonly Network?: string
+  /** An expression of `Label` and `LabelRegex`. A container that fails it is not exposed. */
+  readonly Constraints?: string
+}
+
+/** Why a container cannot be dialled, or has no routes. `container-services.ts` words each. */
+export const containerObstacles = ['no-network', 'several-networks', 'too-large'] as const
+export type ContainerObstacle = (typeof containerObstacles)[number]
+
+/** The value of the gossiped record `edge/container/<short container id>`. Field names are wire names. */
+export interface EdgeContainerRecord {
+  readonly name: string
+  /** Its Compose project and service. */
+  readonly compose?: { readonly project: string; readonly service: string }
+  /** In seconds since 1970. Of two containers that define one name, the older keeps it. */
+  readonly createdAt: number
+  /** It runs, and is neither paused nor waiting for a good health check. */
+  readonly isReady: boolean
+  /** The IPv4 address that its own node dials. No other node uses it. */
+  readonly address?: string
+  /** Its lowest exposed or published port of each protocol. */
+  readonly ports: readonly { readonly protocol: 'tcp' | 'udp'; readonly targetPort: number }[]
+  /** The labels that the edge reads. Without them it is not exposed, but a URL may name it. */
+  readonly labels?: Readonly<Record<string, string>>
+  readonly obstacle?: ContainerObstacle
+}
+
+/** The records of one node. The object is replaced at each change, but its map stays the same. */
+export interface ContainerListing {
+  /** By short container id. */
+  readonly records: ReadonlyMap<string, EdgeContainerRecord>
+  /** The containers that did not fit into the node's records. Absent until it has listed its engine. */
+  readonly omitted?: number
+}
+
+/** The start of the key of an `EdgeContainerRecord`. */
+export const edgeContainerPrefix = 'edge/container/'
+/** The key of the record whose value is `ContainerListing.omitted`. */
+export const listedRecordKey: RecordKey = 'edge/listed'
+/** The containers that count on one node. A node has 2,048 records, and its tasks need the rest. */
+export const maxEdgeContainers = 512

@@ -1,0 +1,144 @@
+// Turns the engine's list of containers into the records for the edge, by the rules of Traefik's Docker provider. Pure.
+import type { ContainerInfo } from 'dockerode'
+import type { Json } from '#mesh/base/json.ts'
+import { jsonBytes } from '#mesh/discovery/limits.ts'
+import { isEdgeLabel } from '#model/cluster/edge.ts'
+import {
+  maxEdgeContainers,
+  type ContainerProvider,
+  type EdgeContainerRecord,
+} from '#model/edge/container-record.ts'
+import { routeLabel } from '#model/edge/mesh-route.ts'
+import { parseConstraints } from '#model/edge/traefik/constraints.ts'
+import { parseGoBool } from '#model/edge/traefik/options.ts'
+import { hasTaskName } from '../docker/container-state.ts'
+
+/** Gossip takes 16 KiB for a record, and 512 KiB for a node, whose tasks need most of that. */
+const maxRecordBytes = 15_500
+const maxListingBytes = 192 * 1024
+/** Compose's own rule for a name. Other nodes accept no other text in its place. */
+const namePattern = /^[\w.-]{1,255}$/
+
+/**
+ * Returns the records by short container id, and the number of containers that did not fit.
+ *
+ * @param containers - Those that run, are paused or are restarting.
+ * @param bridges - The names of the engine's bridge networks. The host reaches no container on others, such as macvlan.
+ * @param ruleLabels - The labels that the default rule reads.
+ */
+export function listingOf(
+  containers: readonly ContainerInfo[],
+  bridges: ReadonlySet<string>,
+  provider: ContainerProvider,
+  ruleLabels: readonly string[],
+): { readonly records: ReadonlyMap<string, EdgeContainerRecord>; readonly omitted: number } {
+  const meets = parseConstraints(provider.Constraints ?? '')
+  const all = containers.flatMap((container) => {
+    const { Id, Labels, Names } = container
+    if ('mesh.task' in Labels && hasTaskName(Labels, Names)) return []
+    const isExposed = typeof meets !== 'string' && meets(Labels) && isEnabled(container, provider)
+    const labels = Object.entries(Labels).filter(
+      ([it]) => isEdgeLabel(it) || ruleLabels.includes(it),
+    )
+    const record = {
+      ...recordOf(container),
+      ...(isExposed && { labels: Object.fromEntries(labels) }),
+    }
+    const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
+    // As in Docker's DNS, a container outside the proxy's network has no name there.
+    if (!isExposed && (way.address === undefined || way.isElsewhere)) return []
+    const { address, obstacle } = way
+    const reached = obstacle === undefined || !isExposed ? address && { address } : { obstacle }
+    return [[Id.slice(0, 12), withinLimit({ ...record, ...reached })] as const]
+  })
+  all.sort(([, a], [, b]) => rankOf(a) - rankOf(b) || a.createdAt - b.createdAt)
+  let bytes = 0
+  const fitting = all
+    .slice(0, maxEdgeContainers)
+    .filter(([, record]) => (bytes += jsonBytes(record as unknown as Json)) <= maxListingBytes)
+  return { records: new Map(fitting), omitted: all.length - fitting.length }
+}
+
+/** The containers that ask for routes are the last to be left out. */
+const rankOf = ({ labels, obstacle }: EdgeContainerRecord): number => (labels || obstacle ? 0 : 1)
+
+const labelOf = ({ Labels }: ContainerInfo, name: string): string | undefined =>
+  Object.entries(Labels)
+    .find(([label]) => label.toLowerCase() === name)?.[1]
+    .trim()
+
+/** A malformed `traefik.enable` is reported with the labels, and leaves the container without routes. */
+function isEnabled(container: ContainerInfo, { ExposedByDefault }: ContainerProvider): boolean {
+  const enable = labelOf(container, 'traefik.enable')
+  if (routeLabel in container.Labels) return true
+  return enable === undefined ? ExposedByDefault === true : parseGoBool(enable) !== false
+}
+
+function recordOf(container: ContainerInfo): EdgeContainerRecord {
+  const { Id, Names, Labels, Created, State, Status, Ports } = container
+  // A legacy link adds a name of the form `/other/alias`.
+  const name = Names.map((one) => one.slice(1)).find((one) => namePattern.test(one))
+  const project = Labels['com.docker.compose.project'] ?? ''
+  const service = Labels['com.docker.compose.service'] ?? ''
+  const ports = (['tcp', 'udp'] as const).flatMap((protocol) => {
+    const own = (Ports ?? []).flatMap(({ Type, PrivatePort }) =>
+      Type === protocol ? PrivatePort : [],
+    )
+    return own.length === 0 ? [] : { protocol, targetPort: own.reduce((a, b) => Math.min(a, b)) }
+  })
+  return {
+    name: name ?? Id.slice(0, 12),
+    ...(namePattern.test(project) &&
+      namePattern.test(service) && { compose: { project, service } }),
+    createdAt: Created,
+    isReady: State === 'running' && !/\((?:unhealthy|health: starting)\)/.test(Status),
+    ports,
+  }
+}
+
+function withinLimit(record: EdgeContainerRecord): EdgeContainerRecord {
+  if (jsonBytes(record as unknown as Json) <= maxRecordBytes) return record
+  const { labels: _, ...rest } = record
+  return { ...rest, obstacle: 'too-large' }
+}
+
+/** Follows `network_mode: service:X`, which the engine knows as `container:ID`. */
+function networkOwnerOf(container: ContainerInfo, all: readonly ContainerInfo[]): ContainerInfo {
+  const [, owner] = /^container:(.+)$/.exec(container.HostConfig.NetworkMode) ?? []
+  if (owner === undefined) return container
+  const named = all.find(({ Names }) => Names.includes(`/${owner}`))
+  return named ?? all.find(({ Id }) => Id.startsWith(owner)) ?? container
+}
+
+/** Chooses the network of the label, else that of the provider, else the only one. Traefik picks at random instead. */
+function wayTo(
+  owner: ContainerInfo,
+  container: ContainerInfo,
+  bridges: ReadonlySet<string>,
+  { Network = '' }: ContainerProvider,
+): Pick<EdgeContainerRecord, 'address' | 'obstacle'> & { readonly isElsewhere?: boolean } {
+  if (owner.HostConfig.NetworkMode === 'host') return { address: '127.0.0.1', isElsewhere: true }
+  const networks = Object.entries(owner.NetworkSettings?.Networks ?? {})
+  const addresses = new Map(
+    networks.flatMap(([name, { IPAddress }]) =>
+      IPAddress && bridges.has(name) ? [[name, IPAddress] as const] : [],
+    ),
+  )
+  const label =
+    labelOf(owner, 'traefik.docker.network') ?? labelOf(container, 'traefik.docker.network')
+  const project = owner.Labels['com.docker.compose.project']
+  const chosen = [label, `${project}_${label}`, Network].flatMap(
+    (name = '') => addresses.get(name) ?? [],
+  )
+  const [address] = [...chosen, ...addresses.values()]
+  // A container has no address between two restarts.
+  if (address === undefined)
+    return container.State === 'restarting' ? {} : { obstacle: 'no-network' }
+  if (chosen.length > 0) return { address }
+  const isAmbiguous = addresses.size > 1
+  return {
+    address,
+    isElsewhere: Network !== '',
+    ...(isAmbiguous && { obstacle: 'several-networks' }),
+  }
+}

@@ -1,0 +1,86 @@
+// `meshctl edge update --containers-add` against the API of a fake cluster.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { examineRoutes } from '#api/edge/route-list.ts'
+import { toJson } from '#model/catalog-object.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import type { NodeDescription } from '#model/docker.ts'
+import { nodesOf } from '#model/node.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+import { userCallerOf } from '../user-caller.ts'
+
+const run = (api: ApiServer, line: string) => meshctl(api.socketPath, line.split(' '))
+const chosenOf = (api: ApiServer) => storedEdgeSettings(api.mesh.view().catalog).Containers
+
+function describeNode(api: ApiServer, at: number, changes: Partial<NodeDescription>) {
+  const node = nodesOf(api.mesh.view().catalog)[at] ?? assert.fail()
+  const stored = api.mesh.view().catalog.get('node', node.id) ?? assert.fail()
+  const body = toJson({ ...node.body, Description: { ...node.body.Description, ...changes } })
+  api.mesh.apply([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
+  return node
+}
+
+test('only an admin chooses a node, with valid options, once every node runs 0.8', async () => {
+  const caller = { kind: 'local' } as const
+  await using api = await startApi({}, { caller })
+  const { id, name } = describeNode(api, 0, { Runtime: 'docker' })
+  const add = `edge update --containers-add ${name}`
+  const other = describeNode(api, 1, { MeshVersion: '0.7.0' })
+  assert.match((await run(api, add)).err, /a route to a container needs meshd 0\.8 on every node/)
+  describeNode(api, 1, { MeshVersion: '0.8.0' })
+  for (const [line, error] of [
+    [`${add} --containers-opt constraints=Tag("a")`, /the constraints are invalid/],
+    [`${add} --containers-opt exposed-by-default=yes`, /lists the keys/],
+    ['edge update --containers-opt network=proxy', /needs --containers-add/],
+    ['edge update --containers-add nowhere', /nowhere/],
+    [`edge update --containers-add ${other.name}`, /runs tasks as processes/],
+  ] as const)
+    assert.match((await run(api, line)).err, error)
+  assert.equal(chosenOf(api), undefined)
+
+  await succeeded(
+    run(api, `${add} --containers-opt network=proxy --containers-opt constraints=Label("a","b")`),
+  )
+  const chosen = [{ Node: id, Network: 'proxy', Constraints: 'Label("a","b")' }]
+  const admin = await userCallerOf(api, 'admin')
+  Object.assign(caller, await userCallerOf(api, 'deployer'))
+  for (const line of [add, `edge update --containers-rm ${name}`])
+    assert.match((await run(api, line)).err, /only an admin/)
+  await succeeded(run(api, 'edge update --redirect-https'))
+  assert.deepEqual(chosenOf(api), chosen)
+  Object.assign(caller, admin)
+  await succeeded(run(api, `edge update --containers-rm ${name}`))
+  assert.equal(chosenOf(api), undefined)
+})
+
+test('route ls and doctor name a container that cannot be dialled, and a node that reports too little', async () => {
+  await using api = await startApi()
+  const { id, name } = describeNode(api, 0, { Runtime: 'docker' })
+  const labels = { 'traefik.enable': 'true' }
+  const ports = [{ protocol: 'tcp', targetPort: 80 }] as const
+  const web = {
+    name: 'web',
+    createdAt: 1,
+    isReady: true,
+    ports,
+    labels,
+    obstacle: 'several-networks',
+  } as const
+  api.mesh.listings.set(id, { records: new Map([['a'.repeat(12), web]]), omitted: 2 })
+  await succeeded(run(api, `edge update --containers-add ${name}`))
+  assert.match(
+    (await run(api, 'edge enable')).err,
+    /container web on \S+: it is on several networks/,
+  )
+  assert.match(
+    (await run(api, 'route ls')).out,
+    /web@docker +container web on \S+ +Host\(`web`\) .* web:80 +0 /,
+  )
+  const examine = () => examineRoutes(api.mesh.view(), new Map(), api.mesh.self)
+  assert.match(examine()?.broken.join() ?? '', /container web on \S+: it is on several networks/)
+  assert.match(examine()?.listings[0]?.problem ?? '', /2 of them have no routes/)
+  api.mesh.listings.clear()
+  assert.equal(examine()?.listings[0]?.problem, 'their node does not report them')
+})
