@@ -122,6 +122,10 @@ function ipTable(
   const jumps: string[] = []
   for (const vip of vips) {
     const rules = balancerRules(vip, self)
+    // A node is often silent only for seconds. Unlike a refusal, a drop lets the client's next SYN through.
+    const isSilent =
+      vip.sleepsAfterMs === undefined && vip.backends.some((it) => it.state === 'silent')
+    if (rules.length === 0 && isSilent) rules.push('drop')
     if (rules.length === 0) continue
     const chain = `vip_${vip.address.replaceAll('.', '_')}`
     const { sleepsAfterMs } = vip
