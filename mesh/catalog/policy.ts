@@ -92,6 +92,8 @@ export interface MemberAddress {
   readonly gossipAddress: string
   readonly controlAddress: string
   readonly dataPathAddress: string
+  /** Its IP address in the family that it does not advertise. The ports are the same. */
+  readonly secondaryHost?: string
   /** The node's Raft id as a manager. If absent, it is that of its first incarnation. */
   readonly raftId?: number
   /** The digest of the node's TLS key at joining. It authenticates the node after a CA rotation. */

@@ -375,7 +375,8 @@ export class LocalMeshNode implements MeshNode {
         node,
         peerId,
         isOutboundOnly,
-        address: this.#seedProber?.addressOf(node) ?? gossipAddress,
+        address:
+          this.#seedProber?.addressOf(node) ?? registry.addressFrom(this.self, node, gossipAddress),
       })),
     )
     membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: toMemberMeta(meta) })))

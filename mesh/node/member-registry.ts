@@ -1,4 +1,5 @@
 import type { NodeId } from '../base/ids.ts'
+import { dialAddressOf } from '../base/address-family.ts'
 import type { MemberAddress, MeshPolicy } from '../catalog/policy.ts'
 import type { CatalogReader } from '../catalog/types.ts'
 import type { PeerIdentity } from '../identity/verify-peer.ts'
@@ -30,6 +31,12 @@ export class MemberRegistry {
 
   get members(): readonly MemberAddress[] {
     return this.#members
+  }
+
+  /** Returns where `self` dials an advertised `host:port` of `peer`. See `dialAddressOf`. */
+  addressFrom(self: NodeId, peer: NodeId, address: string): string {
+    const [from, to] = [self, peer].map((id) => this.#members.find(({ node }) => node === id))
+    return dialAddressOf(address, to ?? {}, from)
   }
 
   isMember({ nodeId, peerId, issuedAtMs }: Certified): boolean {

@@ -81,8 +81,13 @@ async function start(
   const signer = createRecordSigner(identity, registry)
   const isOutboundOnly = (id: NodeId): boolean =>
     registry.members.find(({ node }) => node === id)?.isOutboundOnly === true
+  // Providers take datagrams to private addresses for a scan, and may lock the server.
+  const datagramAddressOf = (id: NodeId, address: string): string | null =>
+    id !== self && isOutboundOnly(id) && deps.detours?.isDirect(id) === false
+      ? null
+      : registry.addressFrom(self, id, address)
   const membership = new MembershipDriver(
-    { datagrams, transport, signer, isOutboundOnly, ...deps },
+    { datagrams, transport, signer, isOutboundOnly, datagramAddressOf, ...deps },
     { self, meta },
   )
   resources.defer(() => membership.stop())

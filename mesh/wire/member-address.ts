@@ -36,6 +36,7 @@ export const memberAddress: z.ZodType<MemberAddress> = z.object({
   gossipAddress: hostPortText,
   controlAddress: hostPortText,
   dataPathAddress: hostPortText,
+  secondaryHost: z.string().max(45).exactOptional(),
   raftId: z.int().positive().exactOptional(),
   keyDigest: z.string().max(64).exactOptional(),
   isOutboundOnly: z.boolean().exactOptional(),

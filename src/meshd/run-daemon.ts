@@ -388,6 +388,7 @@ async function startTasks(context: AfterDataPlane) {
     ingressUser: context.ingressUser,
     name,
     controlAddress,
+    secondaryHost: () => context.address.secondary,
     disk,
     tables,
     dockerd,

@@ -48,6 +48,7 @@ export interface StartAgentOptions {
   readonly runtime: 'docker' | 'process'
   readonly name: string
   readonly controlAddress: string
+  readonly secondaryHost: () => string | null
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly disk: Disk
@@ -155,6 +156,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const stopWatching = watchIngressStatus(ingress, {
     clock,
     publishAddr: options.config.publishAddr,
+    secondaryHost: options.secondaryHost,
     observed: () => store.view.observed,
     onStatus: (status) => agent.setIngress(status),
   })

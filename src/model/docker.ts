@@ -515,6 +515,8 @@ export interface Node {
     readonly GossipAddress: string
     readonly ControlAddress: string
     readonly DataPathAddress: string
+    /** Its IP address in the family that it does not advertise. The ports are the same. */
+    readonly SecondaryHost?: string
     /** A worker that the manager could not dial when it joined. It is reached by call-backs. */
     readonly OutboundOnly?: true
   }

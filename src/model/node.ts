@@ -1,5 +1,6 @@
 // The `node` kind: its view, its claims, and the description of a joining node.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { dialAddressOf, type NodeFamilies } from '#mesh/base/address-family.ts'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { JoiningNode } from '#mesh/catalog/policy.ts'
 import type {
@@ -131,3 +132,13 @@ const asLabels = (fields: JsonObject): Record<string, string> =>
       typeof value === 'string' ? [[key, value]] : [],
     ),
   )
+
+/** Returns the addresses of a node that decide its families. */
+export const familiesOf = ({ mesh }: NodeView): NodeFamilies => ({
+  gossipAddress: mesh.GossipAddress,
+  secondaryHost: mesh.SecondaryHost,
+})
+
+/** Returns where `self` dials an advertised `host:port` of `peer`. See `dialAddressOf`. */
+export const addressFrom = (self: NodeView | undefined, peer: NodeView, address: string): string =>
+  dialAddressOf(address, familiesOf(peer), self && familiesOf(self))

@@ -303,6 +303,8 @@ export interface IngressStatus {
   readonly ingressEngine?: string
   /** The address of its published ports; absent if they listen on all addresses. */
   readonly publishAddr?: string
+  /** See `Mesh.SecondaryHost` of a node. Null if it has none. */
+  readonly secondaryHost?: string | null
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
   /** Ids of live nodes whose data path this node's ingress cannot reach, not even by a detour. */

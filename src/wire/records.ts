@@ -235,6 +235,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
   publishAddr: text.exactOptional(),
+  secondaryHost: z.union([z.ipv4(), z.ipv6()]).nullable().exactOptional(),
   portConflicts: boundedRecord(line, line, maxPorts),
   unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
   detours: boundedRecord(idText, idText, maxReportedDetours).exactOptional(),

@@ -36,6 +36,8 @@ export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'rand
   readonly datagrams: Datagrams
   /** UDP is not expected to reach such a member, so its absence is not logged. */
   readonly isOutboundOnly?: (node: NodeId) => boolean
+  /** Returns where to send a datagram for the advertised address of a member, or null to send none. */
+  readonly datagramAddressOf?: (node: NodeId, address: string) => string | null
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
@@ -237,8 +239,15 @@ export class MembershipDriver {
 
   #perform(effect: MembershipEffect, changed: Member[], from: string): void {
     switch (effect.kind) {
-      case 'send':
-        return this.#deps.datagrams.send(effect.to, encodeSwimMessage(effect.message))
+      case 'send': {
+        const { datagrams, datagramAddressOf } = this.#deps
+        const { member, message } = effect
+        // A reply goes to the address from which its request came.
+        const isReply = message.kind === 'ack' || message.kind === 'nack'
+        const isMapped = !isReply && member !== null && datagramAddressOf !== undefined
+        const to = isMapped ? datagramAddressOf(member, effect.to) : effect.to
+        return to === null ? undefined : datagrams.send(to, encodeSwimMessage(message))
+      }
       case 'send-by-stream':
         // A dropped frame is treated like a lost packet.
         this.#deps.transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))

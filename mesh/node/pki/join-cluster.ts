@@ -1,3 +1,5 @@
+import { familyOf } from '../../base/address-family.ts'
+import { formatHostPort, parseHostPort } from '../../base/host-port.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
@@ -5,6 +7,7 @@ import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
+import { sourceAddressFor } from '../../transport/local-address.ts'
 import { maxManagersProbed } from '../../wire/join-message.ts'
 import { maxConsensusWaitMs } from '../consensus/consensus-wait.ts'
 import type { JoinParams, MeshNodeDeps, NodeRegistration } from '../mesh-node-options.ts'
@@ -64,12 +67,21 @@ interface ManagerProbe {
 function probeManagers(members: readonly MemberAddress[]): Promise<ManagerProbe[][]> {
   const managers = members.filter(({ role }) => role === 'manager').slice(0, maxManagersProbed)
   const probeAll = (port: 'gossipAddress' | 'dataPathAddress'): Promise<ManagerProbe[]> =>
-    Promise.all(
-      managers.map(async ({ name, [port]: address }) => {
-        return { name, address, reason: await probeTcpConnect(address) }
-      }),
-    )
+    Promise.all(managers.map((manager) => probeManager(manager, manager[port])))
   return Promise.all([probeAll('gossipAddress'), probeAll('dataPathAddress')])
+}
+
+/** Dials the advertised address if this machine has a route to it, or else the secondary one. */
+async function probeManager(manager: MemberAddress, advertised: string): Promise<ManagerProbe> {
+  const { name, secondaryHost } = manager
+  const { host = '', port = 0 } = parseHostPort(advertised) ?? {}
+  const hasRoute = (await sourceAddressFor(host)) !== null
+  if (!hasRoute && secondaryHost === undefined) {
+    const reason = `it has only ${familyOf(host)}, and this machine has no ${familyOf(host)} route to it`
+    return { name, address: advertised, reason }
+  }
+  const address = formatHostPort({ host: (!hasRoute && secondaryHost) || host, port })
+  return { name, address, reason: await probeTcpConnect(address) }
 }
 
 /** A node that cannot be dialled gets its catalog and all traffic on connections that it opens. */

@@ -94,7 +94,7 @@ function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean 
 async function sendRequest(
   reason: RenewalReason,
   nextManager: () => MemberAddress | undefined,
-  { roles, clock, renewLocally, detours }: RenewalClientDeps,
+  { roles, registry, clock, renewLocally, detours }: RenewalClientDeps,
 ): Promise<RenewalReply | null> {
   const { identity } = roles
   const certificateRequest = createCertificateRequest(identity)
@@ -102,7 +102,8 @@ async function sendRequest(
   if (localReasons.has(reason) && roles.role === 'manager') return renewLocally(request)
   const manager = nextManager()
   if (manager === undefined) return null
-  const { node, controlAddress, keyDigest = null } = manager
+  const { node, keyDigest = null } = manager
+  const controlAddress = registry.addressFrom(identity.nodeId, node, manager.controlAddress)
   const target = { node, port: 'control' } as const
   try {
     return await requestRenewal({

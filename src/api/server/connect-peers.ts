@@ -5,7 +5,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Detours } from '#mesh/transport/detours.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
-import { nodeById } from '#model/node.ts'
+import { addressFrom, nodeById } from '#model/node.ts'
 import { presenceOf, type ClusterView } from '#model/observed.ts'
 import { NodeStreams } from '#node/streams/node-streams.ts'
 import { ApiDialer, requestTo } from './api-dialer.ts'
@@ -28,7 +28,7 @@ export function connectPeers(deps: PeerClientDeps, scope: AsyncDisposableStack) 
     const dialer = scope.use(new ApiDialer(node, clock, maxSockets, detours))
     node.onIdentity(() => dialer.renew())
     detours.onStale((peer) => dialer.renewNode(peer))
-    return (to) => dialer.endpoint(to, controlAddressOf(view(), to))
+    return (to) => dialer.endpoint(to, controlAddressOf(view(), node.self, to))
   }
   // A log stream occupies its connection, so streams get their own pool and never delay a request.
   const pools = { dialApi: openPool(), dialStream: openPool(maxStreamsPerNode) }
@@ -45,11 +45,13 @@ export function createStreams({ node, view, clock, detours }: PeerClientDeps): N
     request: (to, path, options) => {
       // A stream never returns its connection, so there is no pool to keep.
       const dialer = new ApiDialer(node, clock, 1, detours)
-      return requestTo(dialer.endpoint(to, controlAddressOf(view(), to)), path, options)
+      return requestTo(dialer.endpoint(to, controlAddressOf(view(), node.self, to)), path, options)
     },
   })
 }
 
-function controlAddressOf({ catalog }: ClusterView, node: NodeId): string {
-  return nodeById(catalog, node)?.mesh.ControlAddress ?? 'unknown.invalid:2377'
+function controlAddressOf({ catalog }: ClusterView, self: NodeId, node: NodeId): string {
+  const peer = nodeById(catalog, node)
+  if (peer === undefined) return 'unknown.invalid:2377'
+  return addressFrom(nodeById(catalog, self), peer, peer.mesh.ControlAddress)
 }

@@ -1,6 +1,6 @@
 // The system endpoints, which every node serves without a leader. A hung engine delays them by a few seconds
 // at most.
-import { explainCutOff, isOutboundOnly } from '#model/diagnosis/paths.ts'
+import { describeFamilyGap, explainCutOff, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
@@ -99,7 +99,7 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
   )
   for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
-    if (isUdpBlocked === true && !isOutboundOnly(view, id))
+    if (isUdpBlocked === true && !isOutboundOnly(view, id) && !describeFamilyGap(view, self, id))
       warnings.push(udpWarning(meta.name, meta.gossipAddress))
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }

@@ -29,6 +29,19 @@ export const dataPathAddress = (node: {
   readonly dataPathPort: number
 }): BindAddress => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
 
+/** Whether an address is one of the data path. No service can publish that port. */
+export const isDataPath = (address: PortKey, node: { readonly dataPathPort: number }): boolean =>
+  address.protocol === 'tcp' && address.port === node.dataPathPort
+
+/**
+ * Returns all addresses of the data path. Beside the IPv4 wildcard, each IPv6 address gets a socket: a
+ * dual-stack one could not be bound while the ingress of an earlier release hands its IPv4 socket over.
+ */
+export function dataPathAddresses(first: BindAddress, local: readonly string[]): BindAddress[] {
+  const hosts = first.host === '0.0.0.0' ? local.filter((host) => host.includes(':')) : []
+  return [first, ...hosts.filter((host) => host !== '::1').map((host) => ({ ...first, host }))]
+}
+
 /** The addresses of this node. */
 export interface NodeAddresses {
   /** The address for ports without a `listen` label. */

@@ -24,6 +24,7 @@ import {
   bindAddressesOf,
   bindKey,
   dataPathAddress,
+  dataPathAddresses,
   type BindAddress,
 } from '../listener/bind-address.ts'
 import { HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
@@ -413,7 +414,8 @@ export class IngressMain {
     const valid = listeners.filter(({ error }) => error === undefined)
     const invalid = listeners.filter(({ error }) => error !== undefined)
     const published = this.#wildcards.expand(bindAddressesOf(valid, { listen, local }), local)
-    this.#binds.setDesired([dataPathAddress(this.#options), ...published], invalid)
+    const dataPath = dataPathAddresses(dataPathAddress(this.#options), local)
+    this.#binds.setDesired([...dataPath, ...published], invalid)
   }
 
   /** Adds the errors that workers reported, and forgets those of listeners that have changed. */

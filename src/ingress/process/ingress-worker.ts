@@ -28,8 +28,7 @@ import { NodeLoad } from '../limits/node-load.ts'
 import type { SharedCounts } from '../limits/shared-counts.ts'
 import { StalledDownloads } from '../limits/stalled-downloads.ts'
 import {
-  bindKey,
-  dataPathAddress,
+  isDataPath,
   type BindAddress,
   type BindChange,
   type PortKey,
@@ -124,9 +123,9 @@ export class IngressWorker {
   /** Null until the first message, so that a standby is not woken. */
   #cancelCounters: (() => void) | null = null
   #identity: TunnelIdentity | null = null
-  /** Null until the main thread has found the data path address free. */
-  #dataPath: BindAddress | null = null
-  #isListeningForPeers = false
+  /** The addresses of the data path that the main thread has found free, and those with a listener, by host. */
+  readonly #dataPaths = new Map<string, BindAddress>()
+  readonly #listeningHosts = new Set<string>()
   #networks: NetworkTable | null = null
   #isFinishing = false
   #cancelShed: (() => void) | null = null
@@ -175,7 +174,6 @@ export class IngressWorker {
       dialer: localDialer,
       traffic: this.#taskStats,
       admitsStream: (peer, streams) => this.load.admitsPeerStream(peer, streams),
-      onListenFailed: (code) => this.#onListenFailed(dataPathAddress(options), code),
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
       onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
     })
@@ -504,13 +502,14 @@ export class IngressWorker {
   #applyBindChange({ closed, opened }: BindChange): void {
     if (this.#isFinishing) return
     for (const address of closed) {
-      if (this.#isDataPath(address)) this.#setDataPath(null)
+      if (isDataPath(address, this.#options)) this.#closeDataPath(address.host)
       else this.#listeners.close(address)
     }
     for (const address of opened) {
-      if (this.#isDataPath(address)) this.#setDataPath(address)
+      if (isDataPath(address, this.#options)) this.#dataPaths.set(address.host, address)
       else this.#listeners.open(address)
     }
+    this.#listenForPeers()
   }
 
   /** Runs the set-up of one port. If it throws, the main thread closes that port only. */
@@ -527,22 +526,21 @@ export class IngressWorker {
     }
   }
 
-  #setDataPath(address: BindAddress | null): void {
-    this.#dataPath = address
-    if (address !== null) this.#listenForPeers()
-    else this.#stopListeningForPeers()
+  #listenForPeers(): void {
+    // Without a table, this node would refuse each peer after the handshake, and the peer would dial again.
+    if (this.#identity === null || this.#routes.table === null) return
+    for (const [host, address] of this.#dataPaths)
+      if (!this.#listeningHosts.has(host)) this.#listenOn(address)
   }
 
-  #listenForPeers(): void {
-    if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
-    // Without a table, this node would refuse each peer after the handshake, and the peer would dial again.
-    if (this.#routes.table === null) return
-    this.#isListeningForPeers = true
+  #listenOn(address: BindAddress): void {
+    this.#listeningHosts.add(address.host)
     this.#detours.dialer.setCallable(true)
-    const spec = { ...this.#dataPath, reusePort: this.#options.isShared }
+    const spec = { ...address, reusePort: this.#options.isShared }
     const tunnels = this.#tunnelServer
     this.#deps.channels.listen(spec, {
-      onListenFailed: (code) => tunnels.onListenFailed(code),
+      onListenFailed: (code) =>
+        this.#onListenFailed({ protocol: 'tcp', host: spec.host, port: spec.port }, code),
       onRefused: (remote, reason) => tunnels.onRefused(remote, reason),
       onPreface: (remote, bytes, detach) => this.#detours.relay.onPreface(remote, bytes, detach),
       onAccept: (channel, peer, protocol) => {
@@ -552,10 +550,14 @@ export class IngressWorker {
     })
   }
 
-  #stopListeningForPeers(): void {
-    this.#isListeningForPeers = false
-    this.#detours.dialer.setCallable(false)
-    this.#deps.channels.unlisten()
+  /** Closes the data path on `host`, by default on all. */
+  #closeDataPath(host?: string): void {
+    for (const each of host === undefined ? this.#dataPaths.keys() : [host]) {
+      this.#dataPaths.delete(each)
+      this.#listeningHosts.delete(each)
+    }
+    this.#detours.dialer.setCallable(this.#listeningHosts.size > 0)
+    this.#deps.channels.unlisten(host)
   }
 
   #dialPeers(): void {
@@ -565,12 +567,8 @@ export class IngressWorker {
     this.#overlay.setPeers(table)
   }
 
-  #isDataPath(address: BindAddress): boolean {
-    return bindKey(address) === bindKey(dataPathAddress(this.#options))
-  }
-
   #onListenFailed(address: BindAddress, code: string): void {
-    if (this.#isDataPath(address)) this.#isListeningForPeers = false
+    if (isDataPath(address, this.#options)) this.#listeningHosts.delete(address.host)
     this.#deps.send({ kind: 'listen-failed', address, code })
   }
 
@@ -609,7 +607,7 @@ export class IngressWorker {
     this.#listeners.closeAll()
     this.#http.drain()
     this.#tunnelServer.stopAccepting()
-    this.#setDataPath(null)
+    this.#closeDataPath()
     this.#reportWhenFinished(0)
   }
 
@@ -617,7 +615,7 @@ export class IngressWorker {
   #retire(): void {
     this.#isFinishing = true
     this.#deps.loop.stopAccepting()
-    this.#setDataPath(null)
+    this.#closeDataPath()
     this.#listeners.closeAll('udp')
     this.#http.drain({ keepsIdle: true })
     this.#tunnelServer.retire()

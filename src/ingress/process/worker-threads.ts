@@ -12,7 +12,7 @@ import { entryScripts } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { descriptorsOf } from '../detour/broker-message.ts'
 import { SharedCounts } from '../limits/shared-counts.ts'
-import { dataPathAddress, type BindAddress } from '../listener/bind-address.ts'
+import { isDataPath, type BindAddress } from '../listener/bind-address.ts'
 import { BucketTable } from '../middleware/bucket-table.ts'
 import { InheritedSockets } from './inherited-sockets.ts'
 import { ListenSockets } from './listen-sockets.ts'
@@ -152,7 +152,8 @@ export class WorkerThreads {
     new Int32Array(limiterMemories[slot.index] ?? SharedCounts.allocateMemory()).fill(0)
     new ConnectionBalancer(balancerMemory, slot.index, systemClock).clear()
     this.#freeSlots.push(slot)
-    if (!this.#canHandOffTunnels) slot.sockets.close(dataPathAddress(options))
+    for (const address of this.#canHandOffTunnels ? [] : slot.sockets.addresses)
+      if (isDataPath(address, options)) slot.sockets.close(address)
     for (const orphan of this.#reclaim(slot.resources)) this.#rehome(orphan)
     this.#updateStandIns()
   }

@@ -55,7 +55,7 @@ export class NodeTlsChannels implements SecureChannels {
   /** Ends the handshake phase of a connection, by `connectionKey`. */
   readonly #endHandshake = new Map<string, () => void>()
   #identity: NodeIdentity | null = null
-  #server: TcpServer | null = null
+  readonly #servers = new Map<string, TcpServer>()
   #acceptor: ChannelAcceptor | null = null
   /** They run the handshakes of accepted connections and of answered calls. Each is made when needed. */
   #tlsServers: { accepted?: Server; called?: Server } = {}
@@ -70,17 +70,17 @@ export class NodeTlsChannels implements SecureChannels {
   }
 
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
-    assert(this.#server === null, 'one data path per worker')
+    assert(!this.#servers.has(spec.host), 'one listener per host')
     const server = createTcpServer()
     this.#acceptor = acceptor
     this.#tlsServers = {}
     server.maxConnections = maxInboundConnections
-    this.#server = server
+    this.#servers.set(spec.host, server)
     server.on('listening', () => acceptor.onListening?.())
     server.on('error', (error: NodeJS.ErrnoException) => {
       // While the server listens, an error concerns only one connection that could not be accepted.
-      if (server.listening || this.#server !== server) return
-      this.#server = null
+      if (server.listening || this.#servers.get(spec.host) !== server) return
+      this.#servers.delete(spec.host)
       acceptor.onListenFailed(error.code ?? error.message)
     })
     server.on('connection', (socket: Socket) => {
@@ -94,9 +94,9 @@ export class NodeTlsChannels implements SecureChannels {
     listenOn(server, spec)
   }
 
-  unlisten(): void {
-    this.#server?.close()
-    this.#server = null
+  unlisten(host?: string): void {
+    for (const [each, server] of this.#servers)
+      if (each === (host ?? each) && this.#servers.delete(each)) server.close()
   }
 
   connect(
@@ -134,7 +134,7 @@ export class NodeTlsChannels implements SecureChannels {
 
   dialBack(relay: Address, preface: Uint8Array, source: string): void {
     const acceptor = this.#acceptor
-    if (this.#server === null || acceptor === null) return
+    if (this.#servers.size === 0 || acceptor === null) return
     const socket = connectTcp({ ...relay, timeout: openTimeoutMs })
     socket.on('error', () => {}).once('timeout', () => socket.destroy())
     if (!this.#admit(socket, source, () => {})) return

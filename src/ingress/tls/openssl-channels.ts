@@ -57,7 +57,7 @@ export class OpenSslChannels implements SecureChannels {
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
-  #listener: ListenerId | null = null
+  readonly #listeners = new Map<string, ListenerId>()
   #acceptor: ChannelAcceptor | null = null
   #inboundCount = 0
 
@@ -78,21 +78,22 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
-    assert(this.#listener === null, 'one data path per worker')
+    assert(!this.#listeners.has(spec.host), 'one listener per host')
     this.#acceptor = acceptor
-    this.#listener = this.#loop.listen(spec, {
+    const listener = this.#loop.listen(spec, {
       onListening: () => acceptor.onListening?.(),
       onListenFailed: (code) => {
-        this.#listener = null
+        this.#listeners.delete(spec.host)
         acceptor.onListenFailed(code)
       },
       onAccept: (conn) => this.#accept(conn, acceptor),
     })
+    this.#listeners.set(spec.host, listener)
   }
 
-  unlisten(): void {
-    if (this.#listener !== null) this.#loop.unlisten(this.#listener)
-    this.#listener = null
+  unlisten(host?: string): void {
+    for (const [each, listener] of this.#listeners)
+      if (each === (host ?? each) && this.#listeners.delete(each)) this.#loop.unlisten(listener)
   }
 
   connect(
@@ -117,7 +118,7 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   dialBack(relay: Address, preface: Uint8Array, source: string): void {
-    if (this.#listener === null || this.#acceptor === null) return
+    if (this.#listeners.size === 0 || this.#acceptor === null) return
     this.#serve(source, this.#acceptor, () => {})?.dial(relay, preface)
   }
 

@@ -98,9 +98,10 @@ export interface ChannelAcceptor {
 export interface SecureChannels {
   /** Sets the certificate and key for new channels. Open ones are not affected. */
   setIdentity(identity: TunnelIdentity): void
-  /** Requires an identity. */
+  /** Requires an identity. Each host can have one listener. */
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void
-  unlisten(): void
+  /** Closes the listener of `host`, by default all. */
+  unlisten(host?: string): void
   /**
    * Requires an identity. The channel fails unless the peer is the node `expected`.
    *

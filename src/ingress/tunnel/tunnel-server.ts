@@ -36,7 +36,6 @@ export interface TunnelServerDeps {
   readonly relay?: Pick<DetourRelay, 'addTunnel'>
   /** Whether this node has room for another stream or flow of a peer that has `streams`. */
   admitsStream(peer: NodeId, streams: number): boolean
-  onListenFailed(code: string): void
   onRefused(remote: string, reason: string): void
   /** A peer has opened a tunnel to this node. */
   onPeerConnected(peer: NodeId): void
@@ -77,7 +76,7 @@ interface InboundTunnel {
 }
 
 /** Accepts tunnels from peers on the data-path port, and connects their streams to local tasks. */
-export class TunnelServer implements ChannelAcceptor {
+export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefused'> {
   readonly #deps: TunnelServerDeps
   readonly #tunnels = new Set<InboundTunnel>()
   readonly #bulkAcceptor = new BulkAcceptor(
@@ -98,10 +97,6 @@ export class TunnelServer implements ChannelAcceptor {
     let open = 0
     for (const inbound of this.#tunnels) open += inbound.tunnel.openStreams
     return open
-  }
-
-  onListenFailed(code: string): void {
-    this.#deps.onListenFailed(code)
   }
 
   onRefused(remote: string, reason: string): void {

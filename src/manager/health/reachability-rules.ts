@@ -14,8 +14,10 @@ import {
   type PeerProbe,
 } from '#model/diagnosis/observations.ts'
 import {
+  describeFamilyGap,
   describePathsTo,
   explainCutOff,
+  familyRemedy,
   findUnreachableManagers,
   formatPath,
   isDetour,
@@ -68,8 +70,10 @@ export const clusterPortsCheck: DoctorCheck = {
   needsNodes: true,
   gaps(examination, findings) {
     const closed = new Set(
-      observedNodes(examination).flatMap(({ observation }) =>
-        observation.peers.flatMap(({ node, error }) => (error === null ? [] : node)),
+      observedNodes(examination).flatMap(({ id, observation }) =>
+        observation.peers.flatMap(({ node, error }) =>
+          error === null || describeFamilyGap(examination.view, id, node) !== null ? [] : node,
+        ),
       ),
     )
     const silent = (isStarting: boolean): string[] =>
@@ -150,6 +154,7 @@ export function judgeReachability(examination: Examination): Reachability {
     problems.push({ node, severity: 'warning', what, hint: reduceLoad })
   }
   const failed: FailedProbe[] = []
+  const familyGaps = new Map<string, { gap: string; ids: string[] }>()
   const failedBySender = new Map<string, Map<string, PeerProbe[]>>()
   for (const { id, name: from, observation } of observed) {
     const own = observation.peers.filter(({ error }) => error !== null)
@@ -165,6 +170,10 @@ export function judgeReachability(examination: Examination): Reachability {
     )
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || changing.has(node)) continue
+      const ids = [id, node].sort() as [string, string]
+      const gap = describeFamilyGap(view, ...ids)
+      if (gap !== null && detourTo(node) === null) familyGaps.set(ids.join(), { gap, ids })
+      if (gap !== null) continue
       if (kind === 'data-path' && withoutIngress.has(node)) continue
       if (kind === 'data-path' && isCutOff(view, id)) continue
       if (unbound.get(node)?.some((probe) => probe.kind === kind)) continue
@@ -193,6 +202,11 @@ export function judgeReachability(examination: Examination): Reachability {
         failed.filter(({ detour }) => detour === null),
         examination,
       ),
+      ...[...familyGaps.values()].slice(0, maxDescribedNodes).map(({ gap, ids }): Finding => {
+        const what = `${gap}, and no node relays between them; needed for ${uses['data-path']}`
+        const nodes = ids.flatMap((id) => names.get(id) ?? [])
+        return { severity: 'error', nodes, what, hint: familyRemedy }
+      }),
       ...describeCutOff(examination),
       ...examination.nodes.flatMap((node) => describeMissingDetours(node, view)),
       ...blockedPorts(

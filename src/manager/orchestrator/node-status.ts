@@ -33,7 +33,7 @@ export function updateNodes(
     const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
     const record = observed.nodes.get(node.id)
     const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
-    const mesh = addressesOf(node, observed.members.get(node.id))
+    const mesh = addressesOf(node, observed.members.get(node.id), record)
     const { ManagerStatus: _former, ...rest } = node.body
     const body: Node = {
       ...rest,
@@ -121,10 +121,18 @@ function statusAddressOf(
 }
 
 /** A node that restarts with a new address announces it through SWIM first. */
-function addressesOf(node: NodeView, member: Member | undefined): Node['Mesh'] {
+function addressesOf(
+  node: NodeView,
+  member: Member | undefined,
+  record?: NodeRecord,
+): Node['Mesh'] {
   if (member?.state !== 'alive') return node.mesh
+  const { SecondaryHost: known, ...mesh } = node.mesh
+  // A daemon that starts reports its secondary address only together with its ingress.
+  const SecondaryHost = record?.ingressReady === true ? record.secondaryHost : known
   return {
-    ...node.mesh,
+    ...mesh,
+    ...(SecondaryHost && { SecondaryHost }),
     GossipAddress: member.meta.gossipAddress,
     ControlAddress: member.meta.controlAddress,
     DataPathAddress: member.meta.dataPathAddress,

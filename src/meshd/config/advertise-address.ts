@@ -3,13 +3,14 @@
 
 import { networkInterfaces } from 'node:os'
 import type { Clock } from '#mesh/base/clock.ts'
+import { familyOf, type AddressFamily } from '#mesh/base/address-family.ts'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { MemberAddress } from '#mesh/catalog/policy.ts'
-import { isLocalAddress } from '#mesh/transport/local-address.ts'
+import { isLocalAddress, isWildcard } from '#mesh/transport/local-address.ts'
 import { hostEvents, HostWatch, type HostEvents } from '#platform/runtime/host-watch.ts'
 import type { Config } from './config.ts'
 import { hostAddressesOf, lastingSourceFor } from './host-addresses.ts'
@@ -21,7 +22,7 @@ export interface HostNetwork {
   /** The source address of the route to `target`; null if there is no route. */
   sourceFor(target: string): Promise<string | null>
   /** The addresses of its interfaces; see `hostAddressesOf`. */
-  addresses(): readonly string[]
+  addresses(family?: AddressFamily): readonly string[]
   readonly events: HostEvents
 }
 
@@ -29,7 +30,12 @@ export interface HostNetwork {
 export const hostNetwork: HostNetwork = {
   has: isLocalAddress,
   sourceFor: lastingSourceFor,
-  addresses: () => hostAddressesOf(networkInterfaces()).map(({ address }) => address),
+  addresses(family) {
+    const interfaces = Object.entries(networkInterfaces()).map(
+      ([name, all]) => [name, all?.filter((it) => it.family === (family ?? it.family))] as const,
+    )
+    return hostAddressesOf(Object.fromEntries(interfaces)).map(({ address }) => address)
+  },
   events: hostEvents('addresses', 'routes'),
 }
 
@@ -99,9 +105,31 @@ export async function chooseAdvertiseAddress(
   return ipv4 ?? (await network.sourceFor(internetHosts.ipv6)) ?? first ?? last ?? '127.0.0.1'
 }
 
+/**
+ * Chooses this node's address in the family that it does not advertise: the source of the route to a member
+ * of that family. Without such members, it is that of the default route, or of any interface.
+ */
+export async function chooseSecondaryAddress(
+  { current, peers }: Pick<AddressInputs, 'current' | 'peers'>,
+  network: HostNetwork,
+): Promise<string | null> {
+  if (current === null || isLoopbackIp(current)) return null
+  const family = familyOf(current) === 'IPv4' ? 'IPv6' : 'IPv4'
+  const targets = peers.filter((peer) => familyOf(peer) === family && !isLoopbackIp(peer))
+  for (const peer of targets.slice(0, maxPeersTried)) {
+    const source = await network.sourceFor(peer)
+    if (source !== null) return source
+  }
+  if (targets.length > 0) return null
+  const source = await network.sourceFor(internetHosts[family === 'IPv4' ? 'ipv4' : 'ipv6'])
+  return source ?? network.addresses(family)[0] ?? null
+}
+
 export interface AddressWatchDeps extends DriverDeps {
   readonly inputs: () => AddressInputs
   readonly onChange: (address: string) => void
+  /** Is awaited at the start of each check. */
+  readonly onCheck?: (inputs: AddressInputs) => Promise<void>
   readonly network: HostNetwork
 }
 
@@ -118,6 +146,7 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
   let isStopped = false
   const check = async (): Promise<void> => {
     const inputs = deps.inputs()
+    await deps.onCheck?.(inputs)
     if (inputs.configured !== null) {
       const isLocal = await network.has(inputs.configured)
       if (wasLocal && !isLocal) {
@@ -146,6 +175,9 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
 
 /** Tracks the address that a daemon advertises: chosen at start, then checked after each change. */
 export class AdvertiseAddress {
+  /** See `chooseSecondaryAddress`. Null also if a setting binds the node to one address. */
+  secondary: string | null = null
+  #listensOnAll = false
   readonly #configured: string | null
   readonly #preferred: string
   readonly #log: Log
@@ -167,7 +199,7 @@ export class AdvertiseAddress {
    * @throws MeshError `config/invalid`, as `chooseAdvertiseAddress` does.
    */
   static async choose(
-    config: Pick<Config, 'advertiseAddr' | 'join'>,
+    config: Pick<Config, 'advertiseAddr' | 'join' | 'listenAddr' | 'dataPathAddr'>,
     membership: KnownMembers | null,
     savedPreference: string | null,
     log: Log,
@@ -178,7 +210,11 @@ export class AdvertiseAddress {
         : knownHosts(membership)
     const preferred = membership === null ? null : (savedPreference ?? known.current)
     const inputs = { ...known, configured: config.advertiseAddr, preferred }
-    return new AdvertiseAddress(inputs, await chooseAdvertiseAddress(inputs, hostNetwork), log)
+    const current = await chooseAdvertiseAddress(inputs, hostNetwork)
+    const address = new AdvertiseAddress(inputs, current, log)
+    address.#listensOnAll = isWildcard(config.listenAddr) && config.dataPathAddr === null
+    await address.#chooseSecondary({ ...inputs, current })
+    return address
   }
 
   get current(): string {
@@ -200,10 +236,15 @@ export class AdvertiseAddress {
         onChange()
         this.#logChange(from)
       },
+      onCheck: (inputs) => this.#chooseSecondary(inputs),
       network: hostNetwork,
       clock,
       log: this.#log,
     })
+  }
+
+  async #chooseSecondary(inputs: AddressInputs): Promise<void> {
+    if (this.#listensOnAll) this.secondary = await chooseSecondaryAddress(inputs, hostNetwork)
   }
 
   #logChange(from: string | null): void {

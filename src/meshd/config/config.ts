@@ -301,8 +301,8 @@ function listGiven(
 }
 
 /**
- * Returns the address that the data path binds to. Peers dial only the advertised address, so a node with
- * an IPv4 one keeps an IPv4 socket, which the ingress of an earlier release can hand over. A node that has
+ * Returns the address that the data path binds to. A node that advertises IPv4 keeps an IPv4 socket, which
+ * the ingress of an earlier release can hand over; see `dataPathAddresses` for its IPv6 sockets. A node that has
  * fallen back to loopback may yet get an address of either family.
  */
 export function dataPathHostOf(config: Config, advertised: string): string {

@@ -1,6 +1,7 @@
 // Turns the errors that keep a node from running into three lines for the operator: error, why, try.
 
 import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
+import { familyOf } from '#mesh/base/address-family.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
@@ -133,7 +134,9 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'join/unreachable': (field) => ({
     error: 'cannot reach the manager',
-    remedy: `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
+    remedy: /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason'))
+      ? `this machine has no ${familyOf(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
+      : `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
   }),
   'membership/identity-in-use': (field) => ({
     error: `node ${field('node')} is already running on another machine`,

@@ -213,6 +213,7 @@ function memberAddress(node: NodeView): MemberAddress {
     gossipAddress: node.mesh.GossipAddress,
     controlAddress: node.mesh.ControlAddress,
     dataPathAddress: node.mesh.DataPathAddress,
+    ...(node.mesh.SecondaryHost && { secondaryHost: node.mesh.SecondaryHost }),
     raftId: node.mesh.RaftId,
     keyDigest: node.mesh.KeyDigest,
     ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),

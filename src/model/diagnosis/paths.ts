@@ -1,7 +1,8 @@
 // The path that traffic takes between two nodes, from what the dialling node reports about itself.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { soleFamilyOf } from '#mesh/base/address-family.ts'
 import { listOf } from './report.ts'
-import { nodeById, nodesOf, type NodeView } from '../node.ts'
+import { familiesOf, nodeById, nodesOf, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
 
 /** `call-back`: the peer dials instead. `relayed`: both dial the node `relay`, which is a name. */
@@ -12,6 +13,22 @@ export type PeerPath =
 /** Whether a node has joined without an open port. */
 export const isOutboundOnly = ({ catalog }: ClusterView, id: string): boolean =>
   nodeById(catalog, id)?.mesh.OutboundOnly === true
+
+/** Says which families two nodes have, if they share none. Otherwise it returns null. */
+export function describeFamilyGap(
+  { catalog }: ClusterView,
+  ...ids: [string, string]
+): string | null {
+  const [one, other] = ids.map((id) => nodeById(catalog, id))
+  if (one === undefined || other === undefined) return null
+  const [first, second] = [one, other].map((node) => soleFamilyOf(familiesOf(node)))
+  if (first === null || second === null || first === second) return null
+  return `${one.name} has only ${first} and ${other.name} only ${second}`
+}
+
+/** The remedy for nodes that share no address family, and have no relay. */
+export const familyRemedy =
+  'give one of them, or a node that both reach, an address in each family, and set neither --listen-addr nor --data-path-addr there'
 
 /** Returns null if it is not known: one of the two does not gossip, or `from` has no ingress. */
 export function pathOf(
@@ -48,6 +65,9 @@ export function explainCutOff(
 ): { readonly problem: string; readonly remedy: string } | null {
   const managers = isOutboundOnly(view, id) ? findUnreachableManagers(view, id) : []
   if (managers.length === 0) return null
+  const gaps = managers.flatMap((manager) => describeFamilyGap(view, id, manager.id) ?? [])
+  if (gaps.length === managers.length)
+    return { problem: `cannot dial a manager, because ${gaps[0]}`, remedy: familyRemedy }
   const ports = listOf(managers.map(({ name, mesh }) => `${name} at ${mesh.DataPathAddress}/tcp`))
   const names = listOf(managers.map(({ name }) => name))
   const isStopped = managers.every((it) => view.observed.nodes.get(it.id)?.ingressReady === false)
@@ -93,7 +113,9 @@ export function describePathsTo(view: ClusterView, id: NodeId): string {
 /** Names the nodes that need a detour to one that should accept their connections. */
 export function detourWarning(view: ClusterView, id: NodeId): string | null {
   if (isOutboundOnly(view, id)) return null
-  const names = pathsTo(view, id).flatMap(({ from, path }) => (isDetour(path) ? from : []))
+  const names = nodesOf(view.catalog).flatMap((from) =>
+    isDetour(pathOf(view, from.id, id)) && !describeFamilyGap(view, from.id, id) ? from.name : [],
+  )
   if (names.length === 0) return null
   return `reached from ${listOf(names.sort())} only by a detour: check firewall and --advertise-addr`
 }

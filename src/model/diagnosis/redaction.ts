@@ -21,7 +21,7 @@ const allowedFields = setOf(`
   EndpointSpec Endpoint Ports Protocol PublishMode VirtualIPs NetworkID SpecVersion UpdateStatus
   StartedAt CompletedAt JobStatus JobIteration LastExecution NextExecution ServiceID ServiceName
   NodeID Timestamp ContainerStatus ContainerID PortStatus DesiredState Addresses HostPorts StopCause
-  ResumedAt ClockCorrectedAt
+  ResumedAt ClockCorrectedAt SecondaryHost
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust PingEntryPoint Failure KeptVolumes Home Services Device Setup
@@ -33,7 +33,7 @@ const allowedFields = setOf(`
   prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets edgeHost
   edgeAddresses siteNodes
   networks subnet gateway ranges range state services aliases vip awaits dnsServers members meta
-  gossipAddress controlAddress dataPathAddress
+  gossipAddress controlAddress dataPathAddress secondaryHost
 
   dataDir socketPath socketGroup listenAddr publishAddr advertiseAddr dataPathAddr metricsAddr host
   runtime hostCommands dockerSocket secretsDir ingressEngine ingressUser availability logFormat logLevel

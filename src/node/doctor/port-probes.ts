@@ -14,7 +14,7 @@ import {
   type PortObservation,
 } from '#model/diagnosis/observations.ts'
 import { isDetour, pathOf } from '#model/diagnosis/paths.ts'
-import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { addressFrom, nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type IngressPort } from '#model/observed.ts'
 import { entryPointListeners } from '../routing/derive-edge.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
@@ -31,13 +31,20 @@ const portIntervalMs = 5
 /**
  * Lists the other nodes, starting after this one, so that the nodes do not all probe the same. It omits
  * the outbound-only ones, whose private address may belong to a stranger on this node's network.
+ * The addresses in `mesh` are those that this node dials.
  */
 export function successorsOf({ view, node }: ObservedParts): NodeView[] {
   const nodes = nodesOf(view().catalog)
   const at = nodes.findIndex(({ id }) => id === node.self)
-  return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))].filter(
-    ({ mesh }) => mesh.OutboundOnly !== true,
-  )
+  return [...nodes.slice(at + 1), ...nodes.slice(0, Math.max(at, 0))]
+    .filter(({ mesh }) => mesh.OutboundOnly !== true)
+    .map((peer) => {
+      const dialled = (address: string): string => addressFrom(nodes[at], peer, address)
+      const ControlAddress = dialled(peer.mesh.ControlAddress)
+      const GossipAddress = dialled(peer.mesh.GossipAddress)
+      const DataPathAddress = dialled(peer.mesh.DataPathAddress)
+      return { ...peer, mesh: { ...peer.mesh, ControlAddress, GossipAddress, DataPathAddress } }
+    })
 }
 
 /** Probes the four cluster ports of the other nodes. */
@@ -175,7 +182,8 @@ export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservat
       presenceOf(observed, id) === 'alive' && !isDetour(pathOf(parts.view(), parts.node.self, id)),
   )
   if (peer === undefined) return []
-  const host = observed.nodes.get(peer.id)?.publishAddr ?? peer.address
+  const dialledHost = parseHostPort(peer.mesh.ControlAddress)?.host ?? peer.address
+  const host = observed.nodes.get(peer.id)?.publishAddr ?? dialledHost
   if (isLoopbackIp(host) && !isLoopbackIp(peer.address)) return []
   // Only one of the two nodes may serve the edge.
   const published = parts.routes()?.listeners.filter(({ entryPoint }) => entryPoint === undefined)

@@ -18,6 +18,7 @@ export interface IngressStatusDeps {
   readonly clock: Clock
   /** The address of published ports; `0.0.0.0` for all addresses. */
   readonly publishAddr: string
+  readonly secondaryHost: () => string | null
   readonly observed: () => Pick<Observed, 'members' | 'dataPath'>
   /** May be called with an unchanged status. */
   readonly onStatus: (status: IngressStatus) => void
@@ -43,6 +44,7 @@ export function watchIngressStatus(
       ingressEngine: ingress.engine,
       portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
+      secondaryHost: deps.secondaryHost(),
       ...paths,
     })
   }

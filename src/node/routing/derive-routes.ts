@@ -13,7 +13,7 @@ import { defaultIngressOptions, type IngressOptions } from '#model/labels/ingres
 import { httpPortOptions } from '#model/labels/limits.ts'
 import { malformedLabelOf } from '#model/labels/mesh-labels.ts'
 import { addressOn, gatewaysOf } from '#model/network.ts'
-import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
+import { addressFrom, nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClientAddressMode, type ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
 import { ingressPortsOf, servingById, type PortView, type ServiceView } from '#model/service.ts'
@@ -364,8 +364,9 @@ const isSilent = ({ isDead, isLost }: Peer): boolean => isDead === true && isLos
 function derivePeers(input: RouteInput): Peer[] {
   const { catalog, observed } = input.view
   const nodes = nodesOf(catalog)
+  const self = nodeById(catalog, input.self)
   // Only this node can notice that its router has forgotten the tunnels on which it answers calls.
-  const isBehindRouter = nodes.some(({ id, mesh }) => id === input.self && mesh.OutboundOnly)
+  const isBehindRouter = self?.mesh.OutboundOnly === true
   return nodes
     .filter((node) => node.id !== input.self)
     .map((node) => {
@@ -380,7 +381,7 @@ function derivePeers(input: RouteInput): Peer[] {
       return {
         node: node.id,
         hostname: node.hostname,
-        address,
+        address: addressFrom(self, node, address),
         ...(isDead && { isDead }),
         ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
         ...((node.role === 'manager' || isBehindRouter) && { isAlwaysProbed: true }),

@@ -30,6 +30,7 @@ async function contactedManagers(
       source: { catalog: () => null },
     },
     registry: {
+      addressFrom: (_self: string, _node: string, address: string) => address,
       members: names.map((name) => ({ node: name, name, role: 'manager', controlAddress: '' })),
     },
     policy: { members: () => [] },

@@ -77,7 +77,6 @@ beforeEach(() => {
       onExhausted,
       maxFlows: 0,
     }),
-    onListenFailed: () => {},
     onRefused: (_, reason) => refused.push(reason),
     onPeerConnected: (node) => connectedPeers.push(node),
   })

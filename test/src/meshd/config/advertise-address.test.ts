@@ -4,6 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { silentLog } from '#mesh/base/log.ts'
 import {
   chooseAdvertiseAddress,
+  chooseSecondaryAddress,
   hostNetwork,
   watchAdvertiseAddress,
   type AddressInputs,
@@ -140,4 +141,14 @@ test('temporary and deprecated IPv6 addresses are no candidates', () => {
     found.map(({ address }) => address),
     ['2001:db8::1'],
   )
+})
+
+test('the secondary address is the source of a route to the members of the other family', async () => {
+  const network = { ...fakeNetwork([original]), addresses: () => ['10.9.9.9'] }
+  const choose = (...peers: string[]) =>
+    chooseSecondaryAddress({ current: 'fd00::2', peers }, network)
+  assert.equal(await choose('fd00::1', '198.51.100.1', peer), original)
+  assert.equal(await choose('198.51.100.1'), null, 'a private network that leads to no member')
+  assert.equal(await choose('fd00::1'), '10.9.9.9')
+  assert.equal(await chooseSecondaryAddress({ current: '::1', peers: [peer] }, network), null)
 })

@@ -46,6 +46,7 @@ test('a link that flaps changes the record rarely, and its last state is reporte
   const ingress = { portConflicts: [], bindStates: [], relayTo() {}, onStatusChange() {} }
   const reports: string[] = []
   watchIngressStatus(ingress as unknown as IngressSupervisor, {
+    secondaryHost: () => null,
     clock,
     publishAddr: '0.0.0.0',
     observed: () => cluster.view.observed,
