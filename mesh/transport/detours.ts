@@ -1,4 +1,4 @@
-import { connect, type Socket } from 'node:net'
+import { connect, type BoundSocket, type Socket } from 'node:net'
 import type { HostPort } from '../base/host-port.ts'
 import type { NodeId } from '../base/ids.ts'
 
@@ -8,10 +8,15 @@ export interface DaemonPort {
   readonly port: 'control' | 'gossip'
 }
 
+/** Returns the `handle` for a `net.connect` to `host` with small TCP segments, if one can be made. */
+export type SocketFactory = (host: string) => BoundSocket | undefined
+
 /** Permits one connection. A socket to `relay` that starts with `preface` leads to the peer's port. */
 export interface DetourTicket {
   readonly relay: HostPort
   readonly preface: Uint8Array
+  /** Set if the path to the relay needs small segments. */
+  readonly createSocket?: SocketFactory | undefined
 }
 
 /**
@@ -19,6 +24,11 @@ export interface DetourTicket {
  * authenticates the peer. Probes must not use them, because a detour connects whatever a firewall does.
  */
 export interface Detours {
+  readonly createSmallSegmentSocket: SocketFactory
+  /** Returns `createSmallSegmentSocket` if the direct path to `node` needs it. */
+  socketFactoryFor(node: NodeId): SocketFactory | undefined
+  /** A direct dial has connected, and its handshake has timed out. Further dials use small segments. */
+  reportHandshakeTimeout(node: NodeId): void
   /** Whether the node's data path responds to a direct dial. */
   isDirect(node: NodeId): boolean
   /** Whether a detour is known to exist, and a direct dial is likely to fail. */
@@ -44,9 +54,13 @@ export interface Detours {
   onStale(listener: (node: NodeId) => void): void
 }
 
-/** Starts to connect through a relay. `tls.connect` can take the socket at once. */
-export function connectThrough({ relay, preface }: DetourTicket): Socket {
-  const socket = connect({ ...relay, noDelay: true })
+/** Starts to connect. `tls.connect` can take the socket at once. */
+export const connectTcp = ({ host, port }: HostPort, createSocket?: SocketFactory): Socket =>
+  connect({ host, port, noDelay: true, handle: createSocket?.(host) })
+
+/** Like `connectTcp`, through a relay. */
+export function connectThrough({ relay, preface, createSocket }: DetourTicket): Socket {
+  const socket = connectTcp(relay, createSocket)
   socket.write(preface)
   return socket
 }

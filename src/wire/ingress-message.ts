@@ -76,8 +76,11 @@ export type ToIngress =
   | { readonly kind: 'access-text-taken' }
   /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
   | { readonly kind: 'daemon-addresses'; readonly control: HostPort; readonly gossip: HostPort }
-  /** The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now. */
-  | { readonly kind: 'probe-peer'; readonly node: NodeId }
+  /**
+   * The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now.
+   * `hasTimedOut`: a handshake of the daemon has timed out, so the path may lose large packets.
+   */
+  | { readonly kind: 'probe-peer'; readonly node: NodeId; readonly hasTimedOut?: boolean }
   /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
   | {
       readonly kind: 'detour-request'
@@ -326,7 +329,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('address-added') }),
-  z.object({ kind: z.literal('probe-peer'), node }),
+  z.object({ kind: z.literal('probe-peer'), node, hasTimedOut: z.boolean().exactOptional() }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   z.object({ kind: z.literal('access-text-taken') }),
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
@@ -426,6 +429,8 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     isReachable: z.boolean(),
     /** The relay, if it is reachable only by a detour. For a call-back, that is this node. */
     relay: reportedNode.exactOptional(),
+    /** Connections to the peer use `smallSegmentBytes`. */
+    hasSmallSegments: z.boolean().exactOptional(),
   }),
   /** The token to present at a relay's data path port, in hexadecimal. Null if there is no relay. */
   z.object({

@@ -28,7 +28,7 @@ export interface JoinRegistration extends NodeRegistration {
 export async function joinCluster(
   target: JoinParams,
   registration: JoinRegistration,
-  deps: Pick<MeshNodeDeps, 'clock' | 'log'>,
+  deps: Pick<MeshNodeDeps, 'clock' | 'log' | 'detours'>,
 ): Promise<NodeState> {
   const keys = await generateNodeKeys()
   const joined = await requestJoin({
@@ -36,6 +36,7 @@ export async function joinCluster(
     // A slow manager admits the node even if it has stopped waiting.
     replyTimeoutMs: target.timeoutMs + 2 * maxConsensusWaitMs,
     clock: deps.clock,
+    createSmallSegmentSocket: deps.detours?.createSmallSegmentSocket,
     checkManagers,
     request: {
       certificateRequest: createCertificateRequest(keys),
@@ -49,6 +50,8 @@ export async function joinCluster(
   if (joined.accepted.warning !== undefined) deps.log.warn({}, joined.accepted.warning)
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
   const { gossipKeys, members } = joined.accepted
+  for (const { node, role } of members)
+    if (joined.hasSmallSegments && role === 'manager') deps.detours?.reportHandshakeTimeout(node)
   await warnOfUnreachableManagers(members, deps.log)
   return {
     identity: { ...keys, nodeId, clusterId, role, certificatePem, caCertificatesPem },

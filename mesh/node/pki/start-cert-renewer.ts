@@ -108,6 +108,7 @@ async function sendRequest(
   try {
     return await requestRenewal({
       detour: await detours?.request(target),
+      createSocket: detours?.socketFactoryFor(node),
       manager: { node, keyDigest },
       address: controlAddress,
       identity,
@@ -117,6 +118,7 @@ async function sendRequest(
     })
   } catch (error) {
     if (!(error instanceof MeshError)) throw error
+    if (error.fault['isStalled'] === true) detours?.reportHandshakeTimeout(node)
     if (error.fault.code === 'control/unreachable') detours?.reportFailure(target, controlAddress)
     const fault = { ...error.fault, manager: manager.name }
     throw new MeshError(fault, { cause: error })

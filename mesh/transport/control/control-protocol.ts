@@ -6,7 +6,7 @@ import { afterRunning, type Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '../../wire/frames.ts'
 import { handshakeErrorReason } from '../../identity/tls-options.ts'
-import { connectThrough, type DetourTicket } from '../detours.ts'
+import { connectTcp, connectThrough, type DetourTicket, type SocketFactory } from '../detours.ts'
 
 /** The ALPN id of the join protocol, which needs no client certificate. */
 export const joinAlpn = 'mesh-join/2'
@@ -71,6 +71,8 @@ export interface ControlDialOptions {
   readonly port: number
   /** Replaces the direct dial of `host` and `port`. */
   readonly detour?: DetourTicket | null | undefined
+  /** For the direct dial. */
+  readonly createSocket?: SocketFactory | undefined
   readonly alpn: readonly string[]
   readonly timeoutMs: number
   readonly clock: Clock
@@ -80,21 +82,22 @@ export interface ControlDialOptions {
  * Opens a TLS connection to a control port without verifying the server. The caller must verify it
  * before sending anything.
  *
- * @throws MeshError `control/unreachable`.
+ * @throws MeshError `control/unreachable`. `isStalled` if only the handshake has timed out.
  */
 export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
   const { host, port, detour, alpn, timeoutMs, clock } = options
   return new Promise((resolve, reject) => {
+    const tcp = detour ? connectThrough(detour) : connectTcp(options, options.createSocket)
     const socket = connect({
-      ...(detour ? { socket: connectThrough(detour) } : { host, port }),
+      socket: tcp,
       ALPNProtocols: [...alpn],
       minVersion: 'TLSv1.3',
       rejectUnauthorized: false,
     })
-    const fail = (reason: string): void => {
+    const fail = (reason: string, isStalled = false): void => {
       release()
       socket.on('error', () => {}).destroy()
-      reject(new MeshError({ code: 'control/unreachable', host, port, reason }))
+      reject(new MeshError({ code: 'control/unreachable', host, port, reason, isStalled }))
     }
     const onError = (error: Error): void => fail(handshakeErrorReason(error))
     const onClose = (): void => fail('the connection was closed')
@@ -104,7 +107,7 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
       resolve(socket)
     }
     const cancelTimer = afterRunning(clock, timeoutMs, () =>
-      fail(`no response within ${timeoutMs} ms`),
+      fail(`no response within ${timeoutMs} ms`, !tcp.connecting),
     )
     const release = (): void => {
       cancelTimer()

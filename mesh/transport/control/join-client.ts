@@ -1,7 +1,8 @@
 import type { X509Certificate } from 'node:crypto'
+import { lookup } from 'node:dns/promises'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../../base/clock.ts'
-import { MeshError, type Fault } from '../../base/mesh-error.ts'
+import { isFault, MeshError, type Fault } from '../../base/mesh-error.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { readChain } from '../../identity/pem.ts'
 import { peerCertificates } from '../../identity/tls-options.ts'
@@ -13,6 +14,7 @@ import {
   type JoinRefused,
   type JoinRequest,
 } from '../../wire/join-message.ts'
+import type { SocketFactory } from '../detours.ts'
 import {
   dialControl,
   encodeControlMessage,
@@ -24,6 +26,9 @@ import {
  * A larger difference is reported, because timestamps in certificates and logs would be misleading.
  */
 const maxClockDifferenceMs = 5000
+
+/** The time for the first dial, if one with small segments can follow. */
+const firstDialTimeoutMs = 5000
 
 /** The manager to contact, and what to send it. */
 export interface JoinOptions {
@@ -37,6 +42,10 @@ export interface JoinOptions {
   /** How long to wait for the reply once connected. The default is `timeoutMs`. */
   readonly replyTimeoutMs?: number
   readonly clock: Clock
+  /** For a second dial after a handshake that has timed out, because large packets may be lost. */
+  readonly createSmallSegmentSocket?: SocketFactory | undefined
+  /** For the first dial. */
+  readonly createSocket?: SocketFactory | undefined
   /**
    * Is called before a node that cannot be dialled is admitted, and rejects to end the join.
    *
@@ -51,6 +60,8 @@ export interface JoinOptions {
 /** A successful join. */
 export interface JoinResult {
   readonly accepted: JoinAccepted
+  /** The handshake has succeeded only with small segments. */
+  readonly hasSmallSegments?: true
   /** How far the server's clock is ahead of the local one. Present only beyond 5 s either way. */
   readonly clockWarning?: { readonly differenceMs: number }
 }
@@ -71,9 +82,20 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
   }
   // No root is trusted yet. `checkServer` verifies the server before anything is sent.
-  const socket = await dialControl({ ...options, alpn: [joinAlpn] }).catch(
-    rethrowAs({ code: 'join/unreachable', host, port }),
-  )
+  const { createSmallSegmentSocket: createSocket, ...lastDial } = options
+  const dialTimeoutMs = Math.min(options.timeoutMs, createSocket ? firstDialTimeoutMs : Infinity)
+  let socket: TLSSocket
+  try {
+    socket = await dialControl({ ...options, timeoutMs: dialTimeoutMs, alpn: [joinAlpn] })
+  } catch (error) {
+    const isStalled = isFault(error, 'control/unreachable') && error.fault['isStalled'] === true
+    if (!isStalled || createSocket === undefined)
+      return rethrowAs({ code: 'join/unreachable', host, port, isStalled })(error)
+    // The socket is made for one address family.
+    const { address } = await lookup(host).catch(() => ({ address: host }))
+    const joined = await requestJoin({ ...lastDial, host: address, createSocket })
+    return { ...joined, hasSmallSegments: true }
+  }
   try {
     const nowMs = clock.nowMs()
     const clusterId = checkServer(socket, token, nowMs)

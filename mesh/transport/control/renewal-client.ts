@@ -14,7 +14,7 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
-import type { DetourTicket } from '../detours.ts'
+import type { DetourTicket, SocketFactory } from '../detours.ts'
 import {
   dialControl,
   encodeControlMessage,
@@ -33,6 +33,7 @@ export interface RenewalOptions {
   readonly address: string
   /** Replaces the direct dial of `address`. */
   readonly detour?: DetourTicket | null | undefined
+  readonly createSocket?: SocketFactory | undefined
   readonly identity: NodeIdentity
   readonly request: RenewalRequest
   /** The manager performs a linearizable read before it responds. */
@@ -50,10 +51,10 @@ export interface RenewalOptions {
  *   `renewal/not-trusted`.
  */
 export async function requestRenewal(options: RenewalOptions): Promise<RenewalReply> {
-  const { address, detour, identity, clock, timeoutMs } = options
+  const { address, identity, clock, timeoutMs } = options
   const target = parseHostPort(address)
   if (target === null) throw new MeshError({ code: 'transport/bad-address', address })
-  const socket = await dialControl({ ...target, detour, alpn: [renewAlpn], timeoutMs, clock })
+  const socket = await dialControl({ ...options, ...target, alpn: [renewAlpn] })
   try {
     const proof = authenticateManager(socket, options)
     socket.write(encodeControlMessage(options.request))

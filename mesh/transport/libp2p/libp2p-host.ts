@@ -21,7 +21,7 @@ import { createLibp2p } from 'libp2p'
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { HostPort } from '../../base/host-port.ts'
-import type { DetourTicket } from '../detours.ts'
+import type { DetourTicket, SocketFactory } from '../detours.ts'
 import { hostsByFamily } from '../local-address.ts'
 import { ReadTimeouts } from './read-timeout.ts'
 import { maxDialTimeoutMs } from './redialer.ts'
@@ -47,8 +47,17 @@ export interface Libp2pHostOptions {
   readonly topics: readonly string[]
   /** Called for each new TCP connection, before any data. Returning false rejects it. */
   readonly onInbound: (connection: MultiaddrConnection) => boolean
-  /** Returns the ticket that replaces the address in the next dial of a peer, if there is one. */
-  readonly takeTicket?: (peerId: string) => DetourTicket | undefined
+  /** Returns how to make the next dial of a peer. */
+  readonly takeDial?: (peerId: string) => PendingDial | undefined
+}
+
+/** A dial that is starting. */
+export interface PendingDial {
+  /** Replaces the peer's address. */
+  readonly ticket: DetourTicket | null
+  readonly createSocket: SocketFactory | undefined
+  /** Is set once it has its TCP connection. */
+  isConnected: boolean
 }
 
 /** Creates a libp2p node with TCP, the cluster's TLS, yamux and gossipsub. It is not started. */
@@ -107,20 +116,25 @@ function withReadTimeouts(factory: StreamMuxerFactory, clock: Clock): StreamMuxe
 }
 
 /** Lets a dial go to a relay instead. libp2p still knows the peer only by its own address. */
-function withDetours(transport: Transport, { takeTicket }: Libp2pHostOptions): Transport {
+function withDetours(transport: Transport, { takeDial }: Libp2pHostOptions): Transport {
   const dial = transport.dial.bind(transport)
-  transport.dial = (address, options) => {
+  transport.dial = async (address, options) => {
     const peerId = address.getComponents().find(({ name }) => name === 'p2p')?.value ?? ''
-    const ticket = takeTicket?.(peerId)
-    if (ticket === undefined) return dial(address, options)
+    const pending = takeDial?.(peerId)
+    if (pending === undefined) return dial(address, options)
+    const { ticket, createSocket } = pending
     const upgradeOutbound: Upgrader['upgradeOutbound'] = (connection, upgradeOptions) => {
-      connection.send(ticket.preface)
+      pending.isConnected = true
+      if (ticket !== null) connection.send(ticket.preface)
       connection.remoteAddr = address
       return options.upgrader.upgradeOutbound(connection, upgradeOptions as never)
     }
     // The TCP transport calls no other method of the upgrader when it dials.
     const upgrader = { upgradeOutbound } as Upgrader
-    return dial(multiaddr(tcpMultiaddr(ticket.relay)), { ...options, upgrader })
+    const target = ticket === null ? address : multiaddr(tcpMultiaddr(ticket.relay))
+    // The TCP transport passes its options on to `net.connect`.
+    using handle = createSocket?.(target.getComponents()[0]?.value ?? '')
+    return await dial(target, { ...options, upgrader, ...(handle && { handle }) })
   }
   return transport
 }

@@ -15,7 +15,7 @@ import type { Random } from '../../base/random.ts'
 import { TimeoutBackoff } from '../../base/timeout-backoff.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
-import type { Detours, DetourTicket } from '../detours.ts'
+import type { Detours } from '../detours.ts'
 import { listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
 import type {
@@ -32,7 +32,7 @@ import { ConnectionRenewal } from './connection-renewal.ts'
 import { catchHandlerErrors, FramedStream, LongLivedStream } from './framed-stream.ts'
 import { probeIdentity } from './identity-probe.ts'
 import { InboundGuard } from './inbound-guard.ts'
-import { createHost, tcpMultiaddr, type Libp2pHost } from './libp2p-host.ts'
+import { createHost, tcpMultiaddr, type Libp2pHost, type PendingDial } from './libp2p-host.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { dialTimeoutMs, isConnectionRefused, Redialer, type DialOutcome } from './redialer.ts'
 import { RequestClient, serveRequests } from './requests.ts'
@@ -85,8 +85,8 @@ export class Libp2pTransport implements ClusterTransport {
   readonly #requestChannels = new Map<string, RequestChannel>()
   readonly #connectionListeners: ConnectionListener[] = []
   readonly #current: IdentityRef
-  /** The ticket for the dial that is starting, by peer id. */
-  readonly #tickets: Map<string, DetourTicket>
+  /** The dials that are starting, by peer id. */
+  readonly #dials: Map<string, PendingDial>
   /** Connections whose way may not work any more. They are replaced like those with old certificates. */
   readonly #outdated = new WeakSet<Connection>()
   /** For opening streams. A new connection starts with the usual limit. */
@@ -104,7 +104,7 @@ export class Libp2pTransport implements ClusterTransport {
     this.#host = components.host
     this.#tls = components.tls
     this.#guard = components.guard
-    this.#tickets = components.tickets
+    this.#dials = components.dials
     const { host } = components
     this.#broadcast = new Broadcast({ ...deps, host, peers: this.#peers }, options.topics)
     this.#redialer = new Redialer({
@@ -151,15 +151,15 @@ export class Libp2pTransport implements ClusterTransport {
     const { listen, topics } = options
     const onInbound = (connection: MultiaddrConnection): boolean =>
       guard.tryAccept(connection, () => tls.hasStartedHandshake(connection))
-    const tickets = new Map<string, DetourTicket>()
-    const takeTicket = (peerId: string): DetourTicket | undefined => {
-      const ticket = tickets.get(peerId)
-      tickets.delete(peerId)
-      return ticket
+    const dials = new Map<string, PendingDial>()
+    const takeDial = (peerId: string): PendingDial | undefined => {
+      const dial = dials.get(peerId)
+      dials.delete(peerId)
+      return dial
     }
-    const hostOptions = { libp2pPrivateKey, listen, topics, onInbound, takeTicket }
+    const hostOptions = { libp2pPrivateKey, listen, topics, onInbound, takeDial }
     const host = await createHost({ ...hostOptions, clock: deps.clock, encrypter: tls })
-    return new Libp2pTransport(options, deps, { host, tls, current, guard, tickets })
+    return new Libp2pTransport(options, deps, { host, tls, current, guard, dials })
   }
 
   /**
@@ -398,25 +398,30 @@ export class Libp2pTransport implements ClusterTransport {
     const ticket = (await detours?.request(port)) ?? null
     // Such a dial would time out, and meanwhile hold up those of other members.
     if (ticket === null && isOutboundOnly && detours?.isDirect(node) === false) return 'failed'
+    const createSocket = ticket === null ? detours?.socketFactoryFor(node) : ticket.createSocket
+    const dial = { ticket, createSocket, isConnected: false }
+    const signal = AbortSignal.timeout(timeoutMs)
     try {
-      if (ticket !== null) this.#tickets.set(peerId, ticket)
+      this.#dials.set(peerId, dial)
       const address = await resolveAddress(target.address)
       // Without this signal, a dial can wait in libp2p's queue indefinitely.
       await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
-        signal: AbortSignal.timeout(timeoutMs),
+        signal,
         force,
       })
       return 'connected'
     } catch (error) {
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
+      if (ticket === null && dial.isConnected && signal.aborted)
+        detours?.reportHandshakeTimeout(node)
       if (ticket !== null || isOutboundOnly) return 'failed'
       // A firewall that rejects is no sign that the daemon is gone.
       if (isConnectionRefused(error)) return detours?.isNeeded(port) === true ? 'failed' : 'refused'
       detours?.reportFailure(port, target.address)
       return 'failed'
     } finally {
-      this.#tickets.delete(peerId)
+      this.#dials.delete(peerId)
     }
   }
 }
@@ -431,7 +436,7 @@ interface Components {
   readonly tls: ClusterTls
   readonly guard: InboundGuard
   readonly current: IdentityRef
-  readonly tickets: Map<string, DetourTicket>
+  readonly dials: Map<string, PendingDial>
 }
 
 async function resolveAddress(address: string): Promise<string> {

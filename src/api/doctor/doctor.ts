@@ -169,6 +169,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
       lossyPaths: z
         .array(z.object({ node, device: word('DEVICE'), mtu: z.int(), workingMtu: z.int() }))
         .max(1024),
+      packetLoss: z
+        .array(z.object({ node, percent: z.int().min(0).max(100) }))
+        .max(1024)
+        .exactOptional(),
       bridge: z
         .object({ name: word('NETWORK'), mtu: z.int(), device: text, deviceMtu: z.int() })
         .nullable(),

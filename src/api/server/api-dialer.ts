@@ -7,7 +7,7 @@ import {
 } from 'node:http'
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
-import { withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { afterRunning, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
@@ -15,7 +15,12 @@ import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '#mesh/identity/tls-options.ts'
 import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
-import { connectThrough, type Detours, type DetourTicket } from '#mesh/transport/detours.ts'
+import {
+  connectTcp,
+  connectThrough,
+  type Detours,
+  type DetourTicket,
+} from '#mesh/transport/detours.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 
@@ -92,6 +97,9 @@ interface MemberAgentOptions {
   readonly detours: Detours | undefined
 }
 
+/** Below `responseTimeoutMs`, after which most callers close the connection. */
+const stalledHandshakeMs = 2500
+
 /** An HTTPS agent that destroys a connection unless the peer's certificate names `expectedNode`. */
 class MemberAgent extends Agent {
   readonly #options: MemberAgentOptions
@@ -125,7 +133,12 @@ class MemberAgent extends Agent {
     const socket = this.#connect({ host, port })
     if (detours !== undefined) socket.once('close', detours.watch(expectedNode))
     let isReached = false
-    socket.once('connect', () => (isReached = true))
+    const report = (): void => detours?.reportHandshakeTimeout(expectedNode)
+    socket.once('connect', () => {
+      isReached = true
+      const cancel = afterRunning(this.#options.clock, stalledHandshakeMs, report)
+      socket.once('secureConnect', cancel).once('close', cancel)
+    })
     socket.once('close', () => {
       if (!isReached) detours?.reportFailure(target, formatHostPort({ host, port }))
     })
@@ -133,10 +146,12 @@ class MemberAgent extends Agent {
   }
 
   #connect(to: HostPort | DetourTicket): TLSSocket {
-    const { self, clock, expectedNode } = this.#options
+    const { self, clock, expectedNode, detours } = this.#options
     const { identity } = self
     const tlsOptions = clientTlsOptions(identity, { alpn: memberApiAlpn })
-    const where = 'relay' in to ? { socket: connectThrough(to) } : to
+    const createSocket = detours?.socketFactoryFor(expectedNode)
+    const tcp = 'relay' in to ? connectThrough(to) : createSocket && connectTcp(to, createSocket)
+    const where = tcp === undefined ? to : { socket: tcp }
     const socket = connect({ ...tlsOptions, ...where, timeout: 10_000 })
     socket.once('secureConnect', () => {
       const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))

@@ -6,7 +6,7 @@ import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
 import { UpstreamSocket, type UpstreamDialOptions } from '#platform/io/socket-stream.ts'
 import { encodePreface } from '#wire/detour-preface.ts'
-import { openTimeoutMs, type SecureChannels } from '../tls/secure-channel.ts'
+import { openTimeoutMs, type PeerAddress, type SecureChannels } from '../tls/secure-channel.ts'
 import type { IncomingCall } from './broker-message.ts'
 import { unreportedCounters } from './detour-relay.ts'
 
@@ -44,7 +44,7 @@ export class Callee {
    * @param relay - The relay's data path.
    * @param daemon - The port to join the connection to. Null for this node's data path.
    */
-  dialBack(call: IncomingCall, relay: Address, daemon: Address | null): void {
+  dialBack(call: IncomingCall, relay: PeerAddress, daemon: Address | null): void {
     const preface = encodePreface(call.token)
     if (daemon === null) return this.#channels.dialBack(relay, preface, sourceOf(call))
     if (!this.#hasCapacity(call)) return

@@ -1,11 +1,11 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { TokenBucket } from '#mesh/base/rate-limit.ts'
-import type { Address } from '#platform/io/loop.ts'
 import { encodePreface } from '#wire/detour-preface.ts'
 import type {
   ChannelHandler,
   ChannelProtocol,
   ChannelTarget,
+  PeerAddress,
   SecureChannel,
   SecureChannels,
 } from '../tls/secure-channel.ts'
@@ -17,7 +17,7 @@ import type { DetourRequest, SignalSink, Way } from './signal.ts'
 /** A direct outbound tunnel whose peer has sent the greeting of a relay. */
 export interface RelayTunnel {
   readonly node: NodeId
-  readonly address: Address
+  address(): PeerAddress
   readonly tunnel: SignalSink
   isResponsive(): boolean
 }
@@ -26,7 +26,7 @@ export interface RelayTunnel {
 export interface ChannelRoute {
   readonly node: NodeId
   /** Its data path. */
-  readonly address: Address
+  readonly address: PeerAddress
   readonly way: Way
   /** See `DetourRequest`. */
   readonly affinity: number
@@ -74,8 +74,8 @@ export class DetourDialer {
   }
 
   /** Returns the data path address of a relay, or undefined if there is no direct tunnel to it. */
-  addressOf(relay: NodeId): Address | undefined {
-    return [...this.#relays.keys()].findLast(({ node }) => node === relay)?.address
+  addressOf(relay: NodeId): PeerAddress | undefined {
+    return [...this.#relays.keys()].findLast(({ node }) => node === relay)?.address()
   }
 
   addRelay(relay: RelayTunnel): void {
@@ -185,6 +185,10 @@ class DetourChannel implements SecureChannel {
 
   write(bytes: Uint8Array, length: number): void {
     this.inner?.write(bytes, length)
+  }
+
+  countLosses(): number {
+    return this.inner?.countLosses?.() ?? 0
   }
 
   pause(): void {

@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Peer } from '#wire/tables/route-table.ts'
 import type { DetourDialer } from './detour-dialer.ts'
+import { LinkLoss } from './link-loss.ts'
 import type { Way } from './signal.ts'
 
 export interface PeerWaysDeps {
@@ -25,6 +26,7 @@ const maxOutboundOnlyProbeMs = 60_000
 
 /** Chooses the ways on which one worker dials one peer, and remembers the one that worked last. */
 export class PeerWays {
+  readonly loss: LinkLoss
   readonly #node: NodeId
   readonly #deps: PeerWaysDeps
   #current: Way | null = null
@@ -34,6 +36,7 @@ export class PeerWays {
   #wasDraining = false
 
   constructor(node: NodeId, deps: PeerWaysDeps) {
+    this.loss = new LinkLoss(deps.clock)
     this.#node = node
     this.#deps = deps
   }
@@ -53,6 +56,7 @@ export class PeerWays {
     const isChanged = way !== this.current
     this.#current = way
     if (isChanged) {
+      this.loss.onWayChanged()
       this.#probes = 0
       this.#wasDraining = false
       this.#probeAtMs = this.#deps.clock.monotonicMs() + initialProbeMs
@@ -99,18 +103,28 @@ export class PeerWays {
     return this.#drainedLast([...new Set<Way>([this.current, 'direct', ...this.relays()])])
   }
 
-  /** Returns the ways that are better than `way`, if it is time to try them again, or its relay was just drained. */
+  /** Returns the ways that may be better than `way`, if it is time to try them again, or its relay was just drained. */
   forProbe(way: Way, { isOutboundOnly }: WayHints): Way[] {
-    if (way === 'direct') return []
+    const { isHeavy } = this.loss
+    if (way === 'direct' && !isHeavy) return []
     const { clock, random, detours } = this.#deps
     const nowMs = clock.monotonicMs()
     const isDraining = detours.isDraining(this.current)
     if (isDraining && !this.#wasDraining) this.#probes = 0
-    else if (nowMs < this.#probeAtMs) return []
+    else if (nowMs < this.#probeAtMs || this.loss.isPaused) return []
     this.#wasDraining = isDraining
     const maxMs = isOutboundOnly === true ? maxOutboundOnlyProbeMs : maxProbeMs
     this.#probeAtMs = nowMs + jitterMs(backoffMs(++this.#probes, initialProbeMs, maxMs), random)
     if (isDraining) return ['direct', ...this.relays().filter((it) => !detours.isDraining(it))]
+    if (isHeavy) {
+      // A call-back would cross the same link. One way at a time, or the nearest would always win.
+      const relays = detours.relaysTo(this.#node).filter((it) => !detours.isDraining(it))
+      const isDialable = isOutboundOnly !== true && way !== detours.callBack
+      const others = [...relays, ...(isDialable ? ['direct' as const] : [])].filter(
+        (it) => it !== way,
+      )
+      return others.length === 0 ? [] : others.splice(random.below(others.length), 1)
+    }
     const { callBack } = detours
     return callBack === null || way === callBack ? ['direct'] : ['direct', callBack]
   }

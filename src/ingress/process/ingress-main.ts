@@ -167,8 +167,10 @@ export class IngressMain {
           this.#setupErrors.set(formatPort(listener), { fingerprint, error })
           this.#updateBinds()
         },
-        onPeerStatus: (node, isReachable, relay) =>
-          this.#send({ kind: 'peer-status', node, isReachable, ...(relay && { relay }) }),
+        onPeerStatus: (node, isReachable, relay, hasSmallSegments) => {
+          const way = { ...(relay && { relay }), ...(hasSmallSegments && { hasSmallSegments }) }
+          this.#send({ kind: 'peer-status', node, isReachable, ...way })
+        },
         onDetourFound: (id, grant) => this.#send({ kind: 'detour-grant', id, grant }),
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onWake: (serviceId) => this.#send({ kind: 'wake', serviceId }),
@@ -245,7 +247,7 @@ export class IngressMain {
       case 'daemon-addresses':
         return this.#pool.setDaemonAddresses(message)
       case 'probe-peer':
-        return this.#pool.probePeer(message.node)
+        return this.#pool.probePeer(message.node, message.hasTimedOut)
       case 'detour-request':
         return this.#pool.findDetour(message.id, message.node, message.port)
       case 'retire':

@@ -80,6 +80,8 @@ export interface IngressWorkerDeps {
   readonly send: (message: FromWorker) => void
 }
 
+/** The reasons of a dial that got no TCP connection, on either engine. Overload causes none of them. */
+const connectFailures = /^(?:timed out|refused|unreachable|ECONNREFUSED|E(?:HOST|NET)UNREACH)$/
 const countersIntervalMs = 1000
 const wakeIntervalMs = 250
 /** While the node is nearly full, idle connections are closed at most this often. */
@@ -163,8 +165,10 @@ export class IngressWorker {
         routes.markRemoteDraining(node, task)
         this.#onRoutesChanged()
       },
-      onStatus: (node, isReachable, way) =>
-        send({ kind: 'peer-status', node, isReachable, ...(way !== 'direct' && { relay: way }) }),
+      onStatus: (node, isReachable, way, hasSmallSegments) => {
+        const relay = way !== 'direct' && { relay: way }
+        send({ kind: 'peer-status', node, isReachable, hasSmallSegments, ...relay })
+      },
       onRefused: (node, reason) => this.#warn('no tunnel to a peer', node, reason),
     })
     this.#tunnelServer = new TunnelServer({
@@ -246,7 +250,7 @@ export class IngressWorker {
         this.#tunnelServer.requestRedial()
         return this.#overlay.renew()
       case 'probe-peer':
-        return this.#tunnelPool.probe(message.node)
+        return this.#tunnelPool.probe(message.node, message.hasTimedOut)
       case 'detour':
         return this.#detours.receive(message.message)
       case 'finish':
@@ -394,14 +398,17 @@ export class IngressWorker {
       loop,
       clock,
       random,
-      connect: (address, node, lane) => {
+      connect: (to, node, lane) => {
+        const address = this.#tunnelPool.addressOf(node) ?? to
         this.#tunnelPool.probe(node)
         const way = this.#tunnelPool.wayTo(node)
         const route = { node, address, way, affinity: random.below(256) }
         return this.#detours.dialer.connect(route, lane, packetProtocol)
       },
-      onPeerFailed: (node, reason) =>
-        this.#warn('cannot send overlay packets to a peer', node, reason),
+      onPeerFailed: (node, reason) => {
+        if (connectFailures.test(reason)) this.#tunnelPool.recheckWay(node)
+        this.#warn('cannot send overlay packets to a peer', node, reason)
+      },
       onTapFailed: (device, code) => {
         if (!this.#warningThrottle.shouldLog(`${device} ${code}`)) return
         const tip = 'meshd needs root and /dev/net/tun for overlay networks'

@@ -62,7 +62,7 @@ export interface WorkerPoolEvents {
   onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
   /** `relay` is set if the peer is reachable by a detour. */
-  onPeerStatus(node: NodeId, isReachable: boolean, relay?: NodeId): void
+  onPeerStatus(node: NodeId, isReachable: boolean, relay?: NodeId, hasSmallSegments?: boolean): void
   /** The reply to `findDetour`. */
   onDetourFound?(id: number, grant: DetourGrant | null): void
   onOpenConnections(task: string, open: number): void
@@ -130,6 +130,8 @@ export class WorkerPool {
   readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, Way | null>()
+  /** The peers for which the latest report of any worker had `hasSmallSegments`. */
+  readonly #smallSegments = new Set<NodeId>()
   readonly #broker: DetourBroker<PoolWorker>
   #isFinishing = false
   #isGrowthPaused = false
@@ -187,8 +189,9 @@ export class WorkerPool {
   }
 
   /** Makes the workers check their idle tunnels to `node` now. */
-  probePeer(node: NodeId, workers: readonly PoolWorker[] = this.#workers): void {
-    for (const { handle } of workers) handle.post({ kind: 'probe-peer', node })
+  probePeer(node: NodeId, hasTimedOut = false, workers = this.#workers): void {
+    const message = { kind: 'probe-peer', node, ...(hasTimedOut && { hasTimedOut }) } as const
+    for (const { handle } of workers) handle.post(message)
   }
 
   setIdentity(identity: TunnelIdentity): void {
@@ -208,7 +211,9 @@ export class WorkerPool {
     }
     const peers = new Set(table.peers.map((peer) => peer.node))
     for (const node of this.#peerStatus.keys()) {
-      if (!peers.has(node)) this.#peerStatus.delete(node)
+      if (peers.has(node)) continue
+      this.#peerStatus.delete(node)
+      this.#smallSegments.delete(node)
     }
     this.#broadcast(message)
     this.#isGrowthPaused = false
@@ -463,7 +468,11 @@ export class WorkerPool {
     worker.peerStatus.set(node, way)
     // The idle tunnels of the other workers would hide a failed link for a while.
     const unaware = this.#workers.filter(({ peerStatus }) => peerStatus.get(node) === 'direct')
-    if (way !== 'direct') this.probePeer(node, unaware)
+    if (way !== 'direct') this.probePeer(node, false, unaware)
+    const wasSmall = this.#smallSegments.has(node)
+    if (status.hasSmallSegments === true) this.#smallSegments.add(node)
+    else if (way === 'direct') this.#smallSegments.delete(node)
+    if (wasSmall !== this.#smallSegments.has(node)) this.#peerStatus.delete(node)
     this.#reportPeerStatus(node)
     this.#completeGrowth()
   }
@@ -480,7 +489,7 @@ export class WorkerPool {
 
   #emitPeerStatus(node: NodeId, way: Way | null): void {
     const relay = way === null || way === 'direct' ? undefined : way
-    this.#options.events.onPeerStatus(node, way !== null, relay)
+    this.#options.events.onPeerStatus(node, way !== null, relay, this.#smallSegments.has(node))
   }
 
   /** Waits until every worker has reported, because a partial sum could reach zero too early. */

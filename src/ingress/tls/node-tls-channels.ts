@@ -21,7 +21,7 @@ import {
 } from '#mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
-import { listenOn, nativeSockets } from '#platform/io/node/node-socket.ts'
+import { bindWithSegmentLimit, listenOn, nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import { DescriptorReserve } from '#platform/io/resource-exhaustion.ts'
 import { keepAliveSeconds } from '#platform/kernel/sockets.ts'
@@ -36,12 +36,14 @@ import {
   handshakeTimeoutMs,
   maxInboundConnections,
   openTimeoutMs,
+  stalledCallMs,
   tunnelProtocol,
   wrongNodePrefix,
   type ChannelAcceptor,
   type ChannelHandler,
   type ChannelProtocol,
   type ChannelTarget,
+  type PeerAddress,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
@@ -111,7 +113,10 @@ export class NodeTlsChannels implements SecureChannels {
     const socket = connect({ ...options, rejectUnauthorized: false, ...transportOf(to) })
     const channel = new NodeTlsChannel(socket)
     const failAfter = (timeoutMs: number, reason: string): (() => void) =>
-      afterRunning(this.#clock, timeoutMs, () => socket.destroy(new Error(reason)))
+      afterRunning(this.#clock, timeoutMs, () => {
+        if (reason === handshakeTimedOut && !('fd' in to)) to.onHandshakeTimeout?.()
+        socket.destroy(new Error(reason))
+      })
     let cancelTimeout = failAfter(openTimeoutMs, 'timed out')
     const onConnected = (): void => {
       cancelTimeout()
@@ -132,15 +137,21 @@ export class NodeTlsChannels implements SecureChannels {
     return channel
   }
 
-  dialBack(relay: Address, preface: Uint8Array, source: string): void {
+  dialBack(relay: PeerAddress, preface: Uint8Array, source: string): void {
     const acceptor = this.#acceptor
     if (this.#servers.size === 0 || acceptor === null) return
-    const socket = connectTcp({ ...relay, timeout: openTimeoutMs })
+    const socket = connectTo(relay).setTimeout(openTimeoutMs)
     socket.on('error', () => {}).once('timeout', () => socket.destroy())
     if (!this.#admit(socket, source, () => {})) return
     socket.write(preface, (error) => {
       if (error || socket.destroyed) return
       socket.setTimeout(0)
+      const key = connectionKey(socket)
+      const stalledAtMs = this.#clock.monotonicMs() + stalledCallMs
+      socket.prependOnceListener('close', () => {
+        const isStalled = this.#endHandshake.has(key) && this.#clock.monotonicMs() >= stalledAtMs
+        if (isStalled) relay.onHandshakeTimeout?.()
+      })
       const server = (this.#tlsServers.called ??= this.#createTlsServer(acceptor))
       server.emit('connection', socket)
     })
@@ -251,14 +262,17 @@ export class NodeTlsChannels implements SecureChannels {
 const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
   `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 
+const connectTo = (to: PeerAddress): Socket =>
+  connectTcp({ host: to.host, port: to.port, handle: bindWithSegmentLimit(to) })
+
 /** Returns the options of `tls.connect` that say where the connection leads. */
 function transportOf(to: ChannelTarget): Address | { readonly socket: Socket } {
   if ('fd' in to) return { socket: new Socket({ fd: to.fd }) }
   const { host, port, preface } = to
-  if (preface === undefined) return { host, port }
-  const socket = connectTcp({ host, port })
+  if (preface === undefined && to.maxSegmentBytes === undefined) return { host, port }
+  const socket = connectTo(to)
   // TLS starts after the writes that are pending.
-  socket.write(preface)
+  if (preface !== undefined) socket.write(preface)
   return { socket }
 }
 
@@ -300,6 +314,10 @@ class NodeTlsChannel implements SecureChannel {
     this.#socket.write(bytes.subarray(0, length), (error) => {
       if (!error) this.#handler?.onWritten()
     })
+  }
+
+  countLosses(): number {
+    return nativeSockets()?.congestionState(this.#fd())?.losses ?? 0
   }
 
   pause(): void {

@@ -31,12 +31,14 @@ import {
   handshakeTimeoutMs,
   maxInboundConnections,
   openTimeoutMs,
+  stalledCallMs,
   tunnelProtocol,
   wrongNodePrefix,
   type ChannelAcceptor,
   type ChannelHandler,
   type ChannelProtocol,
   type ChannelTarget,
+  type PeerAddress,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
@@ -105,6 +107,7 @@ export class OpenSslChannels implements SecureChannels {
     const channel = this.#open(handler, {
       offered: protocol,
       onConnected: () => handler.onConnected?.() ?? handshakeTimeoutMs,
+      onTimeout: 'fd' in to ? undefined : to.onHandshakeTimeout,
       onClosed: () => {},
       onPeer: (peer) => {
         if ('refused' in peer) channel.fail(peer.refused)
@@ -117,9 +120,12 @@ export class OpenSslChannels implements SecureChannels {
     return channel
   }
 
-  dialBack(relay: Address, preface: Uint8Array, source: string): void {
+  dialBack(relay: PeerAddress, preface: Uint8Array, source: string): void {
     if (this.#listeners.size === 0 || this.#acceptor === null) return
-    this.#serve(source, this.#acceptor, () => {})?.dial(relay, preface)
+    const stalledAtMs = this.#clock.monotonicMs() + stalledCallMs
+    this.#serve(source, this.#acceptor, () => {
+      if (this.#clock.monotonicMs() >= stalledAtMs) relay.onHandshakeTimeout?.()
+    })?.dial(relay, preface)
   }
 
   #accept(conn: Conn, acceptor: ChannelAcceptor): ConnectionHandler | null {
@@ -182,6 +188,7 @@ export class OpenSslChannels implements SecureChannels {
       readonly offered: ChannelProtocol | null
       /** Returns the time limit for the handshake. */
       readonly onConnected: () => number
+      readonly onTimeout?: (() => void) | undefined
       readonly onPeer: (peer: PeerIdentity | PeerRefused, protocol: ChannelProtocol) => void
       readonly onClosed: () => void
     },
@@ -193,7 +200,10 @@ export class OpenSslChannels implements SecureChannels {
     const channel = new OpenSslChannel(this.#loop, session, handler, {
       onConnected: () => {
         const reason = options.offered === null ? 'timed out' : handshakeTimedOut
-        cancelTimeout = afterRunning(this.#clock, options.onConnected(), () => channel.fail(reason))
+        cancelTimeout = afterRunning(this.#clock, options.onConnected(), () => {
+          options.onTimeout?.()
+          channel.fail(reason)
+        })
       },
       onHandshake: () => {
         cancelTimeout?.()
@@ -314,6 +324,10 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     }
     this.onFreed()
     if (this.#session.error !== null) this.#failLater(this.#session.error)
+  }
+
+  countLosses(): number {
+    return (this.#conn === null ? null : this.#loop.congestionState(this.#conn))?.losses ?? 0
   }
 
   pause(): void {

@@ -1,6 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
-import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import type { DialAddress, ListenSpec } from '#platform/io/loop.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 
 /** The ALPN id of the tunnel protocol. */
@@ -23,11 +23,22 @@ export const acceptTimeoutMs = 5000
 /** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
 export const maxInboundConnections = 8192
 
+/** A caller abandons its spare attempts sooner, and gives up on a handshake only later. */
+export const stalledCallMs = 3000
+
+/** The data path of a peer. */
+export interface PeerAddress extends DialAddress {
+  /** A connection to it was accepted, but its handshake has timed out. */
+  readonly onHandshakeTimeout?: (() => void) | undefined
+}
+
 /**
  * What an outbound channel runs on: a new connection, which may start with a relay's preface, or a
  * socket that is already connected. The channel owns that descriptor.
  */
-export type ChannelTarget = (Address & { readonly preface?: Uint8Array }) | { readonly fd: number }
+export type ChannelTarget =
+  | (PeerAddress & { readonly preface?: Uint8Array })
+  | { readonly fd: number }
 
 /** Why `handshakeLimits` ended a connection, for the log. */
 export const handshakeRefusals = {
@@ -48,6 +59,8 @@ export interface SecureChannel {
    * `onWritten`.
    */
   write(bytes: Uint8Array, length: number): void
+  /** See `CongestionState.losses`. It costs a system call. */
+  countLosses?(): number
   pause(): void
   resume(): void
   /** Closes the channel. No event follows. */
@@ -116,11 +129,11 @@ export interface SecureChannels {
   /**
    * Dials a relay, sends `preface`, and serves the connection like one that the listener has accepted.
    * It does nothing without a listener. A failed handshake is not reported, because a caller that tries
-   * several ways abandons all but one.
+   * several ways abandons all but one. `relay` is told of one that lasts `stalledCallMs`.
    *
    * @param source - Replaces the remote address in the limits on handshakes, and in reports.
    */
-  dialBack(relay: Address, preface: Uint8Array, source: string): void
+  dialBack(relay: PeerAddress, preface: Uint8Array, source: string): void
 }
 
 /** The start of the close reason if another member answered the dial. Its node id follows. */

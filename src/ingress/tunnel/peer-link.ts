@@ -1,4 +1,5 @@
 import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
+import { smallSegmentBytes } from '#platform/kernel/sockets.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
@@ -7,6 +8,7 @@ import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address, Loop } from '#platform/io/loop.ts'
 import type { DetourDialer, RelayTunnel } from '../detour/detour-dialer.ts'
+import { PongTimes, trialPings } from '../detour/link-loss.ts'
 import { openFirst } from '../detour/open-first.ts'
 import { PeerWays } from '../detour/peer-ways.ts'
 import type { Way } from '../detour/signal.ts'
@@ -17,6 +19,7 @@ import {
   wrongNodePrefix,
   type ChannelHandler,
   type ChannelProtocol,
+  type PeerAddress,
   type SecureChannel,
 } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
@@ -25,6 +28,7 @@ import { Tunnel, tunnelLimits } from './tunnel.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import { BulkDialer } from './bulk-setup.ts'
 import type { DialQueue, DialTurn } from './dial-queue.ts'
+import { SegmentSize } from './segment-size.ts'
 import { goawayTask, relayTask } from './tunnel-frame.ts'
 import type { WindowPool } from './flow-control.ts'
 
@@ -44,9 +48,9 @@ export interface PeerLinkDeps {
   hasLanes(node: NodeId): boolean
   /** How long a tunnel may be silent if its peer is not lost. */
   timeoutMs(): number
-  /** Reports a change in whether the peer's data path responds, or in the way on which it does. */
-  onStatus(node: NodeId, isReachable: boolean, way: Way): void
-  /** New tunnels to the peer take another way than the earlier ones. */
+  /** Reports a change in whether the peer's data path responds, in the way on which it does, or in the size of its segments. */
+  onStatus(node: NodeId, isReachable: boolean, way: Way, hasSmallSegments: boolean): void
+  /** New tunnels to the peer take another way, or larger segments, than the earlier ones. */
   onWayChanged(node: NodeId): void
   /** The peer was unreachable and is now reachable. */
   onReachable(): void
@@ -69,6 +73,7 @@ const wayDelays = {
   dial: { delayMs: 500, connectedDelayMs: 3000 },
   stall: { delayMs: 150, connectedDelayMs: 1000 },
   shorterWay: { delayMs: 500, connectedDelayMs: 500 },
+  fullSegments: { delayMs: 500, connectedDelayMs: 500 },
 } as const
 /**
  * A node joins before its ingress listens, so failed dials to a new peer are normal for this long.
@@ -121,6 +126,8 @@ interface PeerConnection {
   /** The last PING was answered in time. */
   isResponsive: boolean
   pingSequence: number
+  /** Null until it has opened. */
+  pongs: PongTimes | null
   /** Wall-clock times: when to open a replacement, and when the peer's certificate expires. */
   renewAtMs: number
   notAfterMs: number
@@ -133,7 +140,8 @@ interface PeerConnection {
 /**
  * Maintains up to two outbound tunnels to one peer. It redials without limit, checks the tunnels
  * with PINGs, replaces them before certificates expire, and reports whether the peer is reachable.
- * A peer that cannot be dialled is reached by a detour, until the direct way works again.
+ * A peer that cannot be dialled, or only with heavy loss, is reached by a detour, until the direct way
+ * works again.
  *
  * A link with a working direct tunnel and no traffic is idle. It has no timer and sends no PING until
  * `probe` or a dial. TCP's keep-alive still closes its tunnel within 25 s of a failure.
@@ -148,6 +156,7 @@ export class PeerLink {
   /** Replaced connections. They take no new streams and close after their last one. */
   readonly #retiring = new Set<PeerConnection>()
   readonly #timeouts: TimeoutBackoff
+  readonly #segments: SegmentSize
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
@@ -159,10 +168,11 @@ export class PeerLink {
   #cancelPings: (() => void) | null = null
   /** A stream or flow was opened since the last tick. */
   #wasDialled = false
-  /** An attempt on a shorter way. It replaces the current connections if it opens. */
+  /** An attempt on a better way. It replaces the current connections if it opens, and passes any trial. */
   #probe: PeerConnection | null = null
   /** Null if the peer was reported unreachable, and undefined before the first report. */
   #reportedWay: Way | null | undefined
+  #hasReportedSmallSegments = false
   #status: PeerStatus
   #isStopped = false
 
@@ -176,9 +186,16 @@ export class PeerLink {
     this.#address = peer.address
     this.#deps = deps
     this.#timeouts = new TimeoutBackoff(deps.clock)
+    this.#segments = new SegmentSize(deps)
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
     this.#connect()
+  }
+
+  /** For every new connection to the peer's data path: tunnels, lanes, and detours that it relays. */
+  get address(): PeerAddress {
+    const maxSegmentBytes = this.#segments.isSmall ? smallSegmentBytes : undefined
+    return { ...this.#address, maxSegmentBytes, onHandshakeTimeout: () => this.reduceSegments() }
   }
 
   get isIdle(): boolean {
@@ -218,6 +235,18 @@ export class PeerLink {
       connection.tunnel?.sampleActivity()
       if (connection.tunnel !== null) this.#ping(connection)
     }
+  }
+
+  /** A handshake with the peer has timed out. See `SegmentSize`. */
+  reduceSegments(): void {
+    this.#segments.reduce()
+    this.probe()
+  }
+
+  /** A new connection cannot be opened, although the tunnels may still work. Looks for a way anew. */
+  recheckWay(): void {
+    const current = this.#currentConnections()
+    if (current.length > 0 && current.every(({ hasResponded }) => hasResponded)) this.renew()
   }
 
   /** Opens a stream on the least loaded tunnel. Returns null if no tunnel can take one. */
@@ -299,6 +328,7 @@ export class PeerLink {
       pingedAtMs: null,
       isResponsive: false,
       pingSequence: 0,
+      pongs: null,
       renewAtMs: clock.nowMs() + renewAfterMs,
       notAfterMs: Number.POSITIVE_INFINITY,
       isSuperseded: false,
@@ -313,9 +343,18 @@ export class PeerLink {
     const { clock, random, detours } = this.#deps
     const { delayMs, connectedDelayMs } = wayDelays[cause]
     connection.candidates = ways
-    const route = { node: this.#node, address: this.#address, affinity: random.below(256) }
-    const connect = (way: Way, handler: ChannelHandler, protocol: ChannelProtocol): SecureChannel =>
-      detours.connect({ ...route, way }, handler, protocol)
+    const route = { node: this.#node, affinity: random.below(256) }
+    let isFullSize = false
+    const connect = (
+      way: Way,
+      handler: ChannelHandler,
+      protocol: ChannelProtocol,
+    ): SecureChannel => {
+      const isProbe = cause === 'fullSegments' && protocol === tunnelProtocol
+      const address = isProbe ? this.#address : this.address
+      if (way === 'direct') isFullSize = isProbe || !this.#segments.isSmall
+      return detours.connect({ ...route, address, way }, handler, protocol)
+    }
     const cancel = openFirst(
       {
         clock,
@@ -329,7 +368,9 @@ export class PeerLink {
           turn.onConnected()
           return this.#timeouts.scale(handshakeTimeoutMs)
         },
-        onHandshakeTimeout: () => this.#timeouts.increase(),
+        onHandshakeTimeout: () => {
+          if (cause !== 'fullSegments') this.#timeouts.increase()
+        },
         onOpen: ({ notAfterMs }, channel, way) => {
           turn.release()
           const remainingMs = notAfterMs - clock.nowMs()
@@ -338,7 +379,10 @@ export class PeerLink {
           connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
           connection.candidates = []
           connection.way = way
-          if (connection === this.#probe) this.#adoptProbe(connection)
+          connection.pongs = new PongTimes(() => channel.countLosses?.() ?? 0)
+          if (way === 'direct' && isFullSize && this.#segments.restore())
+            this.#deps.onWayChanged(this.#node)
+          if (connection === this.#probe && !this.ways.loss.needsTrial) this.#adoptProbe(connection)
           this.#startTunnel(connection, channel, (handler) => connect(way, handler, bulkProtocol))
         },
         onBytes: (bytes, length) => connection.tunnel?.receive(bytes, length),
@@ -346,8 +390,7 @@ export class PeerLink {
         isWaiting: () => connection.tunnel?.isWaiting === true,
         onClosed: (reason) => {
           turn.release()
-          if (connection === this.#probe) this.#probe = null
-          else if (connection.tunnel === null) this.#onLost(connection, reason)
+          if (connection.tunnel === null) this.#onLost(connection, reason)
           else connection.tunnel.onChannelClosed(reason)
         },
       },
@@ -355,6 +398,7 @@ export class PeerLink {
     connection.cancelDial = () => {
       cancel()
       turn.release()
+      connection.tunnel?.destroy('no longer wanted')
     }
   }
 
@@ -397,14 +441,22 @@ export class PeerLink {
   #addRelay(connection: PeerConnection, tunnel: Tunnel): void {
     if (connection.way !== 'direct' || connection.relay !== null) return
     const isResponsive = (): boolean => connection.isResponsive
-    connection.relay = { node: this.#node, address: this.#address, tunnel, isResponsive }
+    connection.relay = { node: this.#node, address: () => this.address, tunnel, isResponsive }
     this.#deps.detours.addRelay(connection.relay)
   }
 
-  #probeShorterWays({ way, isSuperseded }: PeerConnection): void {
-    if (way === 'direct' || isSuperseded || this.#probe !== null) return
+  #probeBetterWays({ way, isSuperseded }: PeerConnection): void {
+    if (isSuperseded || this.#probe !== null) return
     const ways = this.ways.forProbe(way, this.#status)
     if (ways.length > 0) this.#probe = this.#open(() => ways, 'shorterWay')
+    else if (way === 'direct' && this.#segments.takeProbe())
+      this.#probe = this.#open(() => [way], 'fullSegments')
+    if (this.#probe !== null) this.probe()
+  }
+
+  #failTrial(probe: PeerConnection): void {
+    this.ways.loss.pause()
+    probe.cancelDial()
   }
 
   #adoptProbe(probe: PeerConnection): void {
@@ -414,6 +466,7 @@ export class PeerLink {
   }
 
   #onLost(connection: PeerConnection, reason: string): void {
+    if (connection === this.#probe) this.#probe = null
     this.#retiring.delete(connection)
     if (!this.#connections.delete(connection) || this.#isStopped) return
     this.probe()
@@ -454,6 +507,8 @@ export class PeerLink {
       if (connection.pingedAtMs === null) this.#ping(connection)
       this.#handleSilence(connection)
     }
+    const probe = this.#probe
+    if (probe && waitedMs(probe.pingedAtMs, nowMs) >= stalledMs) this.#failTrial(probe)
     for (const connection of this.#retiring) this.#closeIfIdle(connection)
     const wallClockMs = this.#deps.clock.nowMs()
     if (this.#currentConnections().some(({ renewAtMs }) => wallClockMs >= renewAtMs)) this.renew()
@@ -475,7 +530,7 @@ export class PeerLink {
       if (way !== 'direct' || pingedAtMs !== null || isSuperseded) return false
       if (renewAtMs < renewsAfterMs) return false
     }
-    if (!this.isReachable) return false
+    if (!this.isReachable || this.#probe !== null) return false
     this.#cancelPings?.()
     this.#cancelPings = null
     return true
@@ -537,7 +592,18 @@ export class PeerLink {
   }
 
   #onPong(connection: PeerConnection, sequence: number): void {
-    if (sequence !== connection.pingSequence) return
+    const { pongs, pingedAtMs, way } = connection
+    if (sequence !== connection.pingSequence || pongs === null) return
+    const nowMs = this.#deps.clock.monotonicMs()
+    const verdict = pongs.judge(nowMs - (pingedAtMs ?? nowMs))
+    if (connection === this.#probe) {
+      // TCP does not see what is lost behind a relay.
+      if (verdict === 'lost' || (verdict === 'late' && way !== 'direct'))
+        return this.#failTrial(connection)
+      if (pongs.count <= trialPings) return this.#ping(connection)
+      this.#adoptProbe(connection)
+    } else if (way === this.ways.current)
+      this.ways.loss.record(verdict === 'lost', way === 'direct')
     const wasReachable = this.isReachable
     // It has answered before its replacement, so the peer was only slow.
     if (connection.wasSilent && this.#connections.has(connection)) this.#timeouts.increase()
@@ -551,7 +617,7 @@ export class PeerLink {
     const isNewWay = isFirst && !connection.isSuperseded && this.ways.setCurrent(connection.way)
     if (isNewWay) this.#deps.onWayChanged(this.#node)
     if (!connection.isSuperseded) this.#retireSuperseded()
-    this.#probeShorterWays(connection)
+    this.#probeBetterWays(connection)
     this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
     for (const { tunnel, wasSilent } of isFirst ? this.#retiring : []) {
@@ -590,9 +656,11 @@ export class PeerLink {
 
   #reportStatus(): void {
     const way = this.isReachable ? this.ways.current : null
-    if (way === this.#reportedWay) return
+    const { isSmall } = this.#segments
+    if (way === this.#reportedWay && isSmall === this.#hasReportedSmallSegments) return
     this.#reportedWay = way
-    this.#deps.onStatus(this.#node, way !== null, way ?? 'direct')
+    this.#hasReportedSmallSegments = isSmall
+    this.#deps.onStatus(this.#node, way !== null, way ?? 'direct', isSmall)
   }
 }
 

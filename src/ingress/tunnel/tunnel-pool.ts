@@ -5,6 +5,7 @@ import type { DialHandler } from '#platform/io/byte-stream.ts'
 import { parseAddress } from '#platform/io/loop.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
 import type { Way } from '../detour/signal.ts'
+import type { PeerAddress } from '../tls/secure-channel.ts'
 import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
@@ -51,9 +52,20 @@ export class TunnelPool {
       this.#cancelIdleProbes ??= this.#deps.clock.every(idleProbePeriodMs, () => this.#probeIdle())
   }
 
-  /** See `PeerLink.probe`. */
-  probe(node: NodeId): void {
-    this.#links.get(node)?.probe()
+  /** See `PeerLink.probe`, and for `hasTimedOut`, `PeerLink.reduceSegments`. */
+  probe(node: NodeId, hasTimedOut = false): void {
+    if (hasTimedOut) this.#links.get(node)?.reduceSegments()
+    else this.#links.get(node)?.probe()
+  }
+
+  /** See `PeerLink.address`. */
+  addressOf(node: NodeId): PeerAddress | undefined {
+    return this.#links.get(node)?.address
+  }
+
+  /** See `PeerLink.recheckWay`. */
+  recheckWay(node: NodeId): void {
+    this.#links.get(node)?.recheckWay()
   }
 
   /** `node` has connected to this node. See `PeerLink.notifyInbound`. */

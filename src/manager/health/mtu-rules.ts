@@ -1,4 +1,4 @@
-// The rules for packets that are too large for their path.
+// The rules for packets that are lost, or too large for their path.
 import {
   observedNodes,
   type Examination,
@@ -7,19 +7,23 @@ import {
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
 import { asArgument, distinct, groupBySuspect, mergeProblems } from './check.ts'
 
-/** A path that loses large packets. `from` and `to` are names. */
-export interface LossyPath extends Omit<MtuObservation['lossyPaths'][number], 'node'> {
-  readonly ids: readonly string[]
-  readonly from: string
-  readonly to: string
-}
+/** The smallest common MTU that `smallSegmentBytes` fits. */
+const minWorkingMtu = 1280
 
-/** Lists the lossy paths that the nodes found. */
-export function lossyPathsOf(examination: Examination): LossyPath[] {
-  const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))
-  return observedNodes(examination).flatMap(({ id, name: from, observation }) =>
-    (observation.mtu?.lossyPaths ?? []).map(({ node, ...sizes }) => {
-      return { ...sizes, ids: [id, node], from, to: names.get(node) ?? asArgument(node, 'NODE') }
+/** A finding about a path. `from` and `to` are names. `isObserved`: `to` has answered the doctor. */
+type FaultyPath<Path> = Path & { ids: string[]; from: string; to: string; isObserved: boolean }
+type LossyPath = FaultyPath<MtuObservation['lossyPaths'][number]>
+
+/** Lists the paths of one kind that the nodes found. */
+export function faultyPathsOf<Path extends { readonly node: string }>(
+  examination: Examination,
+  select: (observation: MtuObservation) => readonly Path[] | undefined,
+): FaultyPath<Path>[] {
+  const nodes = new Map(examination.nodes.map((node) => [node.id, node]))
+  return observedNodes(examination).flatMap(({ id, name: from, observation: { mtu } }) =>
+    ((mtu && select(mtu)) ?? []).map((path) => {
+      const { name: to = asArgument(path.node, 'NODE'), result } = nodes.get(path.node) ?? {}
+      return { ...path, ids: [id, path.node], from, to, isObserved: result?.kind === 'observed' }
     }),
   )
 }
@@ -33,11 +37,25 @@ export function describeLossyPaths(paths: readonly LossyPath[]): Finding[] {
     const mtu = Math.min(...same.map((path) => path.mtu))
     const device = asArgument(same.find(({ from }) => from === node)?.device ?? '', 'DEVICE')
     const either = others.length === 1 ? ` (or do that on ${others[0]})` : ''
+    const isWorking = workingMtu >= minWorkingMtu && same.every(({ isObserved }) => isObserved)
     return {
-      severity: 'error',
+      severity: isWorking ? 'warning' : 'error',
       nodes: [node, ...others],
-      what: `the path between ${node} and ${listOf(others)} has a smaller MTU than their interfaces: packets of ${mtu} bytes are lost and those of ${workingMtu} arrive, so connections open and then hang`,
+      what: `the path between ${node} and ${listOf(others)} has a smaller MTU than their interfaces: packets of ${mtu} bytes are lost and those of ${workingMtu} arrive, so ${isWorking ? 'connections hang for seconds, until meshd dials again with smaller segments' : 'connections open and then hang'}`,
       hint: `on ${node}, run \`ip link set ${device} mtu ${workingMtu}\` for the interface that leads to the other nodes, and set that MTU in its network configuration${either}; or let ICMP "fragmentation needed" pass`,
+    }
+  })
+}
+
+/** Reports the paths that lose packets of any size. */
+export function describePacketLoss(paths: readonly FaultyPath<{ percent: number }>[]): Finding[] {
+  return groupBySuspect(paths, ({ from, to }) => [from, to]).map(([node, same]) => {
+    const others = [...new Set(same.map(({ from, to }) => (from === node ? to : from)))]
+    return {
+      severity: 'warning',
+      nodes: [node, ...others],
+      what: `the path between ${node} and ${listOf(others)} loses packets: ${Math.max(...same.map((it) => it.percent))} % of the round trips failed; traffic takes a detour if a clean one exists`,
+      hint: 'find the faulty link with `mtr` between these nodes, and check its cable, its load or your provider',
     }
   })
 }

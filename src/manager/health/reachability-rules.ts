@@ -5,6 +5,7 @@ import {
   clusterAddressOf,
   countObserved,
   nodesWhere,
+  noResponse,
   observedNodes,
   type ClusterPortKind,
   type DaemonTransition,
@@ -30,7 +31,7 @@ import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import { asArgument, distinct, explainedElsewhere, gapOf, groupBySuspect } from './check.ts'
 import type { DoctorCheck, NodeProblem, Reachability } from './check.ts'
 import { clusterPortRemedies } from './firewall-remedies.ts'
-import { describeLossyPaths, lossyPathsOf } from './mtu-rules.ts'
+import { describeLossyPaths, describePacketLoss, faultyPathsOf } from './mtu-rules.ts'
 
 /** A probe of a node that gave no observation. `sender` is an id. */
 interface ReceivedProbe extends PeerProbe {
@@ -115,9 +116,10 @@ export function judgeReachability(examination: Examination): Reachability {
     ),
     ({ node }) => node,
   )
-  const lossy = lossyPathsOf(examination)
-  const isLossy = (one: string, other: string): boolean =>
-    lossy.some(({ ids }) => ids.includes(one) && ids.includes(other))
+  const lossy = faultyPathsOf(examination, (it) => it.lossyPaths)
+  const packetLoss = faultyPathsOf(examination, (it) => it.packetLoss)
+  const isLossy = (one: string, other: string, paths = [...lossy, ...packetLoss]): boolean =>
+    paths.some(({ ids }) => ids.includes(one) && ids.includes(other))
   const problems: NodeProblem[] = []
   const down = new Set<string>()
   for (const node of examination.nodes) {
@@ -170,6 +172,7 @@ export function judgeReachability(examination: Examination): Reachability {
     )
     for (const { node, kind, port, error } of own) {
       if (down.has(node) || changing.has(node)) continue
+      if (error === noResponse && isLossy(id, node, packetLoss)) continue
       const ids = [id, node].sort() as [string, string]
       const gap = describeFamilyGap(view, ...ids)
       if (gap !== null && detourTo(node) === null) familyGaps.set(ids.join(), { gap, ids })
@@ -207,13 +210,14 @@ export function judgeReachability(examination: Examination): Reachability {
         const nodes = ids.flatMap((id) => names.get(id) ?? [])
         return { severity: 'error', nodes, what, hint: familyRemedy }
       }),
-      ...describeCutOff(examination),
+      ...describeCutOff(examination, isLossy),
       ...examination.nodes.flatMap((node) => describeMissingDetours(node, view)),
       ...blockedPorts(
         failed.filter(({ detour }) => detour !== null),
         examination,
       ),
       ...describeLossyPaths(lossy),
+      ...describePacketLoss(packetLoss),
     ],
     down,
     isBlocked: (kind, one, other) =>
@@ -367,8 +371,15 @@ const isCutOff = (view: ClusterView, id: string): boolean =>
   explainCutOff(view, nodeId(id)) !== null
 
 /** Reports the outbound-only nodes that reach no manager. They all miss the same ports, so it is one finding. */
-function describeCutOff({ nodes, view }: Examination): Finding[] {
-  const cutOff = nodes.filter(({ id }) => isCutOff(view, id))
+function describeCutOff(
+  { nodes, view }: Examination,
+  isLossy: (one: string, other: string) => boolean,
+): Finding[] {
+  const cutOff = nodes.filter(
+    ({ id }) =>
+      isCutOff(view, id) &&
+      !findUnreachableManagers(view, nodeId(id)).some((it) => isLossy(id, it.id)),
+  )
   const [first] = cutOff
   const explanation = first && explainCutOff(view, nodeId(first.id))
   if (!explanation) return []

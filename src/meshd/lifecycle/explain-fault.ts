@@ -1,7 +1,7 @@
 // Turns the errors that keep a node from running into three lines for the operator: error, why, try.
 
+import { isIP } from 'node:net'
 import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
-import { familyOf } from '#mesh/base/address-family.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
@@ -19,6 +19,14 @@ interface Explanation {
 type FieldReader = (name: string) => string
 
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
+
+function joinRemedyOf(field: FieldReader): string {
+  if (field('isStalled') === 'true')
+    return 'the port is open, but no handshake completes: check the load of the manager, and that the path has an MTU of at least 1280'
+  if (isIP(field('host')) !== 0 && /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason')))
+    return `this machine has no IPv${isIP(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
+  return `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`
+}
 
 const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {
   'ca/unavailable': () => ({
@@ -134,9 +142,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   }),
   'join/unreachable': (field) => ({
     error: 'cannot reach the manager',
-    remedy: /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason'))
-      ? `this machine has no ${familyOf(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
-      : `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
+    remedy: joinRemedyOf(field),
   }),
   'membership/identity-in-use': (field) => ({
     error: `node ${field('node')} is already running on another machine`,

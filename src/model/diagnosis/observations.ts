@@ -89,6 +89,8 @@ export interface MtuObservation {
     readonly mtu: number
     readonly workingMtu: number
   }[]
+  /** The paths that lose packets of any size, with the share of round trips that fail. */
+  readonly packetLoss?: readonly { readonly node: string; readonly percent: number }[]
   /** The task bridge, if it has containers and a larger MTU than the device of the default route. */
   readonly bridge: {
     readonly name: string

@@ -75,7 +75,7 @@ export function explainCutOff(
     problem: `cannot dial ${ports}`,
     remedy: isStopped
       ? `read in the log of ${names} why the ingress is not running there`
-      : `open that port, or correct the --advertise-addr of ${names}`,
+      : `open that port, or correct the --advertise-addr of ${names}; if it is open, run \`meshctl doctor\` on the worker, which tests the MTU`,
   }
 }
 
@@ -117,5 +117,5 @@ export function detourWarning(view: ClusterView, id: NodeId): string | null {
     isDetour(pathOf(view, from.id, id)) && !describeFamilyGap(view, from.id, id) ? from.name : [],
   )
   if (names.length === 0) return null
-  return `reached from ${listOf(names.sort())} only by a detour: check firewall and --advertise-addr`
+  return `reached from ${listOf(names.sort())} only by a detour: check firewall, packet loss and --advertise-addr`
 }

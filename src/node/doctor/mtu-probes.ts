@@ -1,9 +1,15 @@
-// Probes of packet sizes. A path that drops large packets without an ICMP error passes every other
+// Probes of packet loss and sizes. A path that drops large packets without an ICMP error passes every other
 // probe, while TLS handshakes and larger transfers hang on it (RFC 2923 §2.1).
+import { once } from 'node:events'
 import { connect, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { connect as connectTls } from 'node:tls'
+import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
+import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
+import { memberApiAlpn } from '#mesh/transport/control/control-protocol.ts'
+import { bindWithSegmentLimit, nativeSockets } from '#platform/io/node/node-socket.ts'
+import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import type { MtuObservation } from '#model/diagnosis/observations.ts'
 import { bridgeNameOf } from '../containers/docker/container-state.ts'
 import { defaultMtu, findSmallUplink, readLinkMtus } from '../containers/link-mtu.ts'
@@ -20,6 +26,12 @@ const maxMtu = 9216
 const firstWaitMs = 1500
 /** Together below the 10 s after which the control port closes a connection by itself. */
 const secondWaitMs = 3000
+/** With 30 % loss in one direction, at least `minLostSyns` are lost in 99 of 100 probes. */
+const synCount = 24
+const minLostSyns = 3
+const synIntervalMs = 25
+/** A little more than TCP's first retransmission timeout (RFC 6298). */
+const synWaitMs = 1300
 /** The header of a TLS handshake record of 16 KiB. The server waits for the rest, or for the end. */
 const recordHeader = Buffer.of(0x16, 3, 1, 0x40, 0)
 
@@ -29,17 +41,57 @@ export async function probeMtu(parts: ObservedParts): Promise<MtuObservation> {
   const paths = successorsOf(parts)
     .slice(0, maxPeers)
     .map(async ({ id: node, mesh }) => {
-      const target = parseHostPort(mesh.ControlAddress)
-      const loss = target && (await probePath(target, mtus, parts.clock))
-      return loss ? [{ node, ...loss }] : []
+      const [control, dataPath] = [mesh.ControlAddress, mesh.DataPathAddress].map(parseHostPort)
+      const [sizes, percent] = await Promise.all([
+        control && probePath(control, mtus, parts),
+        dataPath && probeLoss(dataPath, parts.clock),
+      ])
+      // Loss by chance makes any size look too large.
+      return percent ? { loss: { node, percent } } : { path: sizes && { node, ...sizes } }
     })
-  const [bridge, ...lossy] = await Promise.all([observeTaskBridge(parts, mtus), ...paths])
-  return { bridge, lossyPaths: lossy.flat() }
+  const [bridge, ...found] = await Promise.all([observeTaskBridge(parts, mtus), ...paths])
+  const packetLoss = found.flatMap(({ loss }) => loss ?? [])
+  return { bridge, lossyPaths: found.flatMap(({ path }) => path ?? []), packetLoss }
+}
+
+/**
+ * Returns the percentage of connections whose SYN was sent again, which no slow process can cause. It is 0
+ * if they are few, or if none connects.
+ */
+async function probeLoss(target: HostPort, clock: Clock): Promise<number> {
+  const attempts = Array.from({ length: synCount }, async (_, at) => {
+    await sleep(clock, at * synIntervalMs)
+    const socket = connect(target).on('error', () => {})
+    await withTimeout(clock, synWaitMs, once(socket, 'connect'), () => {}).catch(() => {})
+    const losses = nativeSockets()?.congestionState(handleOf(socket)?.fd ?? -1)?.losses ?? 0
+    const isOpen = socket.readyState === 'open'
+    socket.destroy()
+    return { isLost: losses > 0, isOpen }
+  })
+  const results = await Promise.all(attempts)
+  const lost = results.filter(({ isLost }) => isLost).length
+  const isLossy = lost >= minLostSyns && results.some(({ isOpen }) => isOpen)
+  return isLossy ? Math.round((100 * lost) / synCount) : 0
 }
 
 /** Returns null if the largest packet arrives, or if none does. */
-async function probePath(target: HostPort, mtus: ReadonlyMap<string, number>, clock: Clock) {
+async function probePath(
+  target: HostPort,
+  mtus: ReadonlyMap<string, number>,
+  { clock, node }: ObservedParts,
+) {
   using probes = new DisposableStack()
+  /** The server's reply to a TLS handshake fills a packet, so this tests the other direction. */
+  const requestReply = (mtu?: number) => {
+    const maxSegmentBytes = mtu && mtu - (isIPv6(target.host) ? 60 : 40)
+    const handle = bindWithSegmentLimit({ host: target.host, maxSegmentBytes })
+    const options = node.identity && clientTlsOptions(node.identity, { alpn: memberApiAlpn })
+    const socket = connectTls({ ...options, socket: connect({ ...target, handle }) })
+    probes.defer(() => socket.destroy())
+    const reply = { hasArrived: false, ended: once(socket, 'secureConnect').catch(() => {}) }
+    socket.on('error', () => {}).once('secureConnect', () => (reply.hasArrived = true))
+    return reply
+  }
   let link = { device: '', mtu: 0 }
   const largest = probes.use(
     new PacketProbe(target, (localAddress) => {
@@ -49,15 +101,16 @@ async function probePath(target: HostPort, mtus: ReadonlyMap<string, number>, cl
     }),
   )
   const ended = new AbortController()
-  void largest.closed.then(() => ended.abort())
+  void Promise.all([largest.closed, requestReply().ended]).then(() => ended.abort())
   await sleep(clock, firstWaitMs, ended.signal)
   if (ended.signal.aborted || link.mtu === 0) return null
   // The size of the link is repeated, because the peer may only have been busy.
   const smaller = [link.mtu, ...commonMtus.filter((mtu) => mtu < link.mtu)].map((mtu) => {
-    return { mtu, probe: probes.use(new PacketProbe(target, () => mtu)) }
+    return { mtu, probe: probes.use(new PacketProbe(target, () => mtu)), reply: requestReply(mtu) }
   })
   await sleep(clock, secondWaitMs, ended.signal)
-  const workingMtu = smaller.find(({ probe }) => probe.hasArrived)?.mtu ?? link.mtu
+  const workingMtu =
+    smaller.find(({ probe, reply }) => probe.hasArrived && reply.hasArrived)?.mtu ?? link.mtu
   return ended.signal.aborted || workingMtu === link.mtu ? null : { ...link, workingMtu }
 }
 

@@ -2,7 +2,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
-import type { DaemonPort, Detours, DetourTicket } from '#mesh/transport/detours.ts'
+import type { DaemonPort, Detours, DetourTicket, SocketFactory } from '#mesh/transport/detours.ts'
+import { smallSegmentBytes } from '#platform/kernel/sockets.ts'
+import { bindWithSegmentLimit } from '#platform/io/node/node-socket.ts'
 import { encodePreface } from '#wire/detour-preface.ts'
 import type { FromIngress, ToIngress } from '#wire/ingress-message.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -45,6 +47,10 @@ const probePeriodMs = 1000
  * trusted with addresses: it names a relay, and the address comes from the daemon's own table.
  */
 export class DaemonDetours implements Detours {
+  readonly createSmallSegmentSocket: SocketFactory = (host) =>
+    bindWithSegmentLimit({ host, maxSegmentBytes: smallSegmentBytes })
+  /** The peers that need small segments, and whether one was dialled so. The ingress ends that need. */
+  readonly #smallSegments = new Map<NodeId, boolean>()
   readonly #clock: Clock
   readonly #own: OwnAddresses
   readonly #ways = new Map<NodeId, PeerWay>()
@@ -104,10 +110,31 @@ export class DaemonDetours implements Detours {
     })
   }
 
+  /** Takes the ingress's finding. Connections with small segments are replaced once they are not needed. */
+  setSmallSegments(node: NodeId, isSmall: boolean): void {
+    if (isSmall === this.#smallSegments.has(node)) return
+    const wasDialled = this.#smallSegments.get(node)
+    if (!this.#smallSegments.delete(node)) this.#smallSegments.set(node, false)
+    if (wasDialled === true) this.#emit(node, this.#clock.nowMs())
+    this.#emitStale(node)
+  }
+
+  socketFactoryFor(node: NodeId): SocketFactory | undefined {
+    if (!this.#smallSegments.has(node)) return undefined
+    this.#smallSegments.set(node, true)
+    return this.createSmallSegmentSocket
+  }
+
+  reportHandshakeTimeout(node: NodeId): void {
+    this.#smallSegments.getOrInsert(node, false)
+    this.#ingress?.send({ kind: 'probe-peer', node, hasTimedOut: true })
+  }
+
   /** Forgets a node that has left the cluster. */
   remove(node: NodeId): void {
     this.#ways.get(node)?.cancelAnnouncement()
     this.#ways.delete(node)
+    this.#smallSegments.delete(node)
   }
 
   onGrant({ id, grant }: GrantMessage): void {
@@ -142,7 +169,11 @@ export class DaemonDetours implements Detours {
     cancelTimeout()
     this.#requests.delete(id)
     const relay = grant && this.#addressOf(grant.relay)
-    return grant && relay && { relay, preface: encodePreface(grant.token) }
+    const createSocket = grant && this.socketFactoryFor(grant.relay)
+    return (
+      grant &&
+      relay && { relay, preface: encodePreface(grant.token), ...(createSocket && { createSocket }) }
+    )
   }
 
   reportFailure(target: DaemonPort, address: string): void {

@@ -587,9 +587,16 @@ export class IngressSupervisor {
     if (this.#statusReports.take(this.#options.clock.monotonicMs())) this.#notifyStatus()
   }
 
-  #onPeerStatus({ node, isReachable, relay }: Extract<LinkMessage, { kind: 'peer-status' }>): void {
+  #onPeerStatus({
+    node,
+    isReachable,
+    relay,
+    hasSmallSegments,
+  }: Extract<LinkMessage, { kind: 'peer-status' }>): void {
     if (!this.#peerStatus.has(node) && !this.#isPeer(node)) return
     this.#options.detours?.setWay(node, isReachable, relay)
+    if (hasSmallSegments === true || (isReachable && relay === undefined))
+      this.#options.detours?.setSmallSegments(node, hasSmallSegments === true)
     this.#peerStatus.set(node, isReachable)
     for (const listener of this.#peerListeners) listener(node, isReachable)
   }

@@ -1,6 +1,7 @@
 import { parseHostPort, plainHost, type HostPort } from '#mesh/base/host-port.ts'
 import type {
   CongestionState,
+  DialAddress,
   KeepAlive,
   ListenSpec,
   TransparentSource,
@@ -9,7 +10,7 @@ import type { TapQueue } from '../kernel/tap.ts'
 import type { TapHandler, TapReader } from './tap-reader.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
-export type { CongestionState, KeepAlive, ListenSpec, TransparentSource }
+export type { CongestionState, DialAddress, KeepAlive, ListenSpec, TransparentSource }
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -50,7 +51,7 @@ export interface Loop {
    * @param source - The address to connect from. It is ignored if the process may not bind it.
    */
   connect(
-    to: Address,
+    to: DialAddress,
     handler: ConnectionHandler,
     timeoutMs: number,
     source?: TransparentSource,

@@ -25,6 +25,7 @@ const IP_FREEBIND = 15
 const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
 const TCP_NODELAY = 1
+const TCP_MAXSEG = 2
 const TCP_KEEPIDLE = 4
 const TCP_KEEPINTVL = 5
 const TCP_KEEPCNT = 6
@@ -32,7 +33,17 @@ const TCP_INFO = 11
 const TCP_NOTSENT_LOWAT = 25
 const IPV6_V6ONLY = 26
 /** Size of and offsets in `struct tcp_info`, in 64-bit words. `tcpi_state` is its first byte. */
-const tcpInfo = { words: 19, mss: 2, unacked: 3, rtt: 8, cwnd: 10, acked: 15, notSent: 18 } as const
+const tcpInfo = {
+  words: 29,
+  retrans: 12,
+  outOfOrder: 28,
+  mss: 2,
+  unacked: 3,
+  rtt: 8,
+  cwnd: 10,
+  acked: 15,
+  notSent: 18,
+} as const
 const TCP_CLOSE = 7
 const low32Bits = 0xffff_ffffn
 const EINPROGRESS = 115
@@ -47,6 +58,8 @@ const defaultPipeBytes = 65_536
 const EAFNOSUPPORT = 97
 /** Idle time before the first TCP keepalive probe. */
 export const keepAliveSeconds = 15
+/** The MSS for a path that loses large packets. It fits the minimum MTU of IPv6, which is 1,280 bytes. */
+export const smallSegmentBytes = 1200
 /** Encoded addresses are cached, because the same tasks are dialled repeatedly. */
 const maxCachedHosts = 1024
 /**
@@ -117,6 +130,14 @@ export interface CongestionState {
   readonly rttMs: number
   /** Segments that were sent and are not acknowledged (`tcpi_unacked`). A closed window has none. */
   readonly unackedSegments: number
+  /** Segments that were sent again or came out of order (`tcpi_total_retrans`, `tcpi_rcv_ooopack`). */
+  readonly losses: number
+}
+
+/** An address to connect to. */
+export interface DialAddress extends HostPort {
+  /** Sets TCP_MAXSEG. The SYN announces it, so it limits both directions. */
+  readonly maxSegmentBytes?: number | undefined
 }
 
 /** A descriptor, or the errno name of the failure. */
@@ -271,15 +292,21 @@ export class Sockets {
    *
    * @param source - Ignored if it cannot be bound.
    */
-  connect(to: HostPort, source?: TransparentSource): OpenResult {
+  connect(to: DialAddress, source?: TransparentSource): OpenResult {
     const fd = source === undefined ? null : this.openTransparent(source, 'tcp')
     if (fd !== null) this.#calls.tracker?.trackFd(fd)
     const length = this.#writeSockaddr(to)
     const opened = fd === null ? this.#open(length) : { fd }
     if ('code' in opened) return opened
+    if (to.maxSegmentBytes !== undefined) this.limitSegments(opened.fd, to.maxSegmentBytes)
     const result = this.#calls.connect(opened.fd, this.#scratch.address, length)
     const isStarted = result === 0 || this.#calls.errno() === EINPROGRESS
     return isStarted ? opened : this.#closeAfterError(opened.fd)
+  }
+
+  /** Sets TCP_MAXSEG, which takes effect only before `connect`. */
+  limitSegments(fd: number, bytes: number): void {
+    this.#setOption(fd, IPPROTO_TCP, TCP_MAXSEG, bytes)
   }
 
   /** Disables Nagle's algorithm. */
@@ -324,7 +351,14 @@ export class Sockets {
     const segments = (this.#info[tcpInfo.cwnd] ?? 0n) & low32Bits
     const rttUs = (this.#info[tcpInfo.rtt] ?? 0n) >> 32n
     const unackedSegments = Number((this.#info[tcpInfo.unacked] ?? 0n) & low32Bits)
-    return { windowBytes: Number(mss * segments), rttMs: Number(rttUs) / 1000, unackedSegments }
+    const outOfOrder = (this.#info[tcpInfo.outOfOrder] ?? 0n) & low32Bits
+    const losses = Number(((this.#info[tcpInfo.retrans] ?? 0n) >> 32n) + outOfOrder)
+    return {
+      windowBytes: Number(mss * segments),
+      rttMs: Number(rttUs) / 1000,
+      unackedSegments,
+      losses,
+    }
   }
 
   /**

@@ -114,13 +114,18 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
     await removeAndWait(fixture, 'dns')
   })
 
-  test("the doctor names a path's small MTU, and its remedy works", async () => {
+  test("an overlay works over a path's small MTU, and so does the doctor's remedy", async () => {
     await expect()
     await using faults = new AsyncDisposableStack()
     // Without segmentation offload, the rule sees packets as a real link would.
     for (const machine of fixture.machines) await onHost(machine, 'ip link set eth0 gso_max_segs 1')
     faults.use(await addFirewall(n2, 'input', 'iifname "eth0" meta length gt 1400 drop'))
-    const { Findings } = await expect(/^cluster-ports error: the path between n2 .* 1400 arrive/)
+    const tasks = await placedTasksOf(fixture, 'app')
+    const target = tasks.find(({ machine }) => machine === n2) ?? assert.fail()
+    const address = await sh(target, "ip -o -4 addr | grep -o ' 10\\.[0-9.]*' | head -1")
+    const ping = `ping -c 1 -W 1 -s 1450 ${address.trim()} >/dev/null && echo ok`
+    for (const task of tasks) await waitForOutput(task, ping, 'ok')
+    const { Findings } = await expect(/^cluster-ports warning: the path between n2 .* 1400 arrive/)
     assert.match(
       Findings.map(({ Remedy }) => Remedy).join(),
       /on n2, run `ip link set \w+ mtu 1400`/,

@@ -5,6 +5,7 @@ import type { TapQueue } from '../../kernel/tap.ts'
 import { ConnectionTable } from '../connection-table.ts'
 import { DeferredKeepalive, runDeferred } from '../deferred.ts'
 import {
+  type DialAddress,
   closeCauseOf,
   loopLimits,
   noopHandler,
@@ -29,7 +30,7 @@ import { SlabTable } from '../slab-table.ts'
 import { tapBuffer, TapReader, type TapHandler } from '../tap-reader.ts'
 import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
 import { NodeListeners, type ConnectionHandoff } from './node-listeners.ts'
-import { nativeSockets, openTransparent } from './node-socket.ts'
+import { nativeSockets, openTransparent, openWithSegmentLimit } from './node-socket.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
 import {
   attachReader,
@@ -111,12 +112,12 @@ export class NodeLoop implements Loop {
   }
 
   connect(
-    to: Address,
+    to: DialAddress,
     handler: ConnectionHandler,
     timeoutMs: number,
     source?: TransparentSource,
   ): Conn {
-    const fd = openTransparent(source, 'tcp')
+    const fd = openTransparent(source, 'tcp') ?? openWithSegmentLimit(to)
     const handle = fd === null ? createHandle() : openHandle(fd)
     const connection = this.#add(handle, handler)
     handle.setNoDelay(true)

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
-import { connect, createServer, type Server, type Socket } from 'node:net'
+import { BoundSocket, connect, createServer, type Server, type Socket } from 'node:net'
 import { assert } from '#mesh/base/assert.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import {
   keepAliveSeconds,
   maxUnsentBytes,
@@ -9,7 +10,7 @@ import {
   type TransparentSource,
 } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
-import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
+import { type DialAddress, acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
 import { handleOf, type TcpHandle } from './tcp-handle.ts'
 
 // Helpers for listening with `node:net`, and for the socket calls that it lacks.
@@ -42,6 +43,27 @@ export function openTransparent(
   protocol: 'tcp' | 'udp',
 ): number | null {
   return source === undefined ? null : (nativeSockets()?.openTransparent(source, protocol) ?? null)
+}
+
+/**
+ * Returns the `handle` for a `net.connect` to `host` with the address's `maxSegmentBytes`. Undefined if it
+ * has none, or no such socket can be made.
+ */
+export function bindWithSegmentLimit({
+  host,
+  maxSegmentBytes,
+}: Omit<DialAddress, 'port'>): BoundSocket | undefined {
+  if (maxSegmentBytes === undefined || nativeSockets() === null) return undefined
+  const socket = orNull(() => new BoundSocket({ host: host.includes(':') ? '::' : '0.0.0.0' }))
+  if (socket !== null) nativeSockets()?.limitSegments(socket.fd(), maxSegmentBytes)
+  return socket ?? undefined
+}
+
+/** Like `bindWithSegmentLimit`, but returns a descriptor. */
+export function openWithSegmentLimit(to: DialAddress): number | null {
+  if (to.maxSegmentBytes === undefined) return null
+  using socket = bindWithSegmentLimit(to)
+  return socket === undefined ? null : (nativeSockets()?.duplicate(socket.fd()) ?? null)
 }
 
 /** Stops a socket from listening, also for all other descriptors that refer to it. */

@@ -13,6 +13,7 @@ import type { ConnectionBalancer } from '../connection-balancer.ts'
 import { ConnectionTable, generationOf, slotOf } from '../connection-table.ts'
 import { DeferredKeepalive } from '../deferred.ts'
 import {
+  type DialAddress,
   type TransparentSource,
   closeCauseOf,
   loopLimits,
@@ -170,7 +171,7 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   connect(
-    to: Address,
+    to: DialAddress,
     handler: ConnectionHandler,
     timeoutMs: number,
     source?: TransparentSource,

@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import type { CongestionState } from '#platform/io/loop.ts'
 import { WriteBudget } from '#ingress/tls/write-budget.ts'
 
-function budgetOn(...states: readonly Omit<CongestionState, 'unackedSegments'>[]) {
-  const remaining = states.map((state) => ({ ...state, unackedSegments: 0 }))
+function budgetOn(...states: readonly Omit<CongestionState, 'unackedSegments' | 'losses'>[]) {
+  const remaining = states.map((state) => ({ ...state, unackedSegments: 0, losses: 0 }))
   const limits: number[] = []
   const budget = new WriteBudget({
     congestionState: () => remaining.shift() ?? null,

@@ -5,6 +5,7 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { DialRequest } from '#ingress/upstream/local-dialer.ts'
+import type { ChannelRoute } from '#ingress/detour/detour-dialer.ts'
 import { DialQueue } from '#ingress/tunnel/dial-queue.ts'
 import { PeerLink } from '#ingress/tunnel/peer-link.ts'
 import {
@@ -49,9 +50,18 @@ class FakeChannel implements SecureChannel {
     if (frame.type === frameType.open) this.opens += 1
     if (frame.type !== frameType.ping || !this.#isResponsive()) return
     const pong = encodeTunnelFrame(0, frameType.pong, frame.payload)
-    setImmediate(() => this.handler.onBytes(pong))
+    if (this.isLossy && ++this.#pings % 2 === 1) {
+      this.#losses += this.hasKernelLoss ? 1 : 0
+      clock.after(300, () => this.isDestroyed || this.handler.onBytes(pong))
+    } else setImmediate(() => this.handler.onBytes(pong))
   })
   readonly #isResponsive: () => boolean
+  #pings = 0
+  #losses = 0
+  /** Every other PONG is late. */
+  isLossy = false
+  hasKernelLoss = true
+  route: ChannelRoute | undefined
   opens = 0
   isDestroyed = false
 
@@ -63,6 +73,10 @@ class FakeChannel implements SecureChannel {
   write(bytes: Uint8Array, length: number): void {
     this.#decoder.push(bytes, length)
     setImmediate(() => this.handler.onWritten())
+  }
+
+  countLosses(): number {
+    return this.#losses
   }
 
   pause(): void {}
@@ -91,8 +105,9 @@ class FakeChannels {
 
   onSignal(): void {}
 
-  connect(_route: unknown, handler: ChannelHandler): SecureChannel {
+  connect(route: ChannelRoute, handler: ChannelHandler): SecureChannel {
     const channel = new FakeChannel(handler, () => this.isResponsive)
+    channel.route = route
     this.channels.push(channel)
     return channel
   }
@@ -513,4 +528,92 @@ test('the first dial on an idle link that was cut moves on as soon as a detour r
   channels.isResponsive = true
   await open(2)
   assert.deepEqual([dialFailures, link.isReachable], [['failed'], true])
+})
+
+const segmentBytesOf = (at: number) => channel(at).route?.address.maxSegmentBytes
+
+function timeOut(at: number): void {
+  channel(at).route?.address.onHandshakeTimeout?.()
+  channel(at).handler.onClosed(handshakeTimedOut)
+}
+
+/** Lets time pass in whole seconds, each with a PING. */
+async function probeFor(seconds: number, onSecond = async (): Promise<void> => {}): Promise<void> {
+  link.setStatus({ isAlwaysProbed: true })
+  for (let second = 0; second < seconds; second++) {
+    for (const stepMs of [300, 700]) {
+      clock.advance(stepMs)
+      await flushFrames()
+    }
+    await onSecond()
+  }
+}
+
+test('dials with small segments after a handshake timeout, until full ones work again', async () => {
+  timeOut(0)
+  await advance(100)
+  await open(1)
+  await probeFor(29)
+  assert.deepEqual([channels.channels.length, segmentBytesOf(1)], [2, 1200])
+  await probeFor(33)
+  assert.deepEqual([channels.channels.length, segmentBytesOf(2)], [3, undefined])
+  timeOut(2)
+  await probeFor(59)
+  assert.deepEqual([channels.channels.length, link.address.maxSegmentBytes], [3, 1200])
+  await probeFor(63)
+  await open(3)
+  assert.deepEqual([channel(1).isDestroyed, link.address.maxSegmentBytes], [true, undefined])
+  await probeFor(300)
+  assert.equal(channels.channels.length, 4)
+})
+
+test('a timeout of a lane or of the daemon costs no handshake while timeouts go on', async () => {
+  await open(0)
+  await probeFor(120, async () => link.reduceSegments())
+  assert.deepEqual([channels.channels.length, link.address.maxSegmentBytes], [1, 1200])
+})
+
+/** Opens each new channel, on which `isLossy` decides by its way. Returns the ways that were in use. */
+async function runWithLoss(seconds: number, isLossy: (way: string) => boolean): Promise<string[]> {
+  const ways: string[] = [link.ways.current]
+  let opened = channels.channels.length
+  await probeFor(seconds, async () => {
+    for (const each of channels.channels) each.isLossy = isLossy(each.route?.way ?? '')
+    while (opened < channels.channels.length) await open(opened++)
+    for (let round = 0; round < 5; round++) await flushFrames()
+    if (ways.at(-1) !== link.ways.current) ways.push(link.ways.current)
+  })
+  return ways
+}
+
+const relay = nodeId('3'.repeat(25))
+
+test('leaves a lossy link for a clean detour, and returns only when the loss has ended', async () => {
+  channels.relays.push(relay)
+  await open(0)
+  assert.deepEqual(await runWithLoss(120, (way) => way === 'direct'), ['direct', relay])
+  assert.ok(channels.channels.length <= 6, `${channels.channels.length} handshakes`)
+  assert.deepEqual(await runWithLoss(120, () => false), [relay, 'direct'])
+})
+
+test('stays on a lossy link if the detour is no better, and tries that less and less often', async () => {
+  channels.relays.push(relay)
+  await open(0)
+  assert.deepEqual(await runWithLoss(200, () => true), ['direct'])
+  assert.ok([5, 6].includes(channels.channels.length), `${channels.channels.length} handshakes`)
+})
+
+test('late PONGs of a slow peer are no loss, and cost no handshake', async () => {
+  channels.relays.push(relay)
+  channel(0).hasKernelLoss = false
+  await open(0)
+  await runWithLoss(60, () => true)
+  assert.equal(channels.channels.length, 1)
+})
+
+test('looks for a way anew once, if lanes cannot connect beside a working tunnel', async () => {
+  await open(0)
+  link.recheckWay()
+  link.recheckWay()
+  assert.equal(channels.channels.length, 2)
 })

@@ -131,6 +131,6 @@ test('an outbound-only node that reaches no manager is one finding, which names 
   const cluster = createCluster(['n2', 'n3'], 'n1 n2 n1', 'n1 n3', 'n2 n3', 'n3 n1', 'n3 n2')
   for (const report of [examine(cluster, [], ['n3']), examine(cluster, [])]) {
     assert.match(report.text, /^error: n3 cannot dial n1 at [\d.]+:4789\/tcp; .*$/)
-    assert.match(report.pathFindings[0]?.hint ?? '', /--advertise-addr of n1$/)
+    assert.match(report.pathFindings[0]?.hint ?? '', /--advertise-addr of n1; .* tests the MTU$/)
   }
 })

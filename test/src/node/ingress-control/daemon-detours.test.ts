@@ -113,3 +113,13 @@ test('the way to a node is probed every second while the daemon has connections 
   clock.advance(5000)
   assert.equal(sent.filter(({ kind }) => kind === 'probe-peer').length, 4)
 })
+
+test('dials with small segments after a timeout, and replaces such connections when that ends', () => {
+  const moved: NodeId[] = []
+  detours.onChange((node) => moved.push(node))
+  for (const node of [peer, relay]) detours.reportHandshakeTimeout(node)
+  assert.deepEqual(sent.at(-1), { kind: 'probe-peer', node: relay, hasTimedOut: true })
+  assert.notEqual(detours.socketFactoryFor(peer), undefined)
+  for (const node of [peer, relay]) detours.setSmallSegments(node, false)
+  assert.deepEqual([detours.socketFactoryFor(peer), moved], [undefined, [peer]])
+})

@@ -32,9 +32,10 @@ test("with mesh.prefer=local, a VIP leads to this node's ready tasks while it ha
     assert.deepEqual(targetsWith(state), ['10.0.1.4'], state)
 })
 
+const rulesAt = (state: EndpointState) =>
+  rulesOf(endpoint(3, state, peer))['ip mesh']?.chains['vip_10_0_1_2']?.rules
+
 test('a VIP drops new connections while its only task is on a silent node', () => {
-  const rulesAt = (state: EndpointState) =>
-    rulesOf(endpoint(3, state, peer))['ip mesh']?.chains['vip_10_0_1_2']?.rules
   assert.deepEqual([rulesAt('silent'), rulesAt('down')], [['drop'], undefined])
 })
 
