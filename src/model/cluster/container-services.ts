@@ -10,6 +10,7 @@ import {
 } from '../edge/declarations.ts'
 import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
+import { hostMatchersOf } from '../edge/tls-requirement.ts'
 import { readTraefikLabels } from '../edge/traefik/labels.ts'
 
 const obstacleTexts: Readonly<Record<ContainerObstacle, string>> = {
@@ -64,6 +65,25 @@ export function containerServiceOf(input: ContainerInput): EdgeService {
     mesh: { ...mesh, problems },
     traefik: withProvider(traefik.declarations, name),
   }
+}
+
+/** The routes of a node are compared with each other. Those without a name are tried on every request. */
+const maxRouters = 1024
+const maxWideHosts = 64
+
+/** Takes their routes from the newest containers of a node that has too many. */
+export function withinLimits(containers: readonly EdgeService[]): EdgeService[] {
+  let routerCount = 0
+  let wideCount = 0
+  return containers.map((one) => {
+    const routers = [...one.mesh.routers, ...(one.isEnabled ? one.traefik.routers : [])]
+    const hosts = routers.flatMap(({ matcher }) => (matcher ? hostMatchersOf(matcher) : []))
+    routerCount += routers.length
+    wideCount += hosts.filter((host) => host.kind !== 'host' || host.name === '*').length
+    if (routers.length === 0 || (routerCount <= maxRouters && wideCount <= maxWideHosts)) return one
+    const problem = `it has no routes: the containers of a node may have ${maxRouters} routers, and ${maxWideHosts} rules without a host name`
+    return { ...one, isEnabled: false, mesh: { ...noDeclarations, problems: [problem] } }
+  })
 }
 
 const qualify = <Named extends { readonly name: string }>(named: Named): Named => ({

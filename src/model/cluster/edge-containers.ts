@@ -9,7 +9,7 @@ import {
   type ContainerProvider,
   type EdgeContainerRecord,
 } from '../edge/container-record.ts'
-import { containerServiceOf, type ContainerInput } from './container-services.ts'
+import { containerServiceOf, withinLimits, type ContainerInput } from './container-services.ts'
 import { hasSameItems, type EdgeContainer, type EdgeService } from '../edge/declarations.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodeById, type NodeView } from '../node.ts'
@@ -50,7 +50,8 @@ const readListing = memoize(({ records }: ContainerListing) =>
       )
     }
     lastRead.set(records, read)
-    return [...read.values()].map(([, one]) => one).sort((left, right) => left.order - right.order)
+    const all = [...read.values()].map(([, one]) => one)
+    return withinLimits(all.sort((left, right) => left.order - right.order))
   }),
 )
 

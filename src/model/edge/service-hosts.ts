@@ -65,7 +65,9 @@ export function findIntruders(
   base: LinkedEdge,
   routers: readonly LinkedRouter[],
 ): [LinkedRouter, string][] {
-  const terms = base.routers.filter(belongsToService).flatMap((owner) =>
+  // A router of the file may lead to a service only with the middleware of a container.
+  const all = [...base.routers, ...routers.filter(({ service }) => service === fileOwner)]
+  const terms = all.filter(belongsToService).flatMap((owner) =>
     (owner.router.matcher ? termsOf(owner.router.matcher) : []).map(({ host }) => ({
       host,
       owner,

@@ -212,6 +212,28 @@ export const plantedBugs: readonly PlantedBug[] = [
     isAboutTrust: true,
   },
   {
+    name: 'the containers of a node that is not chosen get routes',
+    file: 'src/model/cluster/edge-containers.ts',
+    find: 'compilerFor(base)(containerNodesOf(view.catalog)',
+    replace:
+      'compilerFor(base)([...view.observed.members.keys()].flatMap((id) => nodeById(view.catalog, id) ?? [])',
+    isAboutTrust: true,
+  },
+  {
+    name: 'a container may have the host of a service',
+    file: 'src/model/edge/compile.ts',
+    find: 'base ? findIntruders(base, linked) : []',
+    replace: '[]',
+    isAboutTrust: true,
+  },
+  {
+    name: "a container's middleware opens the route of a service",
+    file: 'src/model/edge/service-hosts.ts',
+    find: 'relinked.isInactive || [linked, relinked].some(belongsToService) ? linked : relinked',
+    replace: 'relinked',
+    isAboutTrust: true,
+  },
+  {
     name: 'one worker makes a volume shared',
     file: 'src/model/volumes/claims.ts',
     find: 'reporters.length > 1',

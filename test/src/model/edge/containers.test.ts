@@ -555,6 +555,16 @@ test('a change of health compiles nothing anew, and reaches the table', () => {
 const large = (name: string, size: number) =>
   [name, { labels: host(name, { 'traefik.x': 'x'.repeat(size) }) }] as const
 
+test('a node cannot add rules without bound that every request is tested against', () => {
+  const patterns = Array.from({ length: 65 }, (_, at) => `HostRegexp(\`^x${at}$\`)`)
+  const site = new Site().run({
+    a: { labels: host('a') },
+    b: { labels: { 'routers.b.rule': patterns.join('||') } },
+  })
+  assert.deepEqual([site.get('a.test'), site.get('x1')], [first, '404'])
+  assert.match(site.problems, /64 rules without a host name/)
+})
+
 test('labels cannot use up the records of their node, and a restart waits for the listing', () => {
   const site = new Site()
   assert.equal(hasUnreportedTasks(site.view, idOf('n1')), true)
