@@ -35,6 +35,8 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly image: string
   readonly workingDirectory: string
   readonly files: ConfigFiles
+  /** Whether the engine has a container of this Traefik, running or not. */
+  readonly isOnEngine: () => Promise<boolean>
 }
 
 /** Connects to the engine that `docker` would use without a context. */
@@ -88,6 +90,23 @@ export async function findTraefik(
     why: [...reasons].join('; '),
     hint: "run this on Traefik's machine, or set DOCKER_HOST",
   })
+}
+
+/**
+ * Returns the id of the node on which Traefik ran, or null if that is not certain. A wrong node would
+ * expose its containers, so the machine on which a file lies is no evidence.
+ */
+export async function findNodeOf(
+  { client }: Session,
+  engine: HttpClient,
+  traefik: FoundTraefik,
+): Promise<string | null> {
+  const nodes = await client.call('GET /nodes')
+  const info = (await traefik.isOnEngine()) ? await get<{ Name: string }>(engine, '/info') : null
+  const [node, other] = nodes.filter(
+    ({ Description }) => info === null || Description.Hostname === info.Name,
+  )
+  return node?.Description.Runtime === 'docker' && other === undefined ? node.ID : null
 }
 
 const variablesOf = (list: readonly string[] | null | undefined): Record<string, string> =>
@@ -170,6 +189,7 @@ async function fromContainer(
     containerLabels: Config.Labels ?? {},
     workingDirectory: Config.WorkingDir || '/',
     files: containerFiles(engine, Id),
+    isOnEngine: async () => true,
   }
 }
 
@@ -221,6 +241,7 @@ async function fromService(
     containerLabels: spec.Labels ?? {},
     workingDirectory: spec.Dir || '/',
     files: withFallback(mountedFiles([...mounts, ...imageMount(spec.Image)]), own),
+    isOnEngine: async () => (await own()) !== null,
   }
 }
 
@@ -307,6 +328,7 @@ async function fromFiles(
       ]),
       own,
     ),
+    isOnEngine: async () => (await own()) !== null,
   }
 }
 

@@ -8,7 +8,7 @@ import { FlagValues } from '../flags/flag-values.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
-import { findTraefik, openEngine } from './find-traefik.ts'
+import { findNodeOf, findTraefik, openEngine } from './find-traefik.ts'
 import { planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
@@ -44,10 +44,28 @@ export async function importTraefik(
     })
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
-  const failures = [...plan.failures, ...(isDryRun ? [] : await apply(session, plan))]
+  const needsNode = !isDryRun && plan.containers !== undefined
+  const whole = needsNode ? withNode(plan, await findNodeOf(session, engine, traefik)) : plan
+  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole))]
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
+}
+
+/** Adds the node whose containers get routes, or the failure to find it. */
+function withNode(plan: ImportPlan, Node: string | null): ImportPlan {
+  const { ExposedByDefault = false, Network = '', Constraints = '' } = plan.containers ?? {}
+  if (Node !== null) {
+    const Containers = [{ Node, ExposedByDefault, Network, Constraints }]
+    return { ...plan, settings: { ...plan.settings, Containers } }
+  }
+  const flags = Object.entries({
+    'exposed-by-default': ExposedByDefault,
+    network: Network,
+    constraints: Constraints,
+  }).flatMap(([name, value]) => (value ? ` --containers-opt '${name}=${value}'` : []))
+  const failure = `containers get no routes yet, because no node is known to run this Traefik; import it on its machine, or run: meshctl edge update --containers-add NODE${flags.join('')}`
+  return { ...plan, failures: [...plan.failures, failure] }
 }
 
 function describe({ settings, containers, dynamicFiles, certificates }: ImportPlan): string[] {

@@ -1,6 +1,7 @@
 // Translates Traefik's static configuration as a whole.
 import type { AcmeSettings } from '../acme-settings.ts'
 import type { EdgeSettings, EntryPointSettings } from '../settings.ts'
+import { parseConstraints } from '../traefik/constraints.ts'
 import { findDefaultRuleError } from '../traefik/default-rule.ts'
 import { OptionReader, parseGoBool, type OptionEntry } from '../traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
@@ -55,6 +56,9 @@ export function translateTraefik(
     remarks,
   )
   const { services, containers, DefaultRule } = readProviders(options)
+  const meets = parseConstraints(containers?.Constraints ?? '')
+  if (typeof meets === 'string')
+    options.reject('providers.docker.constraints', `is invalid: ${meets}`)
   const dynamic = readFileProvider(options)
   const ownLabels = [
     [services, deployment.serviceLabels],

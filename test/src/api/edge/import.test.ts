@@ -5,6 +5,8 @@ import { mkdirSync, mkdtempDisposableSync, symlinkSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { nodeId } from '#mesh/base/ids.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -12,6 +14,7 @@ import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { testCertificate } from '../../ingress/entry-point/test-certificate.ts'
 import { htpasswd, labelsOf } from '../../model/edge/label-cases.ts'
+import { startEngine } from '../fake-engine-api.ts'
 
 /** Writes files into a new folder. An object is written as JSON, which is YAML too. */
 function folderWith(files: Readonly<Record<string, string | object>>) {
@@ -313,6 +316,49 @@ for (const [name, traefik, code, pattern] of cases) {
     assert.equal(result.code, code)
   })
 }
+
+test("the import chooses the node that has Traefik's container, with the Docker provider's options", async () => {
+  await using api = await startApi()
+  await using engine = await startEngine()
+  const node = api.mesh.view().catalog.list('node')[1] ?? assert.fail()
+  const body = typedBody('node', node)
+  const Description = { ...body.Description, Runtime: 'docker' }
+  api.mesh.apply([
+    {
+      kind: 'update',
+      object: { ...node, body: toJson({ ...body, Description }) },
+      ifVersion: null,
+    },
+  ])
+  api.mesh.listings.set(nodeId(node.id), { records: new Map(), omitted: 0 })
+  const Constraints = 'Label(`zone`,`public`)'
+  const command = [
+    ...base,
+    '--providers.docker.network=proxy',
+    `--providers.docker.constraints=${Constraints}`,
+  ]
+  using folder = folderWith(composeWith({ command }))
+  const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
+  const run = () =>
+    meshctl(api.socketPath, ['edge', 'import', join(folder.path, 'compose.yaml')], { env })
+  engine.responses.set('GET /info', { Name: Description.Hostname })
+
+  engine.responses.set('GET /containers/json', [])
+  const unknown = await run()
+  assert.match(
+    unknown.err,
+    /--containers-add NODE --containers-opt 'exposed-by-default=true' --containers-opt 'network=proxy'/,
+  )
+  assert.deepEqual([unknown.code, settingsOf(api).Containers], [1, undefined])
+
+  engine.responses.set('GET /containers/json', [{ Id: 'a' }])
+  await succeeded(run())
+  assert.deepEqual(settingsOf(api).Containers, [
+    { Node: node.id, ExposedByDefault: true, Network: 'proxy', Constraints },
+  ])
+  const invalid = await dryRun({ command: [...base, '--providers.docker.constraints=Tag(`a`)'] })
+  assert.match(invalid.err, /providers\.docker\.constraints is invalid/)
+})
 
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
