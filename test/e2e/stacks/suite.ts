@@ -2,6 +2,7 @@ import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
+import { movedProject } from './moved-project-scenario.ts'
 import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
@@ -9,13 +10,13 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
+  groups: { 'the edge': [...edgeScenarios, movedProject] },
   concurrent: [
     ...stackScenarios,
     ...buildScenarios,
     ...jobScenarios,
     ...secretScenarios,
     ...socketScenarios,
-    ...edgeScenarios,
   ],
   exclusive: [
     ...databaseScenarios,
