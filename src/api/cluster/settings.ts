@@ -152,6 +152,9 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
     ),
+    ...(edge.ServiceConstraints
+      ? [edgeRow('service-constraints', edge.ServiceConstraints, true, 'import')]
+      : []),
     ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
       edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),
     ),

@@ -18,6 +18,7 @@ import {
 } from '#model/edge/settings.ts'
 import { readDynamicFile, withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { findDefaultsError } from '#model/edge/check-defaults.ts'
+import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isSelfReported, selectedNodes } from '#model/cluster/edge-nodes.ts'
@@ -78,6 +79,14 @@ const changeSchema = z.strictObject({
   /** Merged into the current defaults, field by field. An empty or false value removes a field. */
   EntryPointDefaults: z.record(z.string(), defaultsSchema).exactOptional(),
   DefaultRule: z.string().max(1024).exactOptional(),
+  ServiceConstraints: z
+    .string()
+    .max(1024)
+    .refine(
+      (text) => typeof parseConstraints(text) !== 'string',
+      'must be an expression of Label and LabelRegex',
+    )
+    .exactOptional(),
   TraefikLabels: z.record(z.string(), z.string()).exactOptional(),
 })
 
@@ -128,7 +137,11 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
     const current = storedEdgeSettings(catalog)
     // A node of 0.7 that has joined since must not keep an admin from changing other settings.
-    const isSet = change.EntryPointDefaults ?? change.DefaultRule ?? change.TraefikLabels
+    const isSet =
+      change.EntryPointDefaults ??
+      change.DefaultRule ??
+      change.ServiceConstraints ??
+      change.TraefikLabels
     const feature = isSet === undefined ? null : findSettingOf08(settings)
     if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })
     liftWarnings = [

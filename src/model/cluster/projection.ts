@@ -48,12 +48,18 @@ export function imageGrantsOf(object: StoredObject, worker: NodeId): PushedImage
   return isRunnable && !hasEnded ? [imageRefOf(spec.image)] : []
 }
 
+/** The labels that only the edge's settings make it read. */
+function extraLabelsOf(catalog: CatalogReader): string[] {
+  const { DefaultRule, ServiceConstraints } = edgeSettingsOf(catalog) ?? {}
+  return [...labelsNamedBy(DefaultRule), ...labelsNamedBy(ServiceConstraints)]
+}
+
 /** Covers what the reducers read beyond their own object: the nodes of the edge and of addresses, and the worker's labels. */
 export const scopeOf = (catalog: CatalogReader, worker: NodeId): string =>
   JSON.stringify([
     servesEdge(catalog, worker),
     edgeSettingsOf(catalog)?.Constraints ?? [],
-    labelsNamedBy(edgeSettingsOf(catalog)?.DefaultRule),
+    extraLabelsOf(catalog),
     isNodeOlderThan(catalog, worker, '0.8'),
     constrainedAddressesOf(catalog).map(({ Address, Constraints }) => [Address, Constraints]),
     nodeById(catalog, worker)?.labels,
@@ -169,7 +175,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)
   const { Spec, Endpoint, SpecVersion, Routing } = servingOf(service).body
-  const ruleLabels = labelsNamedBy(edgeSettingsOf(catalog)?.DefaultRule)
+  const ruleLabels = extraLabelsOf(catalog)
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) =>
     isEdgeLabel(name)
       ? isNetworkLabel(name) || servesEdge(catalog, worker)

@@ -23,6 +23,7 @@ import { entryPointNamed, httpsPortOf, isBuiltInEntryPoint, type EdgeSettings } 
 import { BackendSharing, type OwnedRouter } from './shared-backends.ts'
 import { resolveTakeovers } from './takeover.ts'
 import { requiredCertificateOf, TlsHosts } from './tls-hosts.ts'
+import { parseConstraints } from './traefik/constraints.ts'
 import { readTraefikLabels } from './traefik/labels.ts'
 import { UpstreamRegistry, type EdgeUpstream } from './upstreams.ts'
 
@@ -92,7 +93,12 @@ export function compileEdge(
   for (const from of [file, imported]) declare(fileOwner, from)
   const backends: [EdgeService, BackendDeclaration][] = []
   for (const service of services) {
-    if (lacksEnableLabel(service, settings)) {
+    if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
+      report(
+        service,
+        `its traefik.* labels have no effect, because it does not meet the imported constraints ${settings.ServiceConstraints}`,
+      )
+    } else if (lacksEnableLabel(service, settings)) {
       report(service, 'its traefik.* labels have no effect without traefik.enable=true')
     }
     for (const declarations of activeDeclarations(service, settings)) {
@@ -161,7 +167,18 @@ function activeDeclarations(service: EdgeService, settings: EdgeSettings): Decla
   const { mesh, traefik, isEnabled } = service
   const wantsTraefik = service.hasTraefikLabels || mesh.routers.length === 0
   const isExposed = isEnabled ?? (settings.ExposedByDefault && wantsTraefik)
-  return isExposed ? [mesh, traefik] : [mesh]
+  return isExposed && meetsConstraints(service, settings) ? [mesh, traefik] : [mesh]
+}
+
+const constraintsOf = memoize(({ ServiceConstraints = '' }: EdgeSettings) => ({
+  meets: parseConstraints(ServiceConstraints),
+}))
+
+/** The node of a container has applied its own constraints. */
+function meetsConstraints({ container, traefik }: EdgeService, settings: EdgeSettings): boolean {
+  if (!settings.ServiceConstraints || container !== undefined) return true
+  const { meets } = constraintsOf(settings)
+  return typeof meets !== 'string' && meets(traefik.ruleFields?.Labels ?? {})
 }
 
 /** Traefik exposes services by default, so a stack that worked there may not have the label. */

@@ -19,7 +19,7 @@ export interface Declarations {
   readonly middlewares: readonly MiddlewareDeclaration[]
   /** Sentences for the operator. They never hold a password hash. */
   readonly problems: readonly string[]
-  /** Present if a router has no rule of its own. */
+  /** Present for Traefik's labels. */
   readonly ruleFields?: RuleFields | undefined
 }
 

@@ -42,6 +42,8 @@ export interface EdgeSettings {
   readonly EntryPointDefaults?: Readonly<Record<string, EntryPointDefaults>>
   /** Traefik's `defaultRule`, a Go template. Empty or absent: the service's name is the host. */
   readonly DefaultRule?: string
+  /** The `constraints` of an imported Traefik. The `traefik.*` labels of other services have no effect. */
+  readonly ServiceConstraints?: string
   /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
   readonly TraefikLabels?: Readonly<Record<string, string>>
 }
@@ -100,6 +102,7 @@ export function mergeDefaults(
 /** Names a setting that a node of 0.7 would ignore, or returns null. */
 export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
+  if (settings.ServiceConstraints) return 'a constraint on services'
   if (settings.DefaultRule) return 'a default rule'
   return Object.keys(settings.TraefikLabels ?? {}).length > 0 ? "keeping Traefik's labels" : null
 }

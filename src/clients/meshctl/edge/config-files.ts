@@ -1,5 +1,5 @@
 // Reads the files of a Traefik configuration: on this machine, behind a container's mounts, or in a container.
-import { readdir, readFile, stat } from 'node:fs/promises'
+import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
@@ -18,6 +18,7 @@ export interface ConfigFiles {
 /** An `acme.json` with a thousand certificates has 10 MB. */
 const maxBytes = 32 * 1024 * 1024
 const maxEntries = 20_000
+const maxLinks = 8
 
 async function unlessMissing<T>(path: string, read: () => Promise<T>): Promise<T | null> {
   try {
@@ -72,13 +73,17 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
     const hint = "run this on Traefik's machine, while its container exists"
     throw usageError(`cannot read ${path}, which comes from ${name}`, hint)
   }
+  const read = async (path: string, linksLeft = maxLinks): Promise<string | null> => {
+    const mount = mountOf(path)
+    if (mount === undefined || mount.content !== undefined) return mount?.content ?? null
+    const local = await locate(path, mount)
+    // A link below a mount leads to a path of the container.
+    const link = path === mount.target ? null : await readlink(local).catch(() => null)
+    if (link === null) return localFiles.read(local)
+    return linksLeft === 0 ? null : read(posix.resolve(posix.dirname(path), link), linksLeft - 1)
+  }
   return {
-    async read(path) {
-      const mount = mountOf(path)
-      return mount === undefined
-        ? null
-        : (mount.content ?? localFiles.read(await locate(path, mount)))
-    },
+    read,
     async list(folder) {
       const outer = mountOf(folder)
       const names = outer === undefined ? null : await localFiles.list(await locate(folder, outer))
@@ -103,7 +108,7 @@ interface ArchiveEntry {
 
 /** The files of a container, also of a stopped one, as `docker cp` reads them. */
 export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
-  const fetch = async (path: string, linksLeft = 8): Promise<ArchiveEntry[] | null> => {
+  const fetch = async (path: string, linksLeft = maxLinks): Promise<ArchiveEntry[] | null> => {
     const call = { method: 'GET', path: `/containers/${id}/archive`, isUnversioned: true } as const
     const stream = await engine
       .stream({ ...call, query: { path }, timeoutMs: 30_000 })
@@ -125,7 +130,14 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
   return {
     async read(path) {
       const [first] = (await fetch(path)) ?? []
-      return first?.type === 'file' ? first.content : null
+      const content = first?.type === 'file' ? first.content : null
+      if (content || (content === null && !path.startsWith('/run/secrets/'))) return content
+      const seen = await readThroughProcess(engine, id, path).catch(() => null)
+      if (seen !== null || !path.startsWith('/run/secrets/')) return seen ?? content
+      throw usageError(
+        `cannot read the secret ${path}`,
+        "run this as root on Traefik's machine, while it runs",
+      )
     },
     async list(folder) {
       const [first, ...below] = (await fetch(folder)) ?? []
@@ -135,6 +147,19 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
       )
     },
   }
+}
+
+/** `docker cp` gives an empty file for a Swarm's secret, but root sees it through the container's process. */
+async function readThroughProcess(
+  engine: HttpClient,
+  id: string,
+  path: string,
+): Promise<string | null> {
+  const call = { method: 'GET', path: `/containers/${id}/json`, isUnversioned: true } as const
+  const folder = `/proc/${(await engine.call<{ State: { Pid: number } }>(call)).State.Pid}`
+  // The engine may be on another machine, so the process must be that of the container.
+  const isContainer = (await localFiles.read(`${folder}/cgroup`))?.includes(id)
+  return isContainer ? localFiles.read(`${folder}/root${path}`) : null
 }
 
 /** Asks the second source for what the first cannot read. Without one, the first error stands. */

@@ -178,6 +178,10 @@ export async function planImport(
   )
   const warnings = [...dynamic.warnings, ...file.warnings, ...imported.problems]
   notes.push(...warnings.filter((text) => !unusable.some(({ problem }) => text.endsWith(problem))))
+  if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal'))
+    failures.push(
+      "host.docker.internal exists only in containers, and the edge dials from each node; write the machine's address",
+    )
   errors.push(...[findDefaultsError(stored) ?? []].flat())
   const certificates = [...dynamic.certificates]
   for (const [resolver, path] of translation.storages) {

@@ -79,6 +79,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
     'exposed-by-default': settings.ExposedByDefault,
     'insecure-skip-verify': settings.InsecureSkipVerify,
     'default-rule': settings.DefaultRule,
+    'service-constraints': settings.ServiceConstraints,
     network: settings.Network,
     trust: settings.Trust.join(','),
     ping: settings.PingEntryPoint,
@@ -138,11 +139,12 @@ async function saveSettings(
 async function apply(session: Session, plan: ImportPlan): Promise<string[]> {
   const { client, io } = session
   const warnings = await saveSettings(session, plan)
-  // Enabling repeats the warnings about routes, and the plan has those of the files.
+  // Enabling repeats the warnings about routes, proxies and nodes, and the plan has those of the files.
   for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
   await addCertificates(session, plan.certificates)
   try {
-    await changeEdge(session, { Enabled: true })
+    const { Trust, Constraints } = plan.settings
+    await changeEdge(session, { Enabled: true, Trust, ...(Constraints && { Constraints }) })
   } catch (error) {
     const { exitCode, text } = toCommandError(error)
     if (exitCode !== exitCodes.conflict) throw error

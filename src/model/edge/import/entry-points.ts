@@ -143,6 +143,7 @@ export function translateEntryPoints(
   const limits = new Map<string, number>()
   let resolver = ''
   for (const { name, Name, options, protocol, AsDefault } of kept) {
+    options.section('http')
     const to = options.text('http.redirections.entrypoint.to')
     const target = kept.find((one) => one.name === to)
     if (to !== '' && target === undefined && !/^:\d+$/.test(to))
@@ -173,11 +174,11 @@ export function translateEntryPoints(
     for (const section of ['forwardedheaders', 'proxyprotocol']) {
       options.section(section)
       for (const range of options.ranges(`${section}.trustedips`)) trusted.add(range)
-      if (options.flag(`${section}.insecure`))
-        options.warn(
-          `${section}.insecure`,
-          'lets any client state its address; name the proxies with `meshctl edge update --trust`',
-        )
+      if (!options.flag(`${section}.insecure`)) continue
+      // Without trust, the edge refuses the connections that begin with a PROXY header.
+      remarks[section === 'proxyprotocol' ? 'failures' : 'notes'].push(
+        `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update --trust\``,
+      )
     }
     for (const [path, limit] of Object.entries(limitByOption)) {
       const ms = options.durationMs(path)

@@ -90,6 +90,7 @@ export function translateTraefik(
     ...(services && { Network: services.Network }),
     ExposedByDefault: services?.ExposedByDefault ?? false,
     InsecureSkipVerify: options.flag('serverstransport.insecureskipverify'),
+    ServiceConstraints: services?.Constraints ?? '',
     DefaultRule,
     PingEntryPoint: (hasPing && ping) || '',
     ...(hasAccessLog && { AccessLogFormat: format }),

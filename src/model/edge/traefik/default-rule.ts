@@ -46,9 +46,9 @@ export function withDefaultRule(
     : { ...router, rule, matcher: null, problem: `invalid default rule: ${parsed.problem}` }
 }
 
-/** Lists the labels that a template may read. The nodes of the edge need them. */
+/** Lists the labels that a template or a constraint may read. The nodes of the edge need them. */
 export const labelsNamedBy = (template = ''): string[] =>
-  [...template.matchAll(/\.Labels(?:\.(\w+)|\s+["`]([^"`]+)["`])/g)].map(
+  [...template.matchAll(/\.Labels\.(\w+)|Label(?:s\s|(?:Regex)?\s*\()\s*["`]([^"`]+)["`]/g)].map(
     ([, field, key]) => field ?? key ?? '',
   )
 

@@ -70,8 +70,7 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
   }
   const { name, labels: Labels } = service
   const ruleFields = { Name: normalize(name), ContainerName: name, Labels }
-  const needsFields = out.routers.some(({ hasDefaultRule }) => hasDefaultRule)
-  const declarations = { ...finish(out), ...(needsFields && { ruleFields }) }
+  const declarations = { ...finish(out), ruleFields }
   return { isEnabled: enable === undefined ? null : (isEnabled ?? true), declarations }
 }
 

@@ -296,6 +296,28 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /acme: tls-alpn-01 https:\/\/acme-v02/,
   ],
   [
+    'constraints on services are kept',
+    { command: [...base, '--providers.swarm.constraints=Label(`a`,`b`)'] },
+    0,
+    /service-constraints: Label/,
+  ],
+  ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
+  [
+    'a PROXY header from any client fails',
+    { command: [...base, '--entrypoints.web.proxyProtocol.insecure'] },
+    1,
+    /error: entryPoints.web.proxyprotocol.insecure/,
+  ],
+  [
+    'a name that only containers resolve fails',
+    {
+      command: [...base, '--providers.docker'],
+      labels: { 'traefik.http.middlewares.a.forwardauth.address': 'http://host.docker.internal:1' },
+    },
+    1,
+    /host.docker.internal exists only in containers/,
+  ],
+  [
     'another provider fails',
     { command: [...base, '--providers.redis.endpoints=r:6379'] },
     1,

@@ -5,7 +5,7 @@ import { compileServices } from '#model/cluster/edge.ts'
 import { findDefaultsError } from '#model/edge/check-defaults.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
-import { findDefaultRuleError } from '#model/edge/traefik/default-rule.ts'
+import { findDefaultRuleError, labelsNamedBy } from '#model/edge/traefik/default-rule.ts'
 import { compileLabels, compileViews, problemsOf, serviceWith } from './compile-labels.ts'
 import { htpasswd, labelsOf } from './label-cases.ts'
 
@@ -98,6 +98,15 @@ test("the guard of an entry point does not let another stack past a router's own
     'a web plain ip-allow-list basic-auth forward',
   ])
   assert.equal(routesOf(compileLabels({ a: site, b: rival }, settings)).length, 2)
+})
+
+test("a service that does not meet an imported Traefik's constraints gets no routes, and is told so", () => {
+  const ServiceConstraints = 'Label(`zone`, `public`) && !LabelRegex("tier", `^int`)'
+  const services = { a: { ...site, zone: 'public' }, b: { 'r.b.rule': 'Host(`b.test`)' } }
+  const compiled = compileLabels(services, { ServiceConstraints })
+  assert.deepEqual(routesOf(compiled), ['a web,websecure plain forward'])
+  assert.match(problemsOf(compiled), /does not meet the imported constraints Label/)
+  assert.deepEqual(labelsNamedBy(ServiceConstraints), ['zone', 'tier'])
 })
 
 test('the routes of an unchanged service keep their identity', () => {
