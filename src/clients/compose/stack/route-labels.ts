@@ -2,6 +2,7 @@
 // services. This file gives a service the labels and the port that Traefik's Docker provider would use.
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import type { Declarations } from '#model/edge/declarations.ts'
 import { isTraefikLabel, readTraefikLabels } from '#model/edge/traefik/labels.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
@@ -25,10 +26,25 @@ export function routeLabelsOf(
       diagnostics.warn(at, `${label} has another value under deploy.labels, which counts`)
     return other === undefined
   })
-  if (!isSwarmCompatible) return Object.fromEntries(entries)
-  if (entries.length > 0)
+  if (entries.length === 0) return {}
+  if (isSwarmCompatible) {
     diagnostics.warn(at, 'as with docker stack, traefik.* has an effect only under deploy.labels')
-  return {}
+    return {}
+  }
+  const own = Object.fromEntries(entries)
+  const labels = { ...own, ...service.deploy?.labels }
+  if (declaresRoutes(labels) && read('a', labels).routers.some((it) => it.hasDefaultRule))
+    diagnostics.warn(
+      at,
+      'a router without a rule gets another host than under Compose: the default rule reads the name STACK-SERVICE, and only deploy.labels; give it a rule',
+    )
+  return own
+}
+
+/** Reads labels, with the port 0 for each Traefik service that names none. */
+function read(name: string, labels: Readonly<Record<string, string>>): Declarations {
+  const ports = ['tcp', 'udp'].map((protocol) => ({ protocol, targetPort: 0 }))
+  return readTraefikLabels({ name, labels, ports }).declarations
 }
 
 /** A `server.port` label that a service lacks. */
@@ -47,9 +63,7 @@ export function missingPortsOf(written: ComposeService, spec: ServiceSpec): Miss
   const { Name, Labels: labels = {} } = spec
   if (!declaresRoutes(labels)) return []
   const stack = labels[namespaceLabel] ?? ''
-  const name = `${Name.slice(stack.length + 1)}-${stack}`
-  const ports = ['tcp', 'udp'].map((protocol) => ({ protocol, targetPort: 0 }))
-  const { routers, backends } = readTraefikLabels({ name, labels, ports }).declarations
+  const { routers, backends } = read(`${Name.slice(stack.length + 1)}-${stack}`, labels)
   const hasRouters = Object.keys(labels).some((label) => /^traefik\.\w+\.routers\./i.test(label))
   const missing = backends
     .filter(({ port }) => port === 0)

@@ -55,6 +55,14 @@ test('a service that no label declares is SERVICE-PROJECT, as under Compose', as
   assert.equal(await routesOf(api), 'r=s_a:80')
 })
 
+test('a router without a rule gets a warning, because its default host changes', async () => {
+  await using api = await startEdge(['80/tcp'])
+  assert.doesNotMatch((await deploy(api, withService(labels()))).err, /without a rule/)
+  const { err } = await deploy(api, withService('labels: [traefik.enable=true]'))
+  assert.match(err, /^warning: -:4: .*without a rule gets another host/m)
+  assert.equal(await routesOf(api), 's-a=s_a:80')
+})
+
 test('a port label, a disabled service and a dry run pull no image', async () => {
   await using api = await startEdge(['80/tcp'])
   assert.match(
