@@ -25,7 +25,7 @@ export const containerFields = {
       z.strictObject({
         Node: z.string().max(255),
         ExposedByDefault: z.boolean().exactOptional(),
-        Network: z.string().max(255).exactOptional(),
+        Network: z.string().max(4096).exactOptional(),
         Constraints: z.string().max(1024).exactOptional(),
       }),
     )

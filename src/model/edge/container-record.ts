@@ -7,7 +7,7 @@ export interface ContainerProvider {
   readonly Node: string
   /** Containers without `traefik.enable` are exposed. */
   readonly ExposedByDefault?: boolean
-  /** The network to dial a container on, unless it has `traefik.docker.network`. */
+  /** Names, separated by commas. Without `traefik.docker.network`, a container is dialled on the first that it is on. */
   readonly Network?: string
   /** An expression of `Label` and `LabelRegex`. A container that fails it is not exposed. */
   readonly Constraints?: string

@@ -35,8 +35,13 @@ export interface FoundTraefik extends TraefikDeployment {
   readonly image: string
   readonly workingDirectory: string
   readonly files: ConfigFiles
-  /** Whether the engine has a container of this Traefik, running or not. */
-  readonly isOnEngine: () => Promise<boolean>
+  /** Returns the container of this Traefik on the engine, running or not. */
+  readonly findContainer: () => Promise<ListedContainer | null>
+}
+
+interface ListedContainer {
+  readonly Id: string
+  readonly NetworkSettings?: { readonly Networks: Readonly<Record<string, unknown>> | null }
 }
 
 /** Connects to the engine that `docker` would use without a context. */
@@ -102,7 +107,7 @@ export async function findNodeOf(
   traefik: FoundTraefik,
 ): Promise<string | null> {
   const nodes = await client.call('GET /nodes')
-  const info = (await traefik.isOnEngine()) ? await get<{ Name: string }>(engine, '/info') : null
+  const info = (await traefik.findContainer()) ? await get<{ Name: string }>(engine, '/info') : null
   const [node, other] = nodes.filter(
     ({ Description }) => info === null || Description.Hostname === info.Name,
   )
@@ -120,17 +125,25 @@ const isTraefikImage = (image: string): boolean => /(?:^|\/)traefik(?:[:@]|$)/.t
 const imageMount = (image: string): ConfigMount[] =>
   isTraefikImage(image) ? [] : [{ target: '/', name: 'its image' }]
 
-/** The files of the newest container on this engine that has all labels of one of the lists. */
-async function filesByLabels(
+/** The newest container on this engine that has all labels of one of the lists. */
+async function containerByLabels(
   engine: HttpClient,
   ...lists: string[][]
-): Promise<ConfigFiles | null> {
+): Promise<ListedContainer | null> {
   for (const label of lists) {
     const query = { all: true, filters: JSON.stringify({ label }) }
-    const [found] = await get<{ Id: string }[]>(engine, '/containers/json', query).catch(() => [])
-    if (found !== undefined) return containerFiles(engine, found.Id)
+    const [found] = await get<ListedContainer[]>(engine, '/containers/json', query).catch(() => [])
+    if (found !== undefined) return found
   }
   return null
+}
+
+const filesOf = (engine: HttpClient, find: FoundTraefik['findContainer']) => () =>
+  find().then((found) => found && containerFiles(engine, found.Id))
+
+async function isOpenOnEngine(engine: HttpClient, name: string): Promise<boolean> {
+  const path = `/networks/${encodeURIComponent(name)}`
+  return isOpenNetwork((await get<{ Driver: string }>(engine, path).catch(() => null))?.Driver)
 }
 
 interface InspectedContainer {
@@ -163,10 +176,8 @@ async function fromContainer(
       `${Name.slice(1)} is a task, which lacks the ports and labels of its service`,
       `name the service ${service}`,
     )
-  const networks = await Promise.all(
-    Object.keys(NetworkSettings.Networks ?? {}).map((name) =>
-      get<{ Driver: string }>(engine, `/networks/${encodeURIComponent(name)}`).catch(() => null),
-    ),
+  const areOpen = await Promise.all(
+    Object.keys(NetworkSettings.Networks ?? {}).map((name) => isOpenOnEngine(engine, name)),
   )
   const ports = Object.entries(HostConfig.PortBindings ?? {}).flatMap(([port, bindings]) =>
     (bindings ?? []).map(({ HostIp, HostPort }) => ({
@@ -181,15 +192,13 @@ async function fromContainer(
     image: Config.Image,
     args: [Path, ...Args],
     env: variablesOf(Config.Env),
-    ports: networks.some((it) => isOpenNetwork(it?.Driver))
-      ? null
-      : ports.filter(({ published }) => published > 0),
+    ports: areOpen.includes(true) ? null : ports.filter(({ published }) => published > 0),
     constraints: [],
     serviceLabels: {},
     containerLabels: Config.Labels ?? {},
     workingDirectory: Config.WorkingDir || '/',
     files: containerFiles(engine, Id),
-    isOnEngine: async () => true,
+    findContainer: async () => container,
   }
 }
 
@@ -220,7 +229,7 @@ async function fromService(
   )
   const isOpen = networks.some((it) => isOpenNetwork((it as { Driver: string }).Driver))
   const ports = (Spec.EndpointSpec?.Ports ?? []).filter(({ PublishedPort }) => PublishedPort)
-  const own = () => filesByLabels(engine, [`com.docker.swarm.service.id=${ID}`])
+  const findContainer = () => containerByLabels(engine, [`com.docker.swarm.service.id=${ID}`])
   return {
     name: `service ${Spec.Name}`,
     image: spec.Image,
@@ -240,8 +249,11 @@ async function fromService(
     serviceLabels: Spec.Labels ?? {},
     containerLabels: spec.Labels ?? {},
     workingDirectory: spec.Dir || '/',
-    files: withFallback(mountedFiles([...mounts, ...imageMount(spec.Image)]), own),
-    isOnEngine: async () => (await own()) !== null,
+    files: withFallback(
+      mountedFiles([...mounts, ...imageMount(spec.Image)]),
+      filesOf(engine, findContainer),
+    ),
+    findContainer,
   }
 }
 
@@ -295,12 +307,14 @@ async function fromFiles(
     environment = {},
     ports = [],
   } = service
-  const isOpen = Object.keys(networks).some((name) => {
-    const network = project.networks[name]
-    return isOpenNetwork(network?.driver) || network?.name === 'host'
-  })
-  const own = () =>
-    filesByLabels(
+  const areOpen = await Promise.all(
+    Object.keys(networks).map(async (one) => {
+      const { name = one, driver, external } = project.networks[one] ?? {}
+      return isOpenNetwork(driver) || name === 'host' || (external && isOpenOnEngine(engine, name))
+    }),
+  )
+  const findContainer = () =>
+    containerByLabels(
       engine,
       [`com.docker.compose.project=${project.name}`, `com.docker.compose.service=${key}`],
       [`com.docker.swarm.service.name=${project.name}_${key}`],
@@ -314,7 +328,7 @@ async function fromFiles(
         value === null ? [] : [[name, value]],
       ),
     ),
-    ports: isOpen || mode === 'host' ? null : ports.flatMap(composePortOf),
+    ports: areOpen.includes(true) || mode === 'host' ? null : ports.flatMap(composePortOf),
     constraints: ports.every((port) => port.mode === 'host')
       ? (deploy?.placement?.constraints ?? [])
       : [],
@@ -326,9 +340,9 @@ async function fromFiles(
         ...composeMountsOf(service, project),
         ...imageMount(service.build ? '' : image),
       ]),
-      own,
+      filesOf(engine, findContainer),
     ),
-    isOnEngine: async () => (await own()) !== null,
+    findContainer,
   }
 }
 

@@ -45,16 +45,24 @@ export async function importTraefik(
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
   const needsNode = !isDryRun && plan.containers !== undefined
-  const whole = needsNode ? withNode(plan, await findNodeOf(session, engine, traefik)) : plan
+  const networks = needsNode ? (await traefik.findContainer())?.NetworkSettings?.Networks : null
+  const whole = needsNode
+    ? withNode(plan, await findNodeOf(session, engine, traefik), Object.keys(networks ?? {}))
+    : plan
   const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole))]
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
 }
 
-/** Adds the node whose containers get routes, or the failure to find it. */
-function withNode(plan: ImportPlan, Node: string | null): ImportPlan {
-  const { ExposedByDefault = false, Network = '', Constraints = '' } = plan.containers ?? {}
+/**
+ * Adds the node whose containers get routes, or the failure to find it.
+ *
+ * @param networks - Traefik's own. Of a container's networks, it could reach only these.
+ */
+function withNode(plan: ImportPlan, Node: string | null, networks: readonly string[]): ImportPlan {
+  const { ExposedByDefault = false, Network: named = '', Constraints = '' } = plan.containers ?? {}
+  const Network = [...new Set([named, ...networks])].filter((it) => it && it !== 'host').join(',')
   if (Node !== null) {
     const Containers = [{ Node, ExposedByDefault, Network, Constraints }]
     return { ...plan, settings: { ...plan.settings, Containers } }

@@ -110,7 +110,7 @@ function networkOwnerOf(container: ContainerInfo, all: readonly ContainerInfo[])
   return named ?? all.find(({ Id }) => Id.startsWith(owner)) ?? container
 }
 
-/** Chooses the network of the label, else that of the provider, else the only one. Traefik picks at random instead. */
+/** Chooses the network of the label, else one of the provider's, else the only one. Traefik picks at random instead. */
 function wayTo(
   owner: ContainerInfo,
   container: ContainerInfo,
@@ -127,7 +127,7 @@ function wayTo(
   const label =
     labelOf(owner, 'traefik.docker.network') ?? labelOf(container, 'traefik.docker.network')
   const project = owner.Labels['com.docker.compose.project']
-  const chosen = [label, `${project}_${label}`, Network].flatMap(
+  const chosen = [label, `${project}_${label}`, ...Network.split(',')].flatMap(
     (name = '') => addresses.get(name) ?? [],
   )
   const [address] = [...chosen, ...addresses.values()]

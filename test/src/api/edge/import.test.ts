@@ -373,13 +373,28 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   )
   assert.deepEqual([unknown.code, settingsOf(api).Containers], [1, undefined])
 
-  engine.responses.set('GET /containers/json', [{ Id: 'a' }])
+  engine.responses.set('GET /containers/json', [
+    { Id: 'a', NetworkSettings: { Networks: { auth: {}, proxy: {} } } },
+  ])
   await succeeded(run())
   assert.deepEqual(settingsOf(api).Containers, [
-    { Node: node.id, ExposedByDefault: true, Network: 'proxy', Constraints },
+    { Node: node.id, ExposedByDefault: true, Network: 'proxy,auth', Constraints },
   ])
   const invalid = await dryRun({ command: [...base, '--providers.docker.constraints=Tag(`a`)'] })
   assert.match(invalid.err, /providers\.docker\.constraints is invalid/)
+})
+
+test('on an external macvlan network, Traefik needs no published port', async () => {
+  await using engine = await startEngine()
+  const { services } = composeWith({ command: base, ports: [], networks: ['lan'] })['compose.yaml']
+  using folder = folderWith({ 'compose.yaml': { services, networks: { lan: { external: true } } } })
+  const args = ['edge', 'import', join(folder.path, 'compose.yaml'), '--dry-run']
+  const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
+  engine.responses.set('GET /containers/json', [])
+  for (const [Driver, code] of Object.entries({ bridge: 1, macvlan: 0 })) {
+    engine.responses.set('GET /networks/lan', { Driver })
+    assert.equal((await meshctl('/nonexistent', args, { env })).code, code)
+  }
 })
 
 test('a port that the operator names is opened', async () => {
