@@ -2,7 +2,7 @@
 import { posix } from 'node:path'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
-import { parseGoTemplate } from '#model/formats/go-template.ts'
+import { parseGoTemplate, type TemplateFunction } from '#model/formats/go-template.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NewCertificate } from '#model/responses/endpoints/requests.ts'
 import {
@@ -92,6 +92,14 @@ export async function readRequired(
   throw new CommandError(exitCodes.usage, { what, why: `there is no file ${path}` })
 }
 
+/** Makes a map of its arguments, which are keys and values in turn. A template has no other way to list hosts. */
+const dict: TemplateFunction = {
+  call: (...args) =>
+    Object.fromEntries(
+      args.flatMap((key, at) => (at % 2 === 0 ? [[key, args[at + 1] ?? '']] : [])),
+    ),
+}
+
 /** Traefik takes an unset variable as empty, which could leave a guard without its users. */
 function renderTemplate(file: string, content: string, env: CliIo['env']): string {
   if (!content.includes('{{')) return content
@@ -102,12 +110,12 @@ function renderTemplate(file: string, content: string, env: CliIo['env']): strin
   if (unset !== undefined) throw usageError(`${file} needs the variable ${unset}, which is not set`)
   try {
     const call = (name: unknown) => (typeof name === 'string' ? (env[name] ?? '') : null)
-    return parseGoTemplate(content, { env: { arity: 1, call } }).render(() => null)
+    return parseGoTemplate(content, { env: { arity: 1, call }, dict }).render(() => null)
   } catch (error) {
     const { text } = fileError(`cannot render the template in ${file}`, error)
     throw new CommandError(exitCodes.usage, {
       ...text,
-      hint: "of sprig's functions, only env works",
+      hint: "of sprig's functions, only env and dict work",
     })
   }
 }

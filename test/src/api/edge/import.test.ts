@@ -397,6 +397,18 @@ test('on an external macvlan network, Traefik needs no published port', async ()
   }
 })
 
+test('a template can range over a dict', async () => {
+  await using api = await startApi()
+  const template = `{{ $ports := dict "a" "81" "b" "82" }}
+http:
+  services:
+  {{ range $name, $port := $ports }}
+    {{ $name }}: {loadBalancer: {servers: [url: "http://192.0.2.7:{{ $port }}"]}}
+  {{ end }}`
+  await succeeded(apply(api, { 'hosts.yml': template }))
+  assert.match(JSON.stringify(settingsOf(api).Dynamic), /"a":.*:81".*"b":.*:82"/)
+})
+
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
     dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),
