@@ -9,7 +9,12 @@ import {
 } from './schema/compose-file.ts'
 import { anything } from './schema/scalars.ts'
 import { entryOf, positionOf, type FileScope, type MergeScope } from './schema/shape.ts'
-import { reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
+import {
+  reject,
+  type Diagnostic,
+  type Diagnostics,
+  type SourcePosition,
+} from './syntax/diagnostics.ts'
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
 import { directoryOf, resolvePath } from '#model/formats/posix-path.ts'
@@ -32,12 +37,14 @@ export interface LoadOptions {
   readonly skipsInterpolation?: boolean
   /** Whether the `build` keys take effect. */
   readonly builds?: boolean
+  /** Says which errors a caller that reads only a part can pass over. A malformed file is never loaded. */
+  readonly isHarmless?: (error: Diagnostic) => boolean
 }
 
 /** Loads a project. Returns null if it has errors, which are then in `diagnostics`. */
 export function loadProject(options: LoadOptions, diagnostics: Diagnostics): ComposeProject | null {
   const project = diagnostics.attempt(() => new ProjectLoader(options, diagnostics).load())
-  return diagnostics.hasErrors ? null : (project ?? null)
+  return diagnostics.errors.every((it) => options.isHarmless?.(it)) ? (project ?? null) : null
 }
 
 /** Bounds `include` and `extends`, which could otherwise read a file an exponential number of times. */

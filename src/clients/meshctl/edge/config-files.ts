@@ -70,7 +70,8 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
   const locate = async (path: string, { name, target, source }: ConfigMount): Promise<string> => {
     if (source !== undefined && (await unlessMissing(source, () => stat(source))) !== null)
       return posix.join(source, posix.relative(target, path))
-    const hint = "run this on Traefik's machine, while its container exists"
+    const hint =
+      "run this on Traefik's machine while its container exists, and name that container or its service"
     throw usageError(`cannot read ${path}, which comes from ${name}`, hint)
   }
   const read = async (path: string, linksLeft = maxLinks): Promise<string | null> => {

@@ -21,6 +21,8 @@ export interface DynamicContext {
   readonly env: CliIo['env']
   /** What the relative paths in the files refer to. */
   readonly directory: string
+  /** For an import: a service that Traefik cannot build either is left out, with a warning. */
+  readonly skipsDeadServices?: boolean
 }
 
 /** A certificate with a name for messages. */
@@ -154,7 +156,10 @@ export async function mergeDynamicFiles(
       warnings.push(
         `${file}: ${unknown.map(([root]) => root).join(', ')} is no section of a dynamic file, and ignored`,
       )
-    const document = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
+    const inlined = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
+    const document = context.skipsDeadServices
+      ? withoutDeadServices(inlined, file, warnings)
+      : inlined
     const { errors } = readDynamicFile(document)
     if (errors.length > 0) {
       const why = `${file}: ${errors.slice(0, 10).join('; ')}`
@@ -187,6 +192,23 @@ export async function mergeDynamicFiles(
     document[root] = { ...document[root], [section]: values }
   }
   return { document, certificates, warnings }
+}
+
+/** Go parses no URL whose port is not a number, so Traefik disables only the routers of such a service. */
+function withoutDeadServices(document: JsonObject, file: string, warnings: string[]): JsonObject {
+  const { http } = document
+  if (!isJsonObject(http) || !isJsonObject(http['services'])) return document
+  const kept = entriesOf(http['services']).filter(([name, service]) => {
+    const isDead = listOf(fieldOf(fieldOf(service, 'loadbalancer'), 'servers'))
+      .map((server) => fieldOf(server, 'url'))
+      .some((url) => typeof url === 'string' && /^\w+:\/\/[\w.-]+:\w*[a-z]\w*(?:\/|$)/i.test(url))
+    if (isDead)
+      warnings.push(
+        `${file}: http.services.${name} is left out, as by Traefik: the port in its URL is no number`,
+      )
+    return !isDead
+  })
+  return { ...document, http: { ...http, services: Object.fromEntries(kept) } }
 }
 
 /** Returns the entries of a `usersFile`. */

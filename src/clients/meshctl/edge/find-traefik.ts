@@ -9,7 +9,7 @@ import { HttpClient } from '../../api-client/http-client.ts'
 import { loadProject } from '../../compose/load.ts'
 import type { ComposeProject } from '../../compose/project.ts'
 import type { ComposeService } from '../../compose/schema/compose-file.ts'
-import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
+import { Diagnostics, formatDiagnostic, type Diagnostic } from '../../compose/syntax/diagnostics.ts'
 import {
   CommandError,
   exitCodes,
@@ -273,6 +273,8 @@ async function fromFiles(
     env: io.env,
     workingDirectory: process.cwd(),
     profiles: ['*'],
+    // The import creates no network.
+    isHarmless: ({ key }: Diagnostic) => /^services\..+\.networks\b/.test(key),
   }
   const project = loadProject(options, diagnostics)
   if (project === null) {

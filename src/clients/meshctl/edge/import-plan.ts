@@ -143,7 +143,11 @@ export async function planImport(
     errors.push(
       `${misplaced} has no effect in the static configuration; move it to a dynamic file, or remove it`,
     )
-  const dynamic = await mergeDynamicFiles(contents, { files, env: traefik.env, directory }, true)
+  const dynamic = await mergeDynamicFiles(
+    contents,
+    { files, env: traefik.env, directory, skipsDeadServices: true },
+    true,
+  )
   const { Acme, TraefikLabels: own = {} } = translation.settings
   const labels = new Map(Object.entries(own))
   for (const [label, path] of labels) {

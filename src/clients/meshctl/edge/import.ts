@@ -40,7 +40,7 @@ export async function importTraefik(
       (text) => `${plan.source.startsWith('/') ? plan.source : traefik.name}: ${text}`,
     )
     throw new CommandError(exitCodes.error, {
-      what: [...errors, 'nothing was changed'].join('\nerror: '),
+      what: [...errors, ...plan.failures, 'nothing was changed'].join('\nerror: '),
     })
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')

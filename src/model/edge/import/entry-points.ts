@@ -169,7 +169,8 @@ export function translateEntryPoints(
       Domains: options
         .indexed('http.tls.domains')
         .flatMap((path) => [...options.list(`${path}.main`), ...options.list(`${path}.sans`)]),
-      RedirectTo: to === '' || isRouter ? '' : isSamePort ? target.Name : `:${port}`,
+      RedirectTo:
+        to === '' || isRouter || !/^\d+$/.test(port) ? '' : isSamePort ? target.Name : `:${port}`,
     })
     for (const section of ['forwardedheaders', 'proxyprotocol']) {
       options.section(section)

@@ -409,6 +409,28 @@ http:
   assert.match(JSON.stringify(settingsOf(api).Dynamic), /"a":.*:81".*"b":.*:82"/)
 })
 
+test('the import passes over an undeclared network, and a service that Traefik cannot build', async () => {
+  await using api = await startApi()
+  const services = Object.fromEntries(
+    ['80', 'PORT'].map((port) => [
+      port,
+      { loadBalancer: { servers: [{ url: `http://nas:${port}` }] } },
+    ]),
+  )
+  const files = {
+    ...composeWith({
+      command: [...base, '--providers.file.directory=/rules'],
+      volumes: ['./rules:/rules'],
+      networks: ['undeclared'],
+    }),
+    'rules/nas.yml': { http: { services } },
+  }
+  const { out } = await succeeded(runImport(api, files))
+  assert.match(out, /nas\.yml: http\.services\.PORT is left out, as by Traefik/)
+  assert.deepEqual(settingsOf(api).Dynamic, { http: { services: { 80: services['80'] } } })
+  assert.match((await apply(api, { 'nas.yml': files['rules/nas.yml'] })).err, /PORT.*must be like/)
+})
+
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
     dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),
