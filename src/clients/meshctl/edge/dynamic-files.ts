@@ -21,8 +21,8 @@ export interface DynamicContext {
   readonly env: CliIo['env']
   /** What the relative paths in the files refer to. */
   readonly directory: string
-  /** For an import: a service that Traefik cannot build either is left out, with a warning. */
-  readonly skipsDeadServices?: boolean
+  /** An import changes nothing for clients if it passes over a mistake as Traefik does, so some only get a warning. */
+  readonly isImport?: boolean
 }
 
 /** A certificate with a name for messages. */
@@ -157,9 +157,7 @@ export async function mergeDynamicFiles(
         `${file}: ${unknown.map(([root]) => root).join(', ')} is no section of a dynamic file, and ignored`,
       )
     const inlined = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
-    const document = context.skipsDeadServices
-      ? withoutDeadServices(inlined, file, warnings)
-      : inlined
+    const document = context.isImport ? withoutDeadServices(inlined, file, warnings) : inlined
     const { errors } = readDynamicFile(document)
     if (errors.length > 0) {
       const why = `${file}: ${errors.slice(0, 10).join('; ')}`
@@ -179,6 +177,15 @@ export async function mergeDynamicFiles(
         for (const [name, value] of entriesOf(objects)) {
           const first = defined.getOrInsert(name, { file, value })
           if (jsonEqual(first.value, value)) continue
+          const isUnguarded =
+            /^http\.(?:routers|services)$/i.test(key) &&
+            !/"(?:middlewares|tls)":/i.test(JSON.stringify(value))
+          if (context.isImport && isUnguarded) {
+            warnings.push(
+              `${file}: ${key}.${name} is left out, as by Traefik: ${first.file} defines it first`,
+            )
+            continue
+          }
           const hint = `Traefik uses only that of ${first.file}; remove or rename the other`
           throw usageError(`${file}: ${key}.${name} is defined differently in ${first.file}`, hint)
         }

@@ -145,7 +145,7 @@ export async function planImport(
     )
   const dynamic = await mergeDynamicFiles(
     contents,
-    { files, env: traefik.env, directory, skipsDeadServices: true },
+    { files, env: traefik.env, directory, isImport: true },
     true,
   )
   const { Acme, TraefikLabels: own = {} } = translation.settings

@@ -431,6 +431,19 @@ test('the import passes over an undeclared network, and a service that Traefik c
   assert.match((await apply(api, { 'nas.yml': files['rules/nas.yml'] })).err, /PORT.*must be like/)
 })
 
+test('of two routers with one name, the import takes the first, unless the other has a guard', async () => {
+  const first = { rule: 'Host(`a.test`)', service: 'noop@internal' }
+  const traefik = { command: [...base, '--providers.file.directory=/r'], volumes: ['./r:/r'] }
+  const withSecond = (options: object) =>
+    dryRun(traefik, {
+      'r/1.yml': { http: { routers: { a: first } } },
+      'r/2.yml': { http: { routers: { a: { ...first, ...options } } } },
+    })
+  const { out } = await succeeded(withSecond({ priority: 5 }))
+  assert.match(out, /2\.yml: http\.routers\.a is left out, as by Traefik: .*1\.yml/)
+  assert.match((await withSecond({ middlewares: ['login'] })).err, /^error: .*defined differently/)
+})
+
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
     dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),
