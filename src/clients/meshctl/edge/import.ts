@@ -1,5 +1,7 @@
 // `meshctl edge import`.
 import { createHash } from 'node:crypto'
+import { declaresRoutes } from '#model/cluster/edge.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import { directoryOf } from '#model/edge/acme-settings.ts'
 import { defaultsOf } from '#model/edge/settings.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
@@ -44,6 +46,7 @@ export async function importTraefik(
     })
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
+  if (!isDryRun && !plan.readsServices) await warnOfNewRoutes(session)
   const needsNode = !isDryRun && plan.containers !== undefined
   const networks = needsNode ? (await traefik.findContainer())?.NetworkSettings?.Networks : null
   const whole = needsNode
@@ -53,6 +56,15 @@ export async function importTraefik(
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
+}
+
+async function warnOfNewRoutes({ client, io }: Session): Promise<void> {
+  const services = (await client.services()).filter(({ Spec }) => declaresRoutes(Spec.Labels ?? {}))
+  if (services.length === 0) return
+  const names = listOf(services.map(({ Spec }) => Spec.Name))
+  io.err(
+    `warning: Traefik has no Swarm provider, but the edge also serves the labels of ${names}\n`,
+  )
 }
 
 /**

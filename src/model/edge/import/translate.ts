@@ -18,6 +18,8 @@ interface ProviderOptions {
 
 /** The edge's settings for one Traefik, and the files that are still to be read. */
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
+  /** Traefik has a Swarm provider. The edge reads the labels of services in any case. */
+  readonly readsServices: boolean
   readonly settings: Omit<EdgeSettings, 'Enabled' | 'Acme'> & { readonly Acme?: AcmeSettings }
   /** Present if Traefik routes to the stand-alone containers of its machine. */
   readonly containers?: ProviderOptions
@@ -105,6 +107,7 @@ export function translateTraefik(
     ...remarks,
     ...resolvers,
     settings,
+    readsServices: services !== undefined,
     ...(containers && { containers }),
     ...(dynamic && { dynamic }),
   }

@@ -444,6 +444,20 @@ test('of two routers with one name, the import takes the first, unless the other
   assert.match((await withSecond({ middlewares: ['login'] })).err, /^error: .*defined differently/)
 })
 
+test('the import names the services whose labels Traefik has not read', async () => {
+  await using api = await startApi()
+  const TaskTemplate = { ContainerSpec: { Image: 'x' } }
+  await api.call('POST', '/services/create', {
+    Name: 'app',
+    Labels: labelsOf('app', {}),
+    TaskTemplate,
+  })
+  const importWith = (...flags: string[]) =>
+    runImport(api, composeWith({ command: [...base, ...flags] }))
+  assert.match((await importWith()).err, /no Swarm provider, but .* labels of app$/m)
+  assert.doesNotMatch((await importWith('--providers.swarm')).err, /Swarm provider/)
+})
+
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
     dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),
