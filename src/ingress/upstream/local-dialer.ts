@@ -84,6 +84,7 @@ export class LocalDialer {
     }
     const options = {
       address,
+      isLocal: true,
       timeoutMs:
         request.connectTimeoutMs ??
         (request.isEdge ? edgeConnectTimeoutMs : defaultConnectTimeoutMs),

@@ -112,6 +112,10 @@ export interface Loop {
   congestionState(conn: Conn): CongestionState | null
   /** Lets about `bytes` wait unsent in the kernel. Further data stays in the send queue. */
   limitUnsent(conn: Conn, bytes: number): void
+  /** Bounds what the kernel holds while the connection is paused, except on a long link. It costs four system calls. */
+  limitReceiveBuffer(conn: Conn, bytes: number): void
+  /** Like `limitReceiveBuffer` on any link, in one system call. The window may stay smaller than the buffer. */
+  setReceiveBuffer(conn: Conn, bytes: number): void
   /** Replaces `clusterKeepAlive`, within a second. A connection that ends sooner costs no system call. */
   setKeepAlive(conn: Conn, probes: KeepAlive): void
   /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */

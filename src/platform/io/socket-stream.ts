@@ -20,6 +20,14 @@ export interface SocketCounters {
   bytesOut: number
 }
 
+/** The receive buffer of a socket, after each further amount of input. A short connection never reaches a step. */
+export const receiveBufferSteps = [
+  // The buffer is the most that the `net.core.rmem_max` of older kernels allows.
+  { afterBytes: 48 * 1024, bufferBytes: 416 * 1024 },
+  // A small buffer costs a bulk transfer much CPU time. A client that does not read never gets this far.
+  { afterBytes: 6 * 1024 * 1024, bufferBytes: 2 * 1024 * 1024 },
+] as const
+
 /** Adapts a connection of a `Loop` to `ByteStream`, and counts its traffic. */
 abstract class SocketStream implements ByteStream, ConnectionHandler {
   protected readonly loop: Loop
@@ -27,6 +35,9 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
   protected abstract readonly conn: Conn
   protected handler: StreamHandler | null = null
   #isOpen = true
+  #nextStep = 0
+  /** The input until the next of `receiveBufferSteps`. 0 after the last. */
+  #bytesUntilStep: number = receiveBufferSteps[0].afterBytes
 
   constructor(loop: Loop, traffic: SocketCounters) {
     this.loop = loop
@@ -48,6 +59,7 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
     if (!(other instanceof SocketStream)) return
     this.loop.splice?.(this.conn, other.conn, (bytes) => {
       this.countReceived(bytes)
+      this.#sizeBuffer(bytes)
       other.countSent(bytes)
       onSpliced()
     })
@@ -94,6 +106,7 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
     this.countReceived(length)
+    this.#sizeBuffer(length)
     if (this.handler === null) this.loop.release(slab)
     else this.handler.onReceive(this, slab, offset, length)
   }
@@ -113,6 +126,13 @@ abstract class SocketStream implements ByteStream, ConnectionHandler {
 
   protected abstract countSent(bytes: number): void
   protected abstract countReceived(bytes: number): void
+
+  #sizeBuffer(receivedBytes: number): void {
+    if (this.#bytesUntilStep === 0 || (this.#bytesUntilStep -= receivedBytes) > 0) return
+    const [step, next] = receiveBufferSteps.slice(this.#nextStep++)
+    if (step !== undefined) this.loop.limitReceiveBuffer(this.conn, step.bufferBytes)
+    this.#bytesUntilStep = next?.afterBytes ?? 0
+  }
 
   #markClosed(): void {
     if (this.#isOpen) this.traffic.open -= 1
@@ -195,6 +215,8 @@ export class DownstreamSocket extends SocketStream implements ClientStream {
 export interface UpstreamDialOptions {
   readonly address: Address
   readonly source?: TransparentSource | undefined
+  /** The peer is on this machine, and can send megabytes before the first read is handled. */
+  readonly isLocal?: boolean
   readonly timeoutMs: number
   /** Sent before anything else once connected, for example a PROXY protocol header. */
   readonly preface: Uint8Array | null
@@ -209,6 +231,7 @@ export interface UpstreamDialOptions {
 export class UpstreamSocket extends SocketStream {
   protected readonly conn: Conn
   readonly #preface: Uint8Array | null
+  readonly #isLocal: boolean
   readonly #onExhausted: (resource: ResourceExhaustion) => void
   /** Null once the dial has succeeded, failed or been cancelled. */
   #dialHandler: DialHandler | null
@@ -216,6 +239,7 @@ export class UpstreamSocket extends SocketStream {
   constructor(loop: Loop, options: UpstreamDialOptions, dialHandler: DialHandler) {
     super(loop, options.traffic)
     this.#preface = options.preface
+    this.#isLocal = options.isLocal === true
     this.#onExhausted = options.onExhausted
     this.#dialHandler = dialHandler
     this.conn = loop.connect(options.address, this, options.timeoutMs, options.source)
@@ -229,6 +253,7 @@ export class UpstreamSocket extends SocketStream {
   }
 
   override onConnected(): void {
+    if (this.#isLocal) this.loop.setReceiveBuffer(this.conn, receiveBufferSteps[0].bufferBytes)
     const preface = this.#preface
     if (preface !== null) {
       this.loop.send(this.conn, this.loop.wrap(preface), 0, preface.length)

@@ -16,11 +16,13 @@ const IPPROTO_IPV6 = 41
 const SO_REUSEADDR = 2
 const SO_TYPE = 3
 const SO_ERROR = 4
+const SO_RCVBUF = 8
 const SO_KEEPALIVE = 9
 const SO_LINGER = 13
 const SO_REUSEPORT = 15
 const SO_PEERCRED = 17
 const SO_MARK = 36
+const SO_BUF_LOCK = 72
 const IP_FREEBIND = 15
 const IP_TRANSPARENT = 19
 const IP_BIND_ADDRESS_NO_PORT = 24
@@ -29,6 +31,7 @@ const TCP_MAXSEG = 2
 const TCP_KEEPIDLE = 4
 const TCP_KEEPINTVL = 5
 const TCP_KEEPCNT = 6
+const TCP_WINDOW_CLAMP = 10
 const TCP_INFO = 11
 const TCP_NOTSENT_LOWAT = 25
 const IPV6_V6ONLY = 26
@@ -67,6 +70,8 @@ const maxCachedHosts = 1024
  * quarter of this value costs a fast download about 20 % more CPU time.
  */
 export const maxUnsentBytes = 1024 * 1024
+/** A longer link may need a receive buffer of any size. */
+const maxShortLinkRttUs = 1000n
 
 /** When TCP probes an idle connection, and after how many lost probes it ends it; see tcp(7). */
 export interface KeepAlive {
@@ -367,6 +372,26 @@ export class Sockets {
    */
   limitUnsent(fd: number, bytes: number): void {
     this.#setOption(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, bytes)
+  }
+
+  /** Sets SO_RCVBUF, whose value the kernel doubles. Before the handshake, it would also limit the window scale. */
+  setReceiveBuffer(fd: number, bytes: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2)
+  }
+
+  /**
+   * Stops the autotuning of the receive buffer if the peer is near. After a few fast reads the kernel lets
+   * the buffer grow to the maximum of `tcp_rmem`, 32 MB on current kernels, which only a long link needs.
+   * If `net.core.rmem_max` does not allow `bytes`, the autotuning resumes, from Linux 5.14 on.
+   */
+  limitReceiveBuffer(fd: number, bytes: number): void {
+    if (!this.#readTcpInfo(fd)) return
+    // `tcpi_min_rtt` follows `tcpi_notsent_bytes`. Unlike the smoothed RTT, it leaves out a busy peer's delays.
+    if ((this.#info[tcpInfo.notSent] ?? 0n) >> 32n > maxShortLinkRttUs) return
+    this.setReceiveBuffer(fd, bytes)
+    // Autotuning also raises the clamp, which may still be at its first 64 KiB.
+    this.#setOption(fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, bytes)
+    if (this.#getOption(fd, SO_RCVBUF) !== bytes) this.#setOption(fd, SOL_SOCKET, SO_BUF_LOCK, 0)
   }
 
   /** Whether the peer has acknowledged everything that was written, or the connection is closed. */

@@ -237,6 +237,14 @@ export class NodeLoop implements Loop {
     nativeSockets()?.limitUnsent(this.#connections.find(conn)?.fd ?? -1, bytes)
   }
 
+  limitReceiveBuffer(conn: Conn, bytes: number): void {
+    nativeSockets()?.limitReceiveBuffer(this.#connections.find(conn)?.fd ?? -1, bytes)
+  }
+
+  setReceiveBuffer(conn: Conn, bytes: number): void {
+    nativeSockets()?.setReceiveBuffer(this.#connections.find(conn)?.fd ?? -1, bytes)
+  }
+
   setKeepAlive(conn: Conn, probes: KeepAlive): void {
     this.#keepalive.add(conn, probes)
   }

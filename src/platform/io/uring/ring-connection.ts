@@ -79,6 +79,8 @@ export class RingConnection implements OpTarget {
   remote: Address | null = null
   splice: SpliceState | null = null
   wasSpliceTarget = false
+  /** What was spliced from it. The count stops at a few megabytes. */
+  splicedBytes = 0
   /** A connection that waits to splice into this one until the send queue is empty. */
   waitingSource: RingConnection | null = null
   cancelTimeout = noop

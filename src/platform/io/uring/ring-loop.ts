@@ -299,6 +299,14 @@ export class RingLoop implements Loop, RingEvents {
     this.#sockets.limitUnsent(connection.fd, bytes)
   }
 
+  limitReceiveBuffer(conn: Conn, bytes: number): void {
+    this.#sockets.limitReceiveBuffer(this.#connections.find(conn)?.fd ?? -1, bytes)
+  }
+
+  setReceiveBuffer(conn: Conn, bytes: number): void {
+    this.#sockets.setReceiveBuffer(this.#connections.find(conn)?.fd ?? -1, bytes)
+  }
+
   setKeepAlive(conn: Conn, probes: KeepAlive): void {
     this.#keepalive.add(conn, probes)
   }

@@ -7,6 +7,12 @@ import type { RingContext } from './ring-context.ts'
 const minSpliceBytes = 16 * 1024
 /** How often the pipe is filled before other connections are served. */
 const maxRounds = 4
+/**
+ * A splice takes a third more CPU time with the last of `receiveBufferSteps` than with a buffer of this size. A few
+ * sources get it, once as much has been spliced from them. That is after the last step.
+ */
+const wideBufferBytes = 8 * 1024 * 1024
+const maxWideSources = 4
 /** The number of empty pipes that are kept for reuse. */
 export const maxIdlePipes = 4
 
@@ -24,6 +30,7 @@ export class Splicer {
   readonly #deps: SplicerDeps
   /** Empty pipes. A connection holds none while it waits for input. */
   readonly #pipes: Pipe[] = []
+  #wideSources: readonly RingConnection[] = []
 
   constructor(deps: SplicerDeps) {
     this.#deps = deps
@@ -79,11 +86,20 @@ export class Splicer {
         return this.#finish(source)
       }
       if (drained > 0) splice.onSpliced(drained)
+      if (source.splicedBytes < wideBufferBytes) this.#count(source, drained)
       if (splice.isLast && pipe.bytes === 0) return this.#finish(source)
     }
     if (pipe.bytes > 0) return this.#poll(source, target)
     this.#releasePipe(splice)
     this.#poll(source)
+  }
+
+  #count(source: RingConnection, bytes: number): void {
+    if ((source.splicedBytes += bytes) < wideBufferBytes) return
+    const open = this.#wideSources.filter(({ isClosed }) => !isClosed)
+    if (open.length >= maxWideSources) return
+    this.#wideSources = [...open, source]
+    this.#deps.sockets.limitReceiveBuffer(source.fd, wideBufferBytes)
   }
 
   #finish(source: RingConnection): void {

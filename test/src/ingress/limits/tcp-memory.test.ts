@@ -1,11 +1,13 @@
 // How each kind of download ends under pressure on TCP memory. `stalled-downloads.test.ts` has the rules.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { Duplex, type Readable } from 'node:stream'
 import { describe, test } from 'node:test'
 import { noopHandler, type Conn } from '#platform/io/loop.ts'
+import { receiveBufferSteps } from '#platform/io/socket-stream.ts'
 import { maxUnsentBytes } from '#platform/kernel/sockets.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
@@ -19,8 +21,17 @@ const cluster = new TestCluster()
 const body = Buffer.alloc(32 * 2 ** 20)
 const heavyCount = 3
 
+/** Returns the unread bytes of each connection to `address`, from `rx_queue` in /proc/net/tcp. */
+function receiveQueuesTo(address: string): number[] {
+  const port = Number(address.split(':')[1]).toString(16).toUpperCase().padStart(4, '0')
+  const rows = readFileSync('/proc/self/net/tcp', 'utf8').matchAll(
+    new RegExp(`:${port} 01 \\w+:(\\w+) `, 'g'),
+  )
+  return [...rows].map(([, queued = '']) => Number.parseInt(queued, 16))
+}
+
 describe(
-  'under pressure, the stalled downloads of the heaviest source end',
+  'stalled downloads hold little, and under pressure those of the heaviest source end',
   { concurrency: true },
   () => {
     for (const [at, name] of [
@@ -88,6 +99,22 @@ describe(
         const [paused = assert.fail()] = download('127.0.51.2', 1)
         const stalled = download('127.0.51.1', heavyCount)
         await eventually(() => assert.equal(sending.size, heavyCount + 1))
+        let queues: number[] = []
+        await eventually(
+          () => {
+            const before = queues
+            queues = receiveQueuesTo(address)
+            assert.equal(queues.filter((bytes) => bytes > 0).length, heavyCount + 1)
+            assert.deepEqual(queues, before)
+          },
+          20_000,
+          200,
+        )
+        const largest = Math.max(...queues)
+        assert.ok(
+          largest <= 1.25 * receiveBufferSteps[0].bufferBytes,
+          `a task's socket holds ${largest} bytes`,
+        )
         home.readTcpMemory = () => ({ usedBytes: sending.size * 2 ** 25, pressureBytes: 2 ** 26 })
         // One that stalled later than the others may stay, as its source's only one.
         await eventually(() => assert.ok(sending.size <= 2))
