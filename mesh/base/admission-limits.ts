@@ -37,7 +37,7 @@ export class ConcurrencyLimiter {
   }
 
   /**
-   * Admits a connection from the IP address `host`.
+   * Admits a connection from `host`, which is an IP address or a member's name.
    *
    * @returns An idempotent function that frees the slot, or null if a limit is reached.
    */

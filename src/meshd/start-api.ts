@@ -10,6 +10,7 @@ import { EventLog } from '#api/recorders/event-log.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import {
   createApiServer,
+  expectHandOvers,
   handOver,
   listenOnAddress,
   maxOperatorHeaderBytes,
@@ -137,8 +138,8 @@ export async function startApi(
   const callerOfRemote = (socket: object): Caller =>
     callers.get(socket) ?? { kind: 'peer', node: nodeId('') }
   const peerServer = createHttpServer(callerOfRemote)
-  scope.defer(() => peerServer.closeAllConnections())
   const userServer = createHttpServer(callerOfRemote, maxOperatorHeaderBytes)
+  for (const server of [peerServer, userServer]) scope.use(expectHandOvers(server))
   const users = new UserListener({ ...shared, log: log.child('users') }, (socket, caller) => {
     callers.set(socket, caller)
     handOver(userServer, socket)

@@ -38,8 +38,6 @@ import { peekTlsRecord } from './peek-tls-record.ts'
 import { UnaryServer, type UnaryServerDeps } from './unary-server.ts'
 
 const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
-/** Counts all connections, so that a flood cannot use up the file descriptors. */
-const maxConnections = 1024
 
 /** Serves the clients that are not nodes, with a certificate and a trust store of its own. */
 export interface ExternalClients {
@@ -74,6 +72,9 @@ export interface ControlListenerOptions {
  *
  * Join and renewal need no client certificate, because their requests carry their own proof. The
  * HTTP API needs a member's certificate. Every other connection goes to `externalClients`, or is closed.
+ *
+ * Strangers, workers, managers and external clients each have a limit of their own. The port has no further
+ * limit, because one of these groups could use that up for the others.
  */
 export class ControlListener {
   readonly #server: TcpServer
@@ -105,7 +106,6 @@ export class ControlListener {
     const serverOptions = { ...tlsOptions(options.identity), handshakeTimeout }
     this.#tls = createServer(serverOptions, (socket) => this.#accept(socket))
     this.#server = createTcpServer((socket) => this.#onTcpConnection(socket))
-    this.#server.maxConnections = maxConnections
     this.#tls.on('tlsClientError', (error, socket) => {
       this.#refuse(socket, `no handshake: ${handshakeErrorReason(error)}`)
     })
@@ -191,8 +191,10 @@ export class ControlListener {
     if (!this.#options.isMember(peer)) {
       return this.#refuse(socket, `node ${peer.nodeId} is not a member`)
     }
+    if (!this.#members.add(socket, peer)) {
+      return this.#refuse(socket, `node ${peer.nodeId} has too many connections`)
+    }
     this.#releaseByAddress.get(remoteKeyOf(socket))?.()
-    this.#members.add(socket, peer)
     this.#options.onApiConnection(socket, peer)
   }
 

@@ -1,4 +1,5 @@
 import type { TLSSocket } from 'node:tls'
+import { ConcurrencyLimiter } from '../../base/admission-limits.ts'
 import { assert } from '../../base/assert.ts'
 import type { DriverDeps } from '../../base/log.ts'
 import { Poller } from '../../base/poller.ts'
@@ -13,6 +14,15 @@ const checkMs = 1000
  */
 const graceMs = 20_000
 
+/**
+ * The connections of all members of a role, and of each member. A worker has 16 streams and a pool of 32 for
+ * requests. A manager has 64 streams, the same pool, and 256 connections for logs and sessions.
+ */
+export const memberLimits = {
+  worker: { total: 1024, perAddress: 64 },
+  manager: { total: 1024, perAddress: 384 },
+} as const
+
 export interface MemberConnectionsDeps extends DriverDeps {
   readonly identity: () => NodeIdentity
   readonly isMember: (peer: PeerIdentity) => boolean
@@ -24,12 +34,17 @@ interface Tracked {
 }
 
 /**
- * Tracks members' open API connections on the control port. It closes one when its node is removed,
- * its certificate expires, or its CA is no longer trusted.
+ * Tracks members' open API connections on the control port, and gives each member a share of them. It closes
+ * a connection when its node is removed, its certificate expires, or its CA is no longer trusted.
  */
 export class MemberConnections {
   readonly #deps: MemberConnectionsDeps
   readonly #tracked = new Map<TLSSocket, Tracked>()
+  /** Keyed by node id. The roles count apart, so that no worker displaces a manager. */
+  readonly #limiters = {
+    worker: new ConcurrencyLimiter(memberLimits.worker),
+    manager: new ConcurrencyLimiter(memberLimits.manager),
+  }
   #checks: Poller | null = null
 
   constructor(deps: MemberConnectionsDeps) {
@@ -41,11 +56,15 @@ export class MemberConnections {
     this.#checks = new Poller(this.#deps.clock, { periodMs: checkMs, check: () => this.#check() })
   }
 
-  add(socket: TLSSocket, peer: PeerIdentity): void {
+  /** Returns false if the member has its share. At the total, the member with the most loses its oldest connection. */
+  add(socket: TLSSocket, peer: PeerIdentity): boolean {
+    const release = this.#limiters[peer.role].enter(peer.nodeId, () => socket.destroy().destroyed)
+    if (release === null) return false
     const authenticated = new AuthenticatedPeer(socket, peer, this.#deps.identity())
     this.#tracked.set(socket, { authenticated, untrustedSinceMs: null })
-    socket.once('close', () => this.#tracked.delete(socket))
+    socket.once('close', release).once('close', () => this.#tracked.delete(socket))
     this.#checks?.wake()
+    return true
   }
 
   stop(): void {

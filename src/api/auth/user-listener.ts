@@ -16,7 +16,7 @@ const dayMs = 24 * 3600 * 1000
 /** After this time the server certificate is issued again, with the current addresses. */
 const maxCertificateAgeMs = 600_000
 const maxConnectionsPerUser = 128
-/** All users together leave half of the control port's connections to the nodes. */
+/** Of all users together. The nodes have limits of their own. */
 const maxConnections = 512
 /** Lets a response that is being sent arrive, such as that of an admin's own removal. */
 const closeDelayMs = 100

@@ -57,6 +57,15 @@ export const createApiServer = (request: RequestListener, maxHeaderSize = 16_384
     request,
   )
 
+/**
+ * Prepares a server that gets its connections from `handOver`, until the result is disposed. Node applies
+ * `headersTimeout` only after the event `listening`, so a silent connection would otherwise never end.
+ */
+export function expectHandOvers(server: Server): Disposable {
+  server.emit('listening')
+  return { [Symbol.dispose]: () => server.close().closeAllConnections() }
+}
+
 /** Passes a connection that another listener accepted and authenticated to an HTTP server. */
 export const handOver = (server: Server, socket: Duplex): boolean =>
   server.emit('connection', socket)

@@ -12,10 +12,7 @@ import { unreportedCounters } from './detour-relay.ts'
 
 /** For one caller through one relay. A daemon's pools hold about 300 connections to a control port. */
 export const maxDaemonCalls = { control: 384, gossip: 8 }
-/**
- * For all other callers through one relay. Its own call-backs count apart, so that they cannot be crowded
- * out. With those, one relay stays below the 1,024 connections that the control port takes.
- */
+/** For all other callers through one relay. Its own call-backs count apart, so that they cannot be crowded out. */
 const maxDaemonCallsPerRelay = 576
 /** 127.128.0.0/9, which is on the loopback interface, and which no operator is likely to use. */
 const sourcePrefix = 0x7f80_0000

@@ -56,7 +56,7 @@ export const maxStreamsPerPeer = 16_384
 /** Only a backstop. The node that accepted the client applies the real connect timeout. */
 const maxConnectMs = 120_000
 /** A peer needs two per worker thread. More than this indicates a faulty peer. */
-const maxTunnelsPerPeer = 256
+export const maxTunnelsPerPeer = 256
 
 interface InboundTunnel {
   readonly peer: NodeId

@@ -9,6 +9,7 @@ import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import { ControlListener } from '#mesh/transport/control/control-listener.ts'
 import { joinAlpn } from '#mesh/transport/control/control-protocol.ts'
+import { memberLimits } from '#mesh/transport/control/member-connections.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
@@ -168,4 +169,37 @@ test('closes an API connection after removal, certificate expiry or a change of 
   } finally {
     await listener.close()
   }
+})
+
+test('a worker holds only its share of the API connections, and the log names it', async (t) => {
+  const cluster = new TestCluster()
+  const reasons = new Set<unknown>()
+  const listener = await ControlListener.open(
+    {
+      identity: await cluster.member(),
+      listen: { host: '127.0.0.1', port: 0 },
+      isMember: () => true,
+      onJoin: () => Promise.resolve({ kind: 'refused', reason: 'no' }),
+      onRenewal: () => Promise.resolve({ kind: 'removed' }),
+      onApiConnection: (socket) => socket.resume().write('hello'),
+    },
+    { clock: systemClock, log: { ...silentLog, warn: ({ reason }) => reasons.add(reason) } },
+  )
+  t.after(() => listener.close())
+  const dial = (member: NodeIdentity): Promise<Socket | null> =>
+    new Promise((resolve) => {
+      const tlsOptions = clientTlsOptions(member, { alpn: ['http/1.1'] })
+      const socket = connectTls({ ...tlsOptions, ...parseHostPort(listener.address) })
+      socket.on('error', () => {}).once('close', () => resolve(null))
+      socket.once('data', () => resolve(socket))
+    })
+  const greedy = await cluster.member({ role: 'worker' })
+  const { perAddress } = memberLimits.worker
+  const dialled = await Promise.all(Array.from({ length: perAddress + 4 }, () => dial(greedy)))
+  const held = dialled.filter((socket) => socket !== null)
+  assert.equal(held.length, perAddress)
+  assert.deepEqual([...reasons], [`node ${greedy.nodeId} has too many connections`])
+  assert.ok(await dial(await cluster.member({ role: 'worker' })))
+  held[0]?.destroy()
+  await eventually(async () => assert.ok(await dial(greedy)))
 })

@@ -10,6 +10,7 @@ import {
   frameType,
   type FrameType,
 } from '#ingress/tunnel/tunnel-frame.ts'
+import { maxTunnelsPerPeer } from '#ingress/tunnel/tunnel-server.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { openFrame, RawPeer } from '#test/support/io/raw-peer.ts'
@@ -151,6 +152,15 @@ test('a flood of OPENs stays within the stream limit and does not affect other t
     const last = second.messages.findLast((message) => message.kind === 'counters')
     assert.equal(last?.counts.tasks[0]?.open, 0)
   })
+})
+
+test('a member that opens tunnels without end is refused, and its clients are still served', async () => {
+  // A dial that is refused never resolves. The member's own ingress has a few tunnels already.
+  for (let at = 0; at < maxTunnelsPerPeer - 8; at++) await RawPeer.dial(first, second)
+  assert.doesNotMatch(second.warnings().join('\n'), /too many tunnels/)
+  for (let at = 0; at < 9; at++) RawPeer.dial(first, second).catch(() => {})
+  await eventually(() => assert.match(second.warnings().join('\n'), /too many tunnels/))
+  assert.equal(await roundTrip(tasks.client(entryAddress, port), 'new'), 'new')
 })
 
 test('never resumes a TLS session', async () => {
