@@ -4,6 +4,7 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import type { Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
+import { ConcurrencyLimiter } from '#mesh/base/admission-limits.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -36,6 +37,8 @@ const maxLeaderlessChecks = 30
 const admitTimeoutMs = proxyTimeoutMs - 10_000
 const unlockTimeoutMs = 10_000
 const listTimeoutMs = 600_000
+/** Of one worker to one target, because each starts an rclone. A worker runs one backup and two restores at most. */
+export const maxSessions = 4
 
 /** Serves a worker the folders of its current runs and restores. */
 export function serveBackupProxy(deps: BackupProxyDeps): Disposable {
@@ -43,6 +46,7 @@ export function serveBackupProxy(deps: BackupProxyDeps): Disposable {
     added: new QuickLRU({ maxSize: 1024 }),
     filled: new QuickLRU({ maxSize: 1024 }),
     preparing: new Set(),
+    sessions: new ConcurrencyLimiter({ total: Infinity, perAddress: maxSessions }),
   }
   return deps.streams.serve(proxyService, (request) => admit(deps, shared, request))
 }
@@ -54,11 +58,13 @@ interface SharedState {
   readonly filled: QuickLRU<string, string>
   /** The folders on which this manager runs restic for a worker. Two `restic init` at once break one. */
   readonly preparing: Set<string>
+  /** By worker and target. `NodeStreams` limits the total. */
+  readonly sessions: ConcurrencyLimiter
 }
 
 async function admit(
   deps: BackupProxyDeps,
-  { added, filled, preparing }: SharedState,
+  { added, filled, preparing, sessions }: SharedState,
   { peer, params, signal: closed }: StreamRequest,
 ): Promise<(stream: Duplex) => void> {
   const { node, streams, catalog, clock } = deps
@@ -75,6 +81,10 @@ async function admit(
   }
   const refusal = filled.get(`${run}/${target}`)
   if (refusal !== undefined) throw new Error(refusal)
+  closed.throwIfAborted()
+  const release = sessions.enter(`${peer}/${target}`)
+  if (release === null) throw interruption('the calling node has too many streams to this target')
+  closed.addEventListener('abort', release)
   const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
   const repository = toRepository(access, streams)
   using limit = deadline(clock, use === 'repair' ? repairTimeoutMs : admitTimeoutMs, closed)
@@ -201,7 +211,10 @@ class ProxySession {
       using limit = deadline(this.#deps.clock, listTimeoutMs)
       return await this.#upstream.list(type, limit.signal)
     })
-    return !(await existing).has(wanted.name)
+    if ((await existing).has(wanted.name)) return false
+    // Another party may have added a lock since the listing, and the worker could then delete it as its own.
+    if (wanted.type !== 'locks') return true
+    return (await this.#upstream.statusOf('HEAD', `/locks/${wanted.name}`)) === 404
   }
 
   /** Removes the locks that the worker has left, because they would stop the pruning or a later backup. */

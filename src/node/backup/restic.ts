@@ -8,6 +8,7 @@ import split from 'split2'
 import * as z from 'zod'
 import { asData, describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
@@ -107,6 +108,8 @@ const maxWatchedLength = 8192
 const lineLimits = { maxLength: 65_536, skipOverflow: true }
 /** Version 0.14 does not name the file that it cannot decrypt. */
 const damagedIndex = /; restic: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
+/** A home can add damaged copies of a pack, and the restore of version 0.14 tries only one copy. */
+const damagedData = /^ignoring error for .*(?:ciphertext verification failed|wrong data returned)/m
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
@@ -494,7 +497,12 @@ export class Restic {
     const reason = explainFailure(args[0], kind, ending + asData(detail))
     const isKilled = exit.code === null && exit.cause === null
     if (kind === 'failed' && (isKilled || soundsInterrupted(detail))) throw interruption(reason)
-    throw new MeshError({ code: `backup/${kind}`, reason })
+    const isDamaged = args[0] === 'restore' && damagedData.test(errors)
+    throw new MeshError({
+      code: `backup/${kind}`,
+      reason,
+      ...(isDamaged && { hint: dataRemedies.readOtherCopy }),
+    })
   }
 }
 

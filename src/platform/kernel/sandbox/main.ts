@@ -2,7 +2,15 @@
 // `ProgramJob` as JSON. It confines its main thread, and executes the program in its place. Without a
 // program, it prints the `JobProtections`. It loads little, because tasks wait for a final copy.
 
-import { existsSync, openSync, readFileSync, realpathSync, statSync, writeSync } from 'node:fs'
+import {
+  existsSync,
+  openSync,
+  readFileSync,
+  realpathSync,
+  statSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { dirname, join } from 'node:path'
 import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
@@ -53,6 +61,8 @@ try {
     word.replaceAll(/\/proc\/\d+\/fd\/\d+/g, (it) => passed.get(it) ?? it),
   )
   const env = { ...process.env, ...(job.socket && { [socketVariable]: connectTo(job.socket) }) }
+  // Under memory pressure, the kernel should end the program before the daemon, whose score it has inherited.
+  orNull(() => writeFileSync('/proc/self/oom_score_adj', '0'))
   const protections = confine()
   if (program === undefined) writeSync(1, JSON.stringify(protections))
   else process.execve?.(program, [program, ...args], env)

@@ -6,11 +6,11 @@ import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { addLimits } from '#model/backup/proxy-rules.ts'
-import { serveBackupProxy } from '#node/backup/proxy.ts'
+import { maxSessions, serveBackupProxy } from '#node/backup/proxy.ts'
 import { proxyService, storeService } from '#node/backup/repository.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
-import { waitFor } from '#test/support/eventually.ts'
+import { eventually, waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
 
@@ -210,4 +210,24 @@ test('a trial restore only reads, and no run opens another folder', async () => 
   for (const type of ['data', 'locks']) {
     assert.equal(await statusOf(session, 'POST', `/${type}/${nameOf(1)}`), 403)
   }
+})
+
+test('a worker cannot take over a lock that another party has added after the listing', async () => {
+  using setup = await start()
+  const session = await setup.open()
+  assert.equal(await statusOf(session, 'POST', `/locks/${nameOf(1)}`), 200)
+  setup.files.set(`/locks/${old}`, 'old')
+  for (const method of ['POST', 'DELETE'])
+    assert.equal(await statusOf(session, method, `/locks/${old}`), 403, method)
+  session.destroy()
+  await waitFor('its own lock is removed', () => !setup.files.has(`/locks/${nameOf(1)}`))
+  assert.equal(setup.files.get(`/locks/${old}`), 'old')
+})
+
+test('a worker has only a few sessions with a target at once', async () => {
+  using setup = await start()
+  const sessions = await Promise.all(Array.from({ length: maxSessions }, () => setup.open()))
+  await assert.rejects(setup.open('read'), /too many streams/)
+  sessions[0]?.destroy()
+  await eventually(() => setup.open())
 })

@@ -242,3 +242,11 @@ test('a snapshot that is skipped during an outage of the server is not reported 
   await assert.rejects(resticOf(repository).snapshots({ onUnreadable }), /connection reset/)
   assert.equal(onUnreadable.mock.callCount(), 0)
 })
+
+test('a restore that meets damaged data names the remedies', async (t) => {
+  const errors = 'ignoring error for /a: ciphertext verification failed\nFatal: There were 1 errors'
+  fakeRestic(t, `echo "${errors}" >&2; exit 1`)
+  await assert.rejects(resticOf(repository).restore('a', tmpdir()), (error) =>
+    /\(try: install restic 0.18 .*A compromised worker/.test(describeFault(error)),
+  )
+})
