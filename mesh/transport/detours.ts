@@ -37,6 +37,8 @@ export interface Detours {
   request(target: DaemonPort): Promise<DetourTicket | null>
   /** A direct dial of `address` has failed without a refusal. Detours are then used until it works. */
   reportFailure(target: DaemonPort, address: string): void
+  /** A detour has failed, or has ended by itself. For a while, `request` then tries `address` first. */
+  reportEnded(target: DaemonPort, address: string): void
   /**
    * Calls `listener` when a node becomes reachable, and when its way has changed. In that case
    * `movedAtMs` is a wall-clock time, and connections from before it may not work any more.
@@ -50,6 +52,8 @@ export interface Detours {
   watch(node: NodeId): () => void
   /** A new gossip connection to `node` is open. A router may have forgotten the earlier ones. */
   reportConnection(node: NodeId): void
+  /** A connection or a packet of `node` has come from the IP address `host`. */
+  reportSource(node: NodeId, protocol: 'tcp' | 'udp', host: string): void
   /** Calls `listener` when idle connections to a node may be dead, although they were not closed. */
   onStale(listener: (node: NodeId) => void): void
 }

@@ -1,6 +1,7 @@
 import { unreachable } from '../../base/assert.ts'
 import { sleep } from '../../base/clock.ts'
 import type { Datagrams } from '../../base/datagrams.ts'
+import { parseHostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
@@ -10,6 +11,7 @@ import type { MembershipEffect, MembershipInput, Seed } from '../../membership/m
 import { lanDefaults, type MembershipOptions } from '../../membership/options.ts'
 import type { MemberSigner } from '../../membership/signatures.ts'
 import type { Member, MemberMeta } from '../../membership/types.ts'
+import type { Detours } from '../../transport/detours.ts'
 import type { ConnectionEvent, Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { swimProtocol } from '../../wire/member-sync-message.ts'
@@ -38,6 +40,7 @@ export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'rand
   readonly isOutboundOnly?: (node: NodeId) => boolean
   /** Returns where to send a datagram for the advertised address of a member, or null to send none. */
   readonly datagramAddressOf?: (node: NodeId, address: string) => string | null
+  readonly detours?: Pick<Detours, 'reportSource'>
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
@@ -185,8 +188,10 @@ export class MembershipDriver {
 
   #receive(from: string, packet: Uint8Array): void {
     const message = decodeSwimMessage(packet)
-    if (!isRefused(message)) return this.#step({ kind: 'packet', from, message }, from)
-    this.#log.debug({ from, ...message }, 'dropped a malformed packet')
+    if (isRefused(message))
+      return this.#log.debug({ from, ...message }, 'dropped a malformed packet')
+    this.#deps.detours?.reportSource(message.sender.id, 'udp', parseHostPort(from)?.host ?? '')
+    this.#step({ kind: 'packet', from, message }, from)
   }
 
   /** A message must name the stream's authenticated peer as its sender. */

@@ -1,4 +1,4 @@
-import type { MessageStream, MultiaddrConnection } from '@libp2p/interface'
+import type { Connection, MessageStream, MultiaddrConnection } from '@libp2p/interface'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
 import { plainHost } from '../../base/host-port.ts'
 import type { RejectionLog } from '../rejection-log.ts'
@@ -53,7 +53,7 @@ export class InboundGuard {
 }
 
 /** A raw connection has a `remoteAddr`, although the `MessageStream` type does not declare it. */
-function remoteHost(connection: MessageStream): string {
+export function remoteHost(connection: MessageStream | Connection): string {
   if (!('remoteAddr' in connection)) return ''
   const [, , host] = String(connection.remoteAddr).split('/')
   return plainHost(host)

@@ -31,7 +31,7 @@ import { ClusterTls } from './cluster-tls.ts'
 import { ConnectionRenewal } from './connection-renewal.ts'
 import { catchHandlerErrors, FramedStream, LongLivedStream } from './framed-stream.ts'
 import { probeIdentity } from './identity-probe.ts'
-import { InboundGuard } from './inbound-guard.ts'
+import { InboundGuard, remoteHost } from './inbound-guard.ts'
 import { createHost, tcpMultiaddr, type Libp2pHost, type PendingDial } from './libp2p-host.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { dialTimeoutMs, isConnectionRefused, Redialer, type DialOutcome } from './redialer.ts'
@@ -39,6 +39,8 @@ import { RequestClient, serveRequests } from './requests.ts'
 
 const openTimeoutMs = 2000
 const maxStreamsPerProtocol = 256
+/** Two from simultaneous dials, and their replacements. libp2p limits only the total, which one member could fill. */
+export const maxConnectionsPerPeer = 8
 /** Two nodes that dial each other at the same time get their connections within this time. */
 const simultaneousMs = 5000
 
@@ -344,7 +346,12 @@ export class Libp2pTransport implements ClusterTransport {
     // A connected peer dials again only if it has lost its connection, or wants to replace it.
     this.#markOutdated(peer.nodeId, connection.timeline.open - simultaneousMs)
     this.#deps.detours?.reportConnection(peer.nodeId)
-    if (!this.#peers.add(connection, peer)) return
+    if (connection.direction === 'inbound')
+      this.#deps.detours?.reportSource(peer.nodeId, 'tcp', remoteHost(connection))
+    const isFirst = this.#peers.add(connection, peer)
+    for (const oldest of this.#peers.of(peer.nodeId).slice(0, -maxConnectionsPerPeer))
+      oldest.abort(new Error('the member has too many connections'))
+    if (!isFirst) return
     this.#redialer.onUp(peer.nodeId)
     this.#emitConnection(peer.nodeId, 'up')
   }
@@ -401,16 +408,19 @@ export class Libp2pTransport implements ClusterTransport {
     const createSocket = ticket === null ? detours?.socketFactoryFor(node) : ticket.createSocket
     const dial = { ticket, createSocket, isConnected: false }
     const signal = AbortSignal.timeout(timeoutMs)
+    const onEnded = (): void => void (ticket && detours?.reportEnded(port, target.address))
     try {
       this.#dials.set(peerId, dial)
       const address = await resolveAddress(target.address)
       // Without this signal, a dial can wait in libp2p's queue indefinitely.
-      await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
+      const connection = await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
         signal,
         force,
       })
+      connection.addEventListener('close', () => this.#outdated.has(connection) || onEnded())
       return 'connected'
     } catch (error) {
+      onEnded()
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
       if (ticket === null && dial.isConnected && signal.aborted)

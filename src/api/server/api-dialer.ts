@@ -125,9 +125,14 @@ class MemberAgent extends Agent {
     const { detours, expectedNode } = this.#options
     const target = { node: expectedNode, port: 'control' } as const
     if (detours?.isNeeded(target) === true && callback !== undefined) {
-      void detours
-        .request(target)
-        .then((ticket) => callback(null, this.#connect(ticket ?? { host, port })))
+      void detours.request(target).then((ticket) => {
+        const socket = this.#connect(ticket ?? { host, port })
+        const address = formatHostPort({ host, port })
+        const report = (): void =>
+          detours[ticket ? 'reportEnded' : 'reportFailure'](target, address)
+        socket.once('close', report).once('secureConnect', () => socket.off('close', report))
+        return callback(null, socket)
+      })
       return undefined
     }
     const socket = this.#connect({ host, port })

@@ -1,4 +1,5 @@
-import type { Clock } from '#mesh/base/clock.ts'
+import QuickLRU from 'quick-lru'
+import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { parseHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
@@ -34,6 +35,11 @@ interface PeerWay {
   cancelAnnouncement: () => void
   /** The ports whose direct dial has failed although the data path responds. */
   readonly blocked: Map<DaemonPort['port'], { readonly address: string; isProbing: boolean }>
+  /** The ports whose detour has failed. Until `untilMs`, they get no ticket while `address` accepts connections. */
+  readonly distrusted: Map<
+    DaemonPort['port'],
+    { readonly address: string; readonly untilMs: number }
+  >
 }
 
 /** The ingress waits 2 s for each relay that is silent. */
@@ -41,10 +47,15 @@ const grantTimeoutMs = 2500
 /** A way must last this long before connections move, because a detour may win while a peer starts. */
 const settleMs = 1000
 const probePeriodMs = 1000
+/** So a compromised ingress can interrupt a connection to a peer only this often. */
+const distrustMs = 600_000
+/** A detour that is needed after all waits this long for the probe of the direct way. */
+const directProbeMs = 400
 
 /**
  * The daemon's `Detours`. The ingress knows the way to each peer, and obtains the tokens. It is not
- * trusted with addresses: it names a relay, and the address comes from the daemon's own table.
+ * trusted with addresses: it names a relay, and the address comes from the daemon's own table. Nor is it
+ * trusted with the way: after a detour that has failed, the daemon's own probe decides.
  */
 export class DaemonDetours implements Detours {
   readonly createSmallSegmentSocket: SocketFactory = (host) =>
@@ -59,6 +70,8 @@ export class DaemonDetours implements Detours {
   readonly #staleListeners: ((node: NodeId) => void)[] = []
   /** How many callers of `watch` each node has. */
   readonly #watched = new Map<NodeId, number>()
+  /** It has a size limit, because a member can name any sender in a packet. */
+  readonly #sources = new QuickLRU<string, string>({ maxSize: 4096 })
   #cancelProbes: (() => void) | null = null
   #ingress: DetourIngress | null = null
   #lastId = 0
@@ -92,6 +105,7 @@ export class DaemonDetours implements Detours {
       announced: relay === this.#ingress?.table()?.self ? relay : undefined,
       cancelAnnouncement: () => {},
       blocked: new Map(),
+      distrusted: new Map(),
     })
     const wasReachable = known.isReachable
     known.isReachable = isReachable
@@ -150,17 +164,19 @@ export class DaemonDetours implements Detours {
     const way = this.#ways.get(node)
     if (way === undefined) return false
     // A late PONG makes a peer unreachable for a moment, and a direct dial is no better then.
-    if (way.relay !== undefined || way.blocked.has(port)) return true
-    return (
-      this.#ingress?.table()?.peers.some((it) => it.isOutboundOnly && it.node === node) === true
-    )
+    return way.relay !== undefined || way.blocked.has(port) || this.#isOutboundOnly(node)
   }
 
   async request(target: DaemonPort): Promise<DetourTicket | null> {
     if (!this.isNeeded(target)) return null
     this.#probeBlocked(target)
-    const id = ++this.#lastId
     const { node, port } = target
+    const { address = '', untilMs = -Infinity } = this.#ways.get(node)?.distrusted.get(port) ?? {}
+    if (this.#clock.monotonicMs() < untilMs) {
+      const probe = probeTcpConnect(address)
+      if ((await withTimeout(this.#clock, directProbeMs, probe, () => 'slow')) === null) return null
+    }
+    const id = ++this.#lastId
     if (this.#ingress?.send({ kind: 'detour-request', id, node, port }) !== true) return null
     const { promise, resolve } = Promise.withResolvers<GrantMessage['grant']>()
     this.#requests.set(id, resolve)
@@ -178,9 +194,17 @@ export class DaemonDetours implements Detours {
 
   reportFailure(target: DaemonPort, address: string): void {
     this.probe(target.node)
+    this.#ways.get(target.node)?.distrusted.delete(target.port)
     if (!this.isDirect(target.node)) return
     this.#ways.get(target.node)?.blocked.getOrInsert(target.port, { address, isProbing: false })
     this.#probeBlocked(target)
+  }
+
+  reportEnded({ node, port }: DaemonPort, address: string): void {
+    // The private address of a node behind a router may be that of another machine here.
+    if (this.#isOutboundOnly(node)) return
+    const untilMs = this.#clock.monotonicMs() + distrustMs
+    this.#ways.get(node)?.distrusted.set(port, { address, untilMs })
   }
 
   onChange(listener: (node: NodeId, movedAtMs: number | null) => void): void {
@@ -207,12 +231,27 @@ export class DaemonDetours implements Detours {
     }
   }
 
+  reportSource(node: NodeId, protocol: 'tcp' | 'udp', host: string): void {
+    this.#sources.set(`${node}/${protocol}`, host)
+  }
+
+  /** Returns the IP addresses that the traffic of `node` last came from. They need not be the advertised one. */
+  sourcesOf(node: NodeId): string[] {
+    return ['tcp', 'udp'].flatMap((protocol) => this.#sources.peek(`${node}/${protocol}`) ?? [])
+  }
+
   reportConnection(node: NodeId): void {
     this.#emitStale(node)
   }
 
   onStale(listener: (node: NodeId) => void): void {
     this.#staleListeners.push(listener)
+  }
+
+  #isOutboundOnly(node: NodeId): boolean {
+    return (
+      this.#ingress?.table()?.peers.some((it) => it.isOutboundOnly && it.node === node) === true
+    )
   }
 
   #emitStale(node: NodeId): void {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { connect, type TcpNetConnectOpts } from 'node:net'
+import { connect, createServer, type AddressInfo, type TcpNetConnectOpts } from 'node:net'
 import { afterEach, test } from 'node:test'
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -9,11 +9,13 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import { maxFrameBytes } from '#mesh/transport/libp2p/framed-stream.ts'
-import { Libp2pTransport } from '#mesh/transport/libp2p/libp2p-transport.ts'
+import { Libp2pTransport, maxConnectionsPerPeer } from '#mesh/transport/libp2p/libp2p-transport.ts'
 import type { DialTarget, FrameStream } from '#mesh/transport/transport.ts'
+import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { buildTable } from '#test/src/ingress/test-routes.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { agreeOnSecurity, dialTls } from '#test/support/load/unauthenticated-clients.ts'
 
@@ -34,14 +36,15 @@ interface StartOptions {
   readonly port?: number
   readonly version?: string | undefined
   readonly log?: Log
+  readonly detours?: DaemonDetours
   readonly prepare?: (transport: Libp2pTransport) => void
 }
 
 async function start(identity: NodeIdentity, options: StartOptions = {}): Promise<Libp2pTransport> {
-  const { isMember = () => true, port = 0, log = silentLog, version } = options
+  const { isMember = () => true, port = 0, log = silentLog, version, detours } = options
   const transport = await Libp2pTransport.create(
     { identity, listen: { host: '127.0.0.1', port }, topics: [topic], isMember, version },
-    { clock: systemClock, random: systemRandom, log },
+    { clock: systemClock, random: systemRandom, log, ...(detours && { detours }) },
   )
   options.prepare?.(transport)
   await transport.start()
@@ -496,4 +499,50 @@ test('connects consecutive releases, and both sides log why distant ones do not'
   assert.equal(await prober.transport.probeIdentity(distant.target.address), distant.target.node)
   prober.transport.setTargets([distant.target])
   await eventually(() => assert.equal(distant.transport.connected().length, 1))
+})
+
+test('a member keeps only its newest few connections', async () => {
+  const cluster = new TestCluster()
+  const own = await cluster.member()
+  const greedy = await cluster.member({ role: 'worker' })
+  const transport = await start(own)
+  const closed: number[] = []
+  for (let at = 0; at < maxConnectionsPerPeer + 2; at++) {
+    const copy = await start(greedy)
+    copy.onConnection((_, event) => {
+      if (event !== 'down') return
+      closed.push(at)
+      copy.setTargets([])
+    })
+    copy.setTargets([targetOf(own, transport)])
+    await eventually(() => assert.equal(copy.connected().length, 1))
+  }
+  await eventually(() => assert.deepEqual(closed.slice(0, 2), [0, 1]))
+})
+
+test('a daemon dials directly if its ingress grants useless tickets', async (t) => {
+  const cluster = new TestCluster()
+  const own = await cluster.member()
+  const peer = await cluster.member()
+  let wasted = 0
+  const relay = createServer((socket) => (wasted++, socket.destroy())).listen(0, '127.0.0.1')
+  t.after(() => relay.close())
+  await once(relay, 'listening')
+  const dataPath = { host: '127.0.0.1', port: (relay.address() as AddressInfo).port }
+  const detours = new DaemonDetours(systemClock, { control: dataPath, gossip: dataPath, dataPath })
+  const table = buildTable(own.nodeId, { port: 80 })
+  const grant = { relay: own.nodeId, token: '00'.repeat(16) }
+  detours.attach({
+    table: () => table,
+    send(message) {
+      if (message.kind === 'detour-request')
+        queueMicrotask(() => detours.onGrant({ kind: 'detour-grant', id: message.id, grant }))
+      return true
+    },
+  })
+  detours.setWay(peer.nodeId, true, own.nodeId)
+  const transport = await start(own, { detours })
+  transport.setTargets([targetOf(peer, await start(peer))])
+  await eventually(() => assert.deepEqual(transport.connected(), [peer.nodeId]))
+  assert.equal(wasted, 1)
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer } from 'node:net'
+import { createServer, type AddressInfo } from 'node:net'
 import { beforeEach, test } from 'node:test'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
@@ -122,4 +122,23 @@ test('dials with small segments after a timeout, and replaces such connections w
   assert.notEqual(detours.socketFactoryFor(peer), undefined)
   for (const node of [peer, relay]) detours.setSmallSegments(node, false)
   assert.deepEqual([detours.socketFactoryFor(peer), moved], [undefined, [peer]])
+})
+
+const countRequests = (): number => sent.filter(({ kind }) => kind === 'detour-request').length
+
+test('after a failed detour, a port gets tickets only while it does not accept a direct dial', async () => {
+  const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  detours.setWay(peer, true, relay)
+  detours.reportEnded(target, address)
+  assert.equal(await detours.request(target), null)
+  assert.equal(countRequests(), 0)
+  // The port accepts, and the handshake fails.
+  detours.reportFailure(target, address)
+  assert.ok(await addressFor(relay))
+  detours.reportEnded(target, address)
+  server.close()
+  void detours.request(target)
+  await eventually(() => assert.equal(countRequests(), 2))
 })
