@@ -26,6 +26,7 @@ import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { ContainerReporter } from '#node/containers/standalone/container-reporter.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
+import { nodeHostsOf } from '#node/ingress-control/access-log-file.ts'
 import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
 import { chooseIngressUser, type IngressUser } from '#node/ingress-control/ingress-user.ts'
@@ -313,6 +314,7 @@ async function startDataPlane(context: AfterControlPlane) {
     engine: config.ingressEngine,
     user: context.ingressUser,
     detours,
+    nodeHosts: () => nodeHostsOf(store.view.catalog, (peer) => detours.sourcesOf(peer)),
     signingKey: node.identity.libp2pPrivateKey,
     handoverTimeoutMs: config.ingressHandoverTimeout,
     logFormat: config.logFormat,

@@ -326,7 +326,7 @@ function explainOutage(
       ? stoppedDaemon
       : outageOf(
           'no response on any cluster port: the machine is off, or cut off from the network',
-          'start it and check its firewall; if it is gone for good, remove it with `meshctl node rm`',
+          'start it, and check the firewalls of all nodes, also for a ban (`cscli decisions list`); if it is gone for good, remove it with `meshctl node rm`',
         )
   }
   // A new daemon answers pings before it has announced itself, and before it opens its TCP ports.

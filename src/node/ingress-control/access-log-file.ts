@@ -1,10 +1,15 @@
 import { constants, open, realpath, rename, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import { parseHostPort } from '#mesh/base/host-port.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { canonicalIp } from '#mesh/base/ip-address.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { AccessLogObservation } from '#model/diagnosis/observations.ts'
+import { nodesOf } from '#model/node.ts'
 import { countLines } from '#wire/access-text.ts'
 
 /** The bounds of an `AccessLogFile`. */
@@ -29,6 +34,53 @@ const closeTimeoutMs = 2000
 const appendFlags =
   constants.O_WRONLY | constants.O_CREAT | constants.O_APPEND | constants.O_NONBLOCK
 
+/** Matches the start of a line: the peer and the client in JSON, or the client in the common format. */
+const lineStart = /\{"ClientAddr":"\[?([^"\]]*)\]?:\d+","ClientHost":"([^"]*)",|(\S*) -/y
+
+/**
+ * Marks the lines of requests from the cluster's nodes, because a ban of a node would cut it off. The common
+ * format gets `node` in its unused second field, and JSON gets `"ClientIsNode":true`.
+ */
+function markNodes(lines: Buffer, hosts: ReadonlySet<string | undefined>): Buffer {
+  const text = lines.toString('latin1')
+  let marked = ''
+  let copied = 0
+  for (let at = 0; at < text.length; at = text.indexOf('\n', at) + 1 || Infinity) {
+    lineStart.lastIndex = at
+    const match = lineStart.exec(text)
+    if (match === null || !(hosts.has(match[3] ?? match[1]) || hosts.has(match[2]))) continue
+    const isJson = match[3] === undefined
+    marked += text.slice(copied, lineStart.lastIndex - (isJson ? 0 : 1))
+    marked += isJson ? '"ClientIsNode":true,' : 'node'
+    copied = lineStart.lastIndex
+  }
+  return copied === 0 ? lines : Buffer.from(marked + text.slice(copied), 'latin1')
+}
+
+/**
+ * Returns the addresses that the nodes advertise, and those that they connect from. It leaves out loopback
+ * addresses, which no one bans, and behind which a local proxy may have any client.
+ */
+export function nodeHostsOf(
+  catalog: CatalogReader,
+  sourcesOf: (node: NodeId) => string[],
+): Set<string> {
+  const hosts = nodesOf(catalog).flatMap(({ id, mesh }) => [
+    parseHostPort(mesh.ControlAddress)?.host ?? '',
+    parseHostPort(mesh.DataPathAddress)?.host ?? '',
+    mesh.SecondaryHost ?? '',
+    ...sourcesOf(id),
+  ])
+  const canonical = hosts.map((host) => (host.includes(':') ? (canonicalIp(host) ?? '') : host))
+  return new Set(canonical.filter((host) => !/^(?:$|127\.|::1$)/.test(host)))
+}
+
+/** What an `AccessLogFile` needs of the daemon. */
+export interface AccessLogDeps extends DriverDeps {
+  /** Returns the IP addresses of all nodes, in their canonical form. */
+  readonly nodeHosts?: (() => ReadonlySet<string>) | undefined
+}
+
 /** Returns the path of the file: in the `LogsDirectory` of a systemd unit, or else in the data directory. */
 export const accessLogPath = (dataDir: string, env: NodeJS.ProcessEnv): string =>
   join(env['LOGS_DIRECTORY']?.split(':')[0] || dataDir, 'access.log')
@@ -39,7 +91,7 @@ export const accessLogPath = (dataDir: string, env: NodeJS.ProcessEnv): string =
  */
 export class AccessLogFile {
   readonly #path: string
-  readonly #deps: DriverDeps
+  readonly #deps: AccessLogDeps
   readonly #limits: AccessLogLimits
   readonly #throttle: LogThrottle
   #written: Promise<unknown> = Promise.resolve()
@@ -50,7 +102,7 @@ export class AccessLogFile {
   #error: string | null = null
   #loss = { lines: 0, atMs: 0, reason: '' }
 
-  constructor(path: string, deps: DriverDeps, limits = defaultLimits) {
+  constructor(path: string, deps: AccessLogDeps, limits = defaultLimits) {
     this.#path = path
     this.#deps = deps
     this.#limits = limits
@@ -73,7 +125,8 @@ export class AccessLogFile {
     if (dropped > 0)
       this.#recordLoss(dropped, 'the disk was too slow, or the daemon was not running')
     this.#written = this.#written.then(async () => {
-      this.#error = await this.#append(lines).then(() => null, errorMessage)
+      const marked = markNodes(lines, this.#deps.nodeHosts?.() ?? new Set())
+      this.#error = await this.#append(marked).then(() => null, errorMessage)
       if (this.#error !== null) this.#recordLoss(countLines(lines), this.#error)
     })
     await this.#written

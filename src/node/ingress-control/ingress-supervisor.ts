@@ -24,7 +24,7 @@ import {
   type EdgeCredentialsMessage,
   type TunnelIdentity,
 } from '#wire/ingress-message.ts'
-import { AccessLogFile, accessLogPath } from './access-log-file.ts'
+import { AccessLogFile, accessLogPath, type AccessLogDeps } from './access-log-file.ts'
 import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
@@ -37,7 +37,10 @@ import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts
 import { signTable, verifyTable } from './table-signature.ts'
 
 export interface IngressSupervisorOptions
-  extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
+  extends
+    StandbyIngressOptions,
+    Pick<AccessLogDeps, 'nodeHosts'>,
+    Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */

@@ -33,8 +33,10 @@ const debian = (
 const [edge, visitor, ...attackers] = ['1', '2', '11', '12', '13'].map(
   (last) => `203.0.113.${last}`,
 ) as [string, string, string, string, string]
-const lan = new Lan('bans', [[edge], [visitor, ...attackers]])
-const [onEdge = [], onClients = []] = lan.hosts.map(({ prefix }) => prefix)
+/** The second node connects from its first address, as if behind a router, and advertises the other. */
+const workerAddresses = ['203.0.113.21', '203.0.113.22'] as const
+const lan = new Lan('bans', [[edge], [visitor, ...attackers], workerAddresses])
+const [onEdge = [], onClients = [], onWorker = []] = lan.hosts.map(({ prefix }) => prefix)
 const cluster = new DaemonCluster()
 const logPath = join(cluster.dir, 'logs/access.log')
 let node: Daemon
@@ -53,8 +55,9 @@ function documented(path: string): string {
 
 /** Returns the status of each request. It is 000 without a response. */
 async function curl(source: string, url: string, ...flags: string[]): Promise<string[]> {
+  const isWorker = workerAddresses.some((address) => address === source)
   const { stdout } = await runProgram('env', [
-    ...onClients,
+    ...(source === edge ? onEdge : isWorker ? onWorker : onClients),
     ...['curl', '-sk', '--noproxy', '*', '--interface', source, '--connect-to', `::${edge}:`],
     ...['--max-time', '3', '-o', '/dev/null', '-w', '%{http_code} ', ...flags, url],
   ])
@@ -232,7 +235,7 @@ test('fail2ban bans a client that guesses passwords, also after a rotation', asy
   )
 })
 
-test('CrowdSec bans a scanner from either format', async (t) => {
+test('CrowdSec bans a scanner from either format, and no node that sends the same requests', async (t) => {
   const home = join(cluster.dir, 'crowdsec')
   const relocate = (text: string): string =>
     text
@@ -251,7 +254,8 @@ test('CrowdSec bans a scanner from either format', async (t) => {
   // With empty credentials, it does not contact its maker's service.
   for (const name of ['online_api_credentials.yaml', 'local_api_credentials.yaml', 'acquis.yaml'])
     write(join(etc, name), '')
-  write(join(etc, 'acquis.d/meshd.yaml'), documented('/etc/crowdsec/acquis.d/meshd.yaml'))
+  for (const name of ['acquis.d/meshd.yaml', 'parsers/s02-enrich/meshd.yaml'])
+    write(join(etc, name), documented(`/etc/crowdsec/${name}`))
   const cscli = (...args: string[]) =>
     run(...onEdge, join(debian, 'usr/bin/cscli'), '-c', config, ...args)
   await cscli('machines', 'add', 'test', '--password', 'test')
@@ -283,13 +287,31 @@ test('CrowdSec bans a scanner from either format', async (t) => {
     start(t, ...onEdge, join(debian, 'usr/bin/crowdsec-firewall-bouncer'), '-c', settings),
     /Processing new and deleted decisions/,
   )
-  await assertBan(t, attackers[1], () =>
-    curl(attackers[1], 'https://web.test/[1-5]', '-A', 'Nikto'),
-  )
+  // The node joins after CrowdSec has read its settings.
+  await cluster.startNode('worker', {
+    address: workerAddresses[1],
+    prefix: onWorker,
+    flags: ['--listen-addr', '0.0.0.0', '--advertise-addr', workerAddresses[1]],
+  })
+  await eventually(async () => {
+    await curl(workerAddresses[0], 'https://web.test/')
+    assert.match(readFileSync(logPath, 'utf8'), /^203\.0\.113\.21 node /m)
+  })
+  /** The nodes' requests come first, so CrowdSec has read them when it bans the attacker. */
+  const assertOnlyBan = (attacker: string, url: string, ...flags: string[]): Promise<void> =>
+    assertBan(t, attacker, async () => {
+      for (const source of [edge, ...workerAddresses])
+        assert.ok(!(await curl(source, url, ...flags)).includes('000'), source)
+      await curl(attacker, url, ...flags)
+    })
+  await assertOnlyBan(attackers[1], 'https://web.test/[1-5]', '-A', 'Nikto')
   await ok(node, 'edge', 'update', '--access-log', 'json')
   await eventually(async () => {
     await curl(visitor, 'https://web.test/')
     assert.match(readFileSync(logPath, 'utf8'), /^\{"ClientAddr"/m)
   })
-  await assertBan(t, attackers[2], () => curl(attackers[2], 'https://unknown.test/probe-[1-30]'))
+  await assertOnlyBan(attackers[2], 'https://unknown.test/probe-[1-30]')
+  const banned = (await cscli('decisions', 'list', '-o', 'raw')).match(/(?<=Ip:)[\d.]+/g)
+  assert.deepEqual(new Set(banned), new Set(attackers.slice(1)))
+  assert.equal(await ok(node, 'node', 'ls', '--format', '{{.Status}}'), 'Ready\nReady')
 })

@@ -20,13 +20,15 @@ import {
 } from '#node/ingress-control/access-log-file.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
+const nodeHosts = () => new Set(['203.0.113.2', '2001:db8::2'])
+
 function setUp(t: TestContext, limits: Partial<AccessLogLimits> = {}) {
   const folder = mkdtempDisposableSync(join(tmpdir(), 'access-log-'))
   t.after(() => folder.remove())
   const path = accessLogPath(folder.path, {})
   const clock = new FakeClock()
   const all = { maxBytes: 1000, minFreeBytes: 0, minFreeShare: 0, ...limits }
-  const file = new AccessLogFile(path, { clock, log: silentLog }, all)
+  const file = new AccessLogFile(path, { clock, log: silentLog, nodeHosts }, all)
   file.setEnabled(true)
   const write = (text: string, dropped = 0) => file.write(Buffer.from(text), dropped)
   const contents = () =>
@@ -86,4 +88,22 @@ test('recovers from a failure, and reports the lost lines for a day', async (t) 
   assert.match(file.observe()?.reason ?? '', /EISDIR/)
   clock.advance(24 * 3600_000)
   assert.deepEqual(file.observe(), { path, isFailing: false, lostLines: 0, reason: null })
+})
+
+const json = (peer: string, client: string, mark = ''): string =>
+  `{"ClientAddr":"${peer}:1","ClientHost":"${client}",${mark}"RequestPath":"/ä 203.0.113.2 -"}\n`
+
+const sample = (ident: string, mark: string): string =>
+  [
+    `203.0.113.2 ${ident} - [now]\n203.0.113.22 - 203.0.113.2 - [now]\n`,
+    `2001:db8::2 ${ident} ann [now]\n`,
+    json('[2001:db8::2]', '198.51.100.1', mark),
+    json('198.51.100.1', '198.51.100.1'),
+    json('10.0.0.1', '203.0.113.2', mark),
+  ].join('')
+
+test('marks the lines of nodes in both formats, and no text of a client counts', async (t) => {
+  const { write, contents } = setUp(t)
+  await write(sample('-', ''))
+  assert.equal(contents()['access.log'], sample('node', '"ClientIsNode":true,'))
 })
