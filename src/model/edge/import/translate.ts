@@ -58,9 +58,6 @@ export function translateTraefik(
     remarks,
   )
   const { services, containers, DefaultRule } = readProviders(options)
-  const meets = parseConstraints(containers?.Constraints ?? '')
-  if (typeof meets === 'string')
-    options.reject('providers.docker.constraints', `is invalid: ${meets}`)
   const dynamic = readFileProvider(options)
   const ownLabels = [
     [services, deployment.serviceLabels],
@@ -127,6 +124,8 @@ function readProviders(options: OptionReader) {
       Network: options.text(`${path}.network`),
       Constraints: options.text(`${path}.constraints`),
     }
+    const meets = parseConstraints(provider.Constraints)
+    if (typeof meets === 'string') options.reject(`${path}.constraints`, `is invalid: ${meets}`)
     if (options.text(`${path}.endpoint`).startsWith('ssh:'))
       options.warn(`${path}.endpoint`, 'is another machine, which must join the cluster')
     if (options.flag(`${path}.usebindportip`))

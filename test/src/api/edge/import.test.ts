@@ -301,6 +301,12 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     0,
     /service-constraints: Label/,
   ],
+  [
+    'constraints that cannot be evaluated are refused',
+    { command: [...base, '--providers.swarm.constraints=Tag(`a`)'] },
+    1,
+    /providers.swarm.constraints is invalid/,
+  ],
   ['an empty section passes', { command: [...base, '--entrypoints.web.http'] }, 0, /web: 80/],
   [
     'a PROXY header from any client fails',
