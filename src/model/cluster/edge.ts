@@ -1,6 +1,12 @@
 // The `edge` kind, and the routes and task ports that follow from it and from the services' labels.
 import QuickLRU from 'quick-lru'
-import type { CatalogReader, NewObject, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  CatalogIndex,
+  CatalogReader,
+  NewObject,
+  ObjectRef,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { compileEdge, type CompiledEdge } from '../edge/compile.ts'
 import { hasSameItems, noDeclarations, type EdgeService } from '../edge/declarations.ts'
 import { declareMeshRoutes, routeLabel } from '../edge/mesh-route.ts'
@@ -173,10 +179,18 @@ export function routingOf(
   return { Order, ...(Kept.length > 0 && { Kept }) }
 }
 
-const lastOrder = (catalog: CatalogReader): number =>
-  catalog
-    .list('service')
-    .reduce((last, one) => Math.max(last, typedBody('service', one).Routing?.Order ?? 0), 0)
+const orderOf = (service: StoredObject): number => typedBody('service', service).Routing?.Order ?? 0
+
+/** In blocks of 64, so that a create reads few keys and few services, also if there are thousands. */
+const servicesByOrder: CatalogIndex = {
+  kind: 'service',
+  keyOf: (service) => String(Math.floor(orderOf(service) / 64)),
+}
+
+function lastOrder(catalog: CatalogReader): number {
+  const lastBlock = Math.max(0, ...catalog.keys(servicesByOrder).map(Number))
+  return Math.max(0, ...catalog.lookup(servicesByOrder, String(lastBlock)).map(orderOf))
+}
 
 const byOrder = (left: EdgeService, right: EdgeService): number => left.order - right.order
 
