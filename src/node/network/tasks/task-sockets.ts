@@ -3,6 +3,7 @@ import { createReadStream } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
 import { text } from 'node:stream/consumers'
+import { readProcFile } from '#platform/kernel/syscalls.ts'
 
 /** What a task listens on, and which clients it has. */
 export interface TaskSockets {
@@ -30,8 +31,12 @@ export async function readTaskSockets(pid: number, address: string): Promise<Tas
   const dir = `/proc/${pid}/net`
   const addresses = await readFile(`${dir}/fib_trie`, 'latin1').catch(() => '')
   if (!addresses.includes(` ${address}\n`)) return null
-  const tables = ['tcp', 'tcp6', 'udp', 'udp6'].map((name) =>
-    text(createReadStream(`${dir}/${name}`, { end: maxTableBytes })).catch(() => ''),
+  // To list a table, the kernel walks that of the whole machine, which takes milliseconds.
+  const counts = ['sockstat', 'sockstat6'].map((name) => readProcFile(`${dir}/${name}`)).join('')
+  const tables = ['tcp', 'tcp6', 'udp', 'udp6'].map(async (name) =>
+    counts.includes(`${name.toUpperCase()}: inuse 0`)
+      ? ''
+      : await text(createReadStream(`${dir}/${name}`, { end: maxTableBytes })).catch(() => ''),
   )
   const [tcp, tcp6, udp, udp6] = await Promise.all(tables)
   return parseSockets(`${tcp}\n${tcp6}`, `${udp}\n${udp6}`)
