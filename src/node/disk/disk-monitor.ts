@@ -24,6 +24,8 @@ export interface DiskMonitorDeps extends DriverDeps {
 
 const checkPeriodMs = 1000
 const checksPerProbe = 5
+/** No disk fills this much between two probes, so the checks in between are skipped. */
+const ampleBytes = 8 * 2 ** 30
 /** A busy disk can take seconds for a sync. Time in which the daemon gets no CPU does not count. */
 const hangTimeoutMs = 10_000
 /** Above the limit at which a disk counts as full, so that the state does not flap. */
@@ -36,6 +38,7 @@ export class DiskMonitor implements AsyncDisposable {
   readonly #stopChecks: () => void
   #check: Promise<void> | null = null
   #checks = 0
+  #isAmple = false
   #measured: DiskFault['kind'] | null = null
   #reported: DiskFault['kind'] | null = null
   #isStopped = false
@@ -44,7 +47,9 @@ export class DiskMonitor implements AsyncDisposable {
     this.#deps = deps
     this.#stopChecks = deps.clock.every(checkPeriodMs, () => {
       this.#report()
-      this.#startCheck()
+      if (this.#isAmple && this.#measured === null && this.#checks % checksPerProbe !== 0)
+        this.#checks++
+      else this.#startCheck()
     })
     this.#startCheck()
   }
@@ -74,6 +79,7 @@ export class DiskMonitor implements AsyncDisposable {
     const { disk } = this.#deps
     try {
       const freeBytes = await disk.freeBytes()
+      this.#isAmple = freeBytes >= ampleBytes
       if (freeBytes < (this.#measured === 'full' ? recoveredBytes : reserveBytes)) return 'full'
       if (this.#checks++ % checksPerProbe !== 0 && this.#measured === null) return null
       await disk.probe()
