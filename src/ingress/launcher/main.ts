@@ -58,6 +58,7 @@ const pathVariables = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR', '
 const keptVariables = new Set([
   ...pathVariables,
   ...'NODE_USE_SYSTEM_CA LD_LIBRARY_PATH UV_THREADPOOL_SIZE RES_OPTIONS'.split(' '),
+  'MALLOC_MMAP_THRESHOLD_',
   ...'JOURNAL_STREAM TZ LANG TERM NO_COLOR FORCE_COLOR'.split(' '),
 ])
 

@@ -84,6 +84,8 @@ export function spawnIngress(
       NODE_COMPILE_CACHE: join(dataDir, 'compiled'),
       // A hanging disk holds one thread for each worker. Compression and name lookups need the others.
       UV_THREADPOOL_SIZE: String(4 + (settings.workers ?? availableParallelism())),
+      // glibc would raise its default after the first large free, and then keep 5 MB of the compiler's.
+      MALLOC_MMAP_THRESHOLD_: String(128 * 1024),
       ...process.env,
       [spoolVariable]: createSpoolDir(dataDir) ?? undefined,
     },
