@@ -63,6 +63,10 @@ export class EffectQueue {
     this.#effects.push({ kind: 'member-changed', member: toMember(entry) })
   }
 
+  emitRelayedAck(node: NodeId): void {
+    this.#effects.push({ kind: 'relayed-ack', node })
+  }
+
   emitForgedUpdate(node: NodeId): void {
     this.#effects.push({ kind: 'forged-update', node })
   }

@@ -50,6 +50,11 @@ export class LocalHealth {
     return this.#latencyScore + 1
   }
 
+  /** Like `latencyFactor`, or more while this process is late itself. Lost acks do not raise it. */
+  get slowdown(): number {
+    return Math.max(this.#latencyScore, this.#stallScore) + 1
+  }
+
   /** Records the round-trip time of a direct ping. */
   recordAck(member: NodeId, roundTripMs: number, nowMs: number): void {
     const score = Math.min(

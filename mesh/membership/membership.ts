@@ -31,6 +31,9 @@ import type { Member, MemberMeta } from './types.ts'
 const suspicionTickMs = 100
 /** The same while a probe waits for its ack. */
 const probeTickMs = 200
+/** In a larger cluster, the probes of the successors find a lost member, and the round robin only checks paths. */
+const maxMembersOfFullRate = 8
+const periodsPerCalmProbe = 10
 
 export interface MembershipDeps {
   readonly self: NodeId
@@ -49,6 +52,11 @@ export interface MembershipDeps {
   readonly signer: MemberSigner
   readonly sizes: WireSizes
   readonly options: MembershipOptions
+  /**
+   * If this node has no TCP connection to `target`, returns a member that has one to both. Its ping
+   * replaces this node's fallback ping over TCP.
+   */
+  readonly relayFor?: (target: NodeId) => NodeId | null
 }
 
 /**
@@ -74,6 +82,7 @@ export class Membership {
   /** The last tick, or the start of the current wait if that is later. */
   #lastTickMs = 0
   #nextProbeMs = 0
+  #periods = 0
   #nextSuccessorProbeMs = 0
   #nextGossipMs = 0
   #nextReconnectMs = 0
@@ -97,7 +106,7 @@ export class Membership {
       retransmitLimit: () => retransmitLimit(options.retransmitMult, this.#table.activeCount),
     })
     const shared = { self, table: this.#table, effects: this.#effects, random, signer, options }
-    this.#prober = new Prober({ ...shared, health: this.#health })
+    this.#prober = new Prober({ ...shared, health: this.#health, relayFor: deps.relayFor })
     this.#merge = new StateMerge({
       ...shared,
       broadcasts: this.#broadcasts,
@@ -147,6 +156,11 @@ export class Membership {
   /** Lifeguard's local health score. 0 is healthy. */
   get health(): number {
     return this.#health.score
+  }
+
+  /** See `LocalHealth.slowdown`. */
+  get slowdown(): number {
+    return this.#health.slowdown
   }
 
   /** The monotonic time at which a tick next has work to do, unless another input arrives first. It is `Infinity` for the only member. */
@@ -252,17 +266,27 @@ export class Membership {
     for (const suspect of this.#table.inState('suspect')) suspect.sinceMs += stallMs
   }
 
+  /** A suspect may have been the only prober of its successor, so the round robin then runs at its full rate. */
+  get #isCalm(): boolean {
+    const isLarge = this.#table.activeCount > maxMembersOfFullRate
+    return isLarge && this.#table.inState('suspect').length === 0
+  }
+
   #tickProbes(nowMs: number): void {
     if (nowMs < this.#nextProbeMs) return
     const isFirst = this.#nextProbeMs === 0
     const periodMs = this.#health.scale(this.#options.probePeriodMs)
     // Nodes that start together must not probe together.
     this.#nextProbeMs = nowMs + (isFirst ? 1 + this.#random.below(periodMs) : periodMs)
+    if (this.#isCalm && ++this.#periods % periodsPerCalmProbe !== 0) {
+      this.#nextSuccessorProbeMs = nowMs
+      return
+    }
     const target = this.#pickProbeTarget()
     if (target === null) this.#health.reward()
     else this.#prober.start(target, nowMs)
     // Halfway between two regular probes.
-    this.#nextSuccessorProbeMs = nowMs + periodMs / 2
+    this.#nextSuccessorProbeMs = this.#isCalm ? nowMs : nowMs + periodMs / 2
   }
 
   /**

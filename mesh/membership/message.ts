@@ -114,6 +114,8 @@ export type MembershipEffect =
       readonly member: NodeId | null
     }
   | { readonly kind: 'send-by-stream'; readonly to: NodeId; readonly message: SwimMessage }
+  /** The member has acked through the relay of `relayFor`, and not over UDP. */
+  | { readonly kind: 'relayed-ack'; readonly node: NodeId }
   | { readonly kind: 'member-changed'; readonly member: Member }
   /** The input had a statement in the name of `node` that it has not signed. */
   | { readonly kind: 'forged-update'; readonly node: NodeId }

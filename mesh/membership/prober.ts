@@ -21,6 +21,8 @@ export interface ProberDeps {
   readonly random: Random
   readonly signer: MemberSigner
   readonly options: MembershipOptions
+  /** See `MembershipDeps.relayFor`. */
+  readonly relayFor?: ((target: NodeId) => NodeId | null) | undefined
 }
 
 interface Probe {
@@ -36,6 +38,8 @@ interface Probe {
   isIndirect: boolean
   /** The target acked over TCP, so it is alive even if UDP is lost. */
   hasStreamAck: boolean
+  /** There is no TCP connection to the target, so the relay of `relayFor` was asked. */
+  hasStreamRelay: boolean
   /** How many relays got a ping request. Each one that sends no nack lowers local health. */
   relayCount: number
   nacks: number
@@ -91,6 +95,7 @@ export class Prober {
       endsAtMs: nowMs + health.scale(options.probePeriodMs),
       isIndirect: false,
       hasStreamAck: false,
+      hasStreamRelay: false,
       relayCount: 0,
       nacks: 0,
     })
@@ -174,6 +179,7 @@ export class Prober {
     if (probe?.relaySeq === seq) {
       const { signer, self } = this.#deps
       if (!signer.isSignedBy(subject, relayedAckText(self, seq), proof)) return null
+      if (probe.hasStreamRelay) this.#deps.effects.emitRelayedAck(subject)
       this.#succeed(probe, entry)
       return entry
     }
@@ -285,14 +291,18 @@ export class Prober {
    * they are asked both ways.
    */
   #probeIndirectly(probe: Probe, entry: MemberEntry): void {
-    const { table, options, effects, random, self } = this.#deps
+    const { table, options, effects, random, self, health, relayFor } = this.#deps
     probe.isIndirect = true
     // Several members miss it, so the fault is not this node's link. If it is only slow, the pings
     // and signatures for all of their relays would keep it from refuting.
     if (entry.suspectedBy.size > options.expectedConfirmations && entry.missedUdpAcks === 0) return
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
+    const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const
+    // While acks are only late, UDP works, and the few relays for TCP would be overrun.
+    const member = health.latencyFactor > 1 ? null : (relayFor?.(entry.id) ?? null)
+    probe.hasStreamRelay = member !== null
+    if (member !== null) effects.send({ over: 'stream', member }, body, this.#suspicions(entry))
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
-      const body = { kind: 'ping-request', seq: probe.relaySeq, target: probe.target } as const
       effects.send(byBestPath(relay), body, this.#suspicions(entry))
       if (entry.isPingLost && !relay.isUdpBlocked)
         effects.send(byStream(relay), body, this.#suspicions(entry))

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import type { DilatedClock } from '../base/dilated-clock.ts'
 import { parseHostPort } from '../base/host-port.ts'
 import { generateId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
@@ -14,6 +15,7 @@ import type { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import type { DatagramCounters, EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
 import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
 import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
+import { ActiveView } from './gossip/active-view.ts'
 import type { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import type { MembershipDriver } from './gossip/membership-driver.ts'
 import { SeedProber } from './gossip/seed-prober.ts'
@@ -39,6 +41,8 @@ const keyCheckMs = 1000
 /** Outside a rotation, only the age of the key is checked. */
 const idleKeyCheckMs = 60_000
 const saveRetryMs = 10_000
+/** A round trip between continents can raise the factor of the peer clock this far, without an overload. */
+const maxFactorOfDistance = 3
 
 /** The started components of one node. */
 export interface MeshComponents {
@@ -46,6 +50,8 @@ export interface MeshComponents {
   readonly registry: MemberRegistry
   /** The mesh address of the machine that `--join` names, if this start has that flag. */
   readonly seedAddress: string | null
+  /** The clock of all that waits for another node. */
+  readonly peerClock: DilatedClock
   readonly transport: Libp2pTransport
   readonly datagrams: EncryptedUdp
   readonly membership: MembershipDriver
@@ -66,6 +72,7 @@ export class LocalMeshNode implements MeshNode {
   readonly #caRotation: CaRotationDriver
   readonly #managerProbe: ManagerProbe
   readonly #seedProber: SeedProber | null
+  readonly #view: ActiveView
   readonly #stopWatching: () => void
   readonly #removal = Promise.withResolvers<void>()
   #saving: Promise<void> = Promise.resolve()
@@ -77,10 +84,17 @@ export class LocalMeshNode implements MeshNode {
     this.#components = components
     this.#deps = deps
     this.#gossipKeys = components.knownPeers.gossipKeys
-    components.transport.onConnection((node, event) =>
-      components.membership.connectionEvent(node, event),
-    )
-    const { roles, transport, seedAddress } = components
+    const { roles, transport, membership, peerClock, seedAddress } = components
+    transport.onConnection((node, event) => membership.connectionEvent(node, event))
+    this.#view = new ActiveView({
+      ...deps,
+      clock: peerClock,
+      self: this.self,
+      hasManagerConnection: () => roles.role === 'manager' || transport.managers().length > 0,
+      isSlow: () => peerClock.factor > maxFactorOfDistance,
+      onChange: () => this.#dialMembers(),
+    })
+    membership.onRelayedAck((node) => this.#view.addWithoutUdp(node))
     this.#seedProber =
       seedAddress === null
         ? null
@@ -88,12 +102,13 @@ export class LocalMeshNode implements MeshNode {
             clock: deps.clock,
             isConnected: () => roles.isConnected,
             probeIdentity: (address) => transport.probeIdentity(address),
-            onChange: () => this.#connectToMembers(),
+            onChange: () => this.#dialMembers(),
           })
     this.#connectToMembers()
     this.#renewer = startCertRenewer({
       ...components,
       ...deps,
+      clock: peerClock,
       renewLocally: (request) =>
         handleLocalRenewal(request, this.identity.certificatePem, this.#renewalDeps()),
       onRemoved: () => this.#onRemoved(),
@@ -107,6 +122,7 @@ export class LocalMeshNode implements MeshNode {
     this.#managerProbe = new ManagerProbe({
       ...components,
       ...deps,
+      peerClock,
       self: roles.identity.nodeId,
       isManager: () => roles.role === 'manager',
       isConnected: () => roles.isConnected,
@@ -119,6 +135,7 @@ export class LocalMeshNode implements MeshNode {
     })
     const checkSoon = (): void => {
       keyChecks.wake()
+      this.#view.checkSoon()
       this.#renewer.checkSoon()
     }
     transport.onConnection(checkSoon)
@@ -127,6 +144,12 @@ export class LocalMeshNode implements MeshNode {
       source.watchLeader(checkSoon),
       () => this.#seedProber?.stop(),
       () => keyChecks.stop(),
+      () => this.#view.stop(),
+      membership.watch((changed) => {
+        for (const { id, state } of changed) {
+          this.#view.setAlive(id, state === 'alive' || state === 'suspect')
+        }
+      }),
       deps.clock.every(saveRetryMs, () => this.#hasUnsavedPeers && this.#saveKnownPeers(true)),
       source.watchCatalog(() => this.#onCatalogChange()),
       source.watchLeader(() => this.#followLeader()),
@@ -162,6 +185,10 @@ export class LocalMeshNode implements MeshNode {
 
   get removed(): Promise<void> {
     return this.#removal.promise
+  }
+
+  get slowdown(): number {
+    return this.#components.peerClock.factor
   }
 
   onIdentity(listener: (identity: NodeIdentity) => void): void {
@@ -368,17 +395,23 @@ export class LocalMeshNode implements MeshNode {
   }
 
   #connectToMembers(): void {
-    const { registry, transport, membership } = this.#components
+    const { registry, membership } = this.#components
+    const others = registry.members.filter(({ node }) => node !== this.self)
+    this.#dialMembers()
+    membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: toMemberMeta(meta) })))
+  }
+
+  #dialMembers(): void {
+    const { registry, transport } = this.#components
+    const active = this.#view.select(registry.members)
     const others = registry.members.filter(({ node }) => node !== this.self)
     transport.setTargets(
-      others.map(({ node, peerId, gossipAddress, isOutboundOnly = false }) => ({
-        node,
-        peerId,
-        isOutboundOnly,
-        address:
-          this.#seedProber?.addressOf(node) ?? registry.addressFrom(this.self, node, gossipAddress),
-      })),
+      others.map(({ node, peerId, gossipAddress, isOutboundOnly = false }) => {
+        const seedAddress = this.#seedProber?.addressOf(node)
+        const isPassive = !active.has(node) && seedAddress === undefined
+        const address = seedAddress ?? registry.addressFrom(this.self, node, gossipAddress)
+        return { node, peerId, isOutboundOnly, isPassive, address }
+      }),
     )
-    membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: toMemberMeta(meta) })))
   }
 }

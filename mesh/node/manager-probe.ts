@@ -33,6 +33,8 @@ export interface ManagerProbeDeps {
   readonly transport: Pick<Transport, 'request' | 'onRequest'>
   readonly membership: { watch(listener: (members: readonly Member[]) => void): () => void }
   readonly clock: Clock
+  /** For the period of the probes. Default: `clock`. */
+  readonly peerClock?: Clock
   readonly isManager: () => boolean
   readonly isConnected: () => boolean
 }
@@ -57,7 +59,7 @@ export class ManagerProbe {
     deps.transport.onRequest(protocol, () => Promise.resolve(this.#encodeStatus()))
     this.#cancels = [
       deps.membership.watch((members) => this.#onMembers(members)),
-      deps.clock.every(periodMs, () => this.#probeAll()),
+      (deps.peerClock ?? deps.clock).every(periodMs, () => this.#probeAll()),
     ]
   }
 

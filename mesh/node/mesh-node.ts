@@ -46,6 +46,8 @@ export interface MeshNode {
    * disk.
    */
   readonly isCurrent: boolean
+  /** 1, or up to 8 while this node or its peers respond late. Waits for other nodes take that many times as long. */
+  readonly slowdown: number
   /** The current keys, certificate and trusted roots. */
   readonly identity: NodeIdentity
   /** All members including this node, from the newest catalog or as last saved. */

@@ -1,3 +1,4 @@
+import type { Clock } from '../base/clock.ts'
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { MeshError } from '../base/mesh-error.ts'
 import type { CatalogDelta } from '../catalog/types.ts'
@@ -37,6 +38,8 @@ export interface RoleRuntime {
 }
 
 export interface RoleRuntimeDeps extends MeshNodeDeps {
+  /** For a worker's waits for its manager. Raft adapts its own timeouts. */
+  readonly peerClock: Clock
   readonly self: NodeId
   /** Required, because it reaches `Consensus` through a spread, where a missing field is silent. */
   readonly maxLogBytes: number
@@ -48,7 +51,7 @@ export interface RoleRuntimeDeps extends MeshNodeDeps {
 
 /** Starts a worker's replica from `saved`, the catalog of its previous run or role. */
 export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | null): RoleRuntime {
-  const source = new WorkerReplica(deps, saved)
+  const source = new WorkerReplica({ ...deps, clock: deps.peerClock }, saved)
   return {
     role: 'worker',
     source,

@@ -1,4 +1,5 @@
 import { sleep, type Clock } from '../base/clock.ts'
+import { DilatedClock } from '../base/dilated-clock.ts'
 import { formatHostPort, parseHostPort } from '../base/host-port.ts'
 import { generateId, type NodeId } from '../base/ids.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
@@ -62,6 +63,7 @@ async function start(
   const self = identity.nodeId
   const registry = new MemberRegistry(deps.policy, knownPeers.members)
   const listen = { host: options.listenHost, port: options.gossipPort }
+  const peerClock = new DilatedClock(deps.clock)
   const transport = await Libp2pTransport.create(
     {
       identity,
@@ -71,7 +73,7 @@ async function start(
       isMember: (peer) => registry.isMember(peer),
       mayLead: (node, issuedAtMs) => registry.mayLead(node, issuedAtMs),
     },
-    { ...deps, log: deps.log.child('transport') },
+    { ...deps, clock: peerClock, log: deps.log.child('transport') },
   )
   resources.defer(() => transport.stop())
   const keys = knownPeers.gossipKeys.map((key) => Buffer.from(key, 'base64'))
@@ -87,7 +89,7 @@ async function start(
       ? null
       : registry.addressFrom(self, id, address)
   const membership = new MembershipDriver(
-    { datagrams, transport, signer, isOutboundOnly, datagramAddressOf, ...deps },
+    { datagrams, transport, signer, isOutboundOnly, datagramAddressOf, peerClock, ...deps },
     { self, meta },
   )
   resources.defer(() => membership.stop())
@@ -111,6 +113,7 @@ async function start(
     registry,
     isDead,
     maxLogBytes,
+    peerClock,
     transport: new RoleTransport(transport),
   }
   await persistBootstrap(started, deps)
@@ -119,14 +122,14 @@ async function start(
   resources.defer(() => roles.stop())
   roles.onIdentity((renewed) => transport.useIdentity(renewed))
   const discovery = new DiscoveryDriver(
-    { ...deps, transport, signer, isMember: (node) => registry.has(node) },
+    { ...deps, clock: peerClock, transport, signer, isMember: (node) => registry.has(node) },
     { self, epoch: deps.clock.nowMs() },
   )
   resources.defer(() => discovery.stop())
   if (options.isRestoring === true) discovery.publish(restoringKey, true)
   const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
   const seedAddress = seedAddressOf(options, registry.members)
-  const node = new LocalMeshNode({ ...components, seedAddress, resources }, deps)
+  const node = new LocalMeshNode({ ...components, peerClock, seedAddress, resources }, deps)
   await transport.start()
   if (mode === 'joined' && identity.role === 'manager') await waitUntilVoter(roles, deps.clock)
   return { node, mode }

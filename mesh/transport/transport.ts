@@ -8,6 +8,8 @@ export interface DialTarget {
   readonly address: string
   /** `address` may belong to another machine, so a refusal says nothing about the member. */
   readonly isOutboundOnly?: boolean
+  /** The member is dialled only to replace a connection that exists. */
+  readonly isPassive?: boolean
 }
 /**
  * `up`: the first connection to a node opened. `down`: the last one closed. `refused`: a redial got

@@ -13,6 +13,7 @@ import { readTcpMemory } from '#platform/io/tcp-memory.ts'
 import { spoolVariable } from '#platform/kernel/confinement.ts'
 import { trackResources } from '#platform/kernel/syscalls.ts'
 import { ThreadResources } from '#platform/kernel/thread-resources.ts'
+import { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import { releaseMemoryWhenIdle, threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { systemRandom } from '#platform/runtime/system-random.ts'
@@ -53,14 +54,16 @@ const machine = {
   threads: shared.limiterMemories.length,
 }
 const spoolDirectory = process.env[spoolVariable]
+const peerClock = new DilatedClock(systemClock)
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
   // io_uring implies `node:ffi`, and with it OpenSSL.
   channels:
-    engine === 'node' ? new NodeTlsChannels(systemClock) : new OpenSslChannels(loop, systemClock),
+    engine === 'node' ? new NodeTlsChannels(peerClock) : new OpenSslChannels(loop, peerClock),
   tls: engine === 'node' ? nodeTlsProvider(loop) : openSslProvider(loop),
   clock: systemClock,
+  peerClock,
   random: systemRandom,
   counts: new SharedCounts(shared.limiterMemories, index, shared.limiterSeed),
   capacity: capacityOf(machine),

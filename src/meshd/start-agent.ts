@@ -158,6 +158,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     publishAddr: options.config.publishAddr,
     secondaryHost: options.secondaryHost,
     observed: () => store.view.observed,
+    slowdown: () => node.slowdown,
     onStatus: (status) => agent.setIngress(status),
   })
   const hostMonitor = monitorHostFaults({

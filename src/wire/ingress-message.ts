@@ -81,6 +81,8 @@ export type ToIngress =
    * `hasTimedOut`: a handshake of the daemon has timed out, so the path may lose large packets.
    */
   | { readonly kind: 'probe-peer'; readonly node: NodeId; readonly hasTimedOut?: boolean }
+  /** For the next minute, the timeouts and retries of tunnels take `factor` times as long. */
+  | { readonly kind: 'slowdown'; readonly factor: number }
   /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
   | {
       readonly kind: 'detour-request'
@@ -330,6 +332,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({ kind: z.literal('address-added') }),
   z.object({ kind: z.literal('probe-peer'), node, hasTimedOut: z.boolean().exactOptional() }),
+  z.object({ kind: z.literal('slowdown'), factor: z.number().min(1) }),
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
   z.object({ kind: z.literal('access-text-taken') }),
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),

@@ -221,6 +221,7 @@ function withCosts(
     },
     transport: {
       connected: () => transport.connected(),
+      managers: () => transport.managers(),
       request: (...args) => transport.request(...args),
       onRequest: (protocol, handler) => transport.onRequest(protocol, handler),
       send: costing(cpuCostsMs.send, transport.send.bind(transport)),

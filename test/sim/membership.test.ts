@@ -243,3 +243,14 @@ for (const clockMs of [0, -3_600_000]) {
     }
   })
 }
+
+test('two of 20 members that crash together are detected within 3 s, also if one probed the other', () => {
+  for (let seed = 1; seed <= 3; seed++) {
+    const cluster = startCluster({ nodes: 20, seed, connections: false })
+    const victims = cluster.ids.toSorted().slice(seed, seed + 2)
+    for (const victim of victims) cluster.crash(victim, 'silent')
+    cluster.clock.advance(3000)
+    const states = victims.map((victim) => cluster.statesOf(victim).join())
+    assert.deepEqual(states, ['dead', 'dead'], `seed ${seed}`)
+  }
+})

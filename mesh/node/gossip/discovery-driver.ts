@@ -73,8 +73,8 @@ const groupsPerRequest = 8
  * The loss of a writer's last broadcast leaves no visible gap, so its high-water mark is repeated.
  */
 const markDelaysMs = [400, 1200]
-/** With more peers, gossipsub delivers each broadcast on several ways, and a mark costs them all. */
-const maxPeersForTwoMarks = 8
+/** With more nodes, gossipsub delivers each broadcast on several ways, and a mark costs them all. */
+const maxWritersForTwoMarks = 9
 
 /**
  * Runs a `RecordSet` on the transport. It broadcasts this node's changes with a signature, merges
@@ -209,7 +209,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   /** Repeats the high-water mark after the last broadcast of a burst. */
   #repeatMarkLater(): void {
     for (const cancel of this.#cancelMarks) cancel()
-    const isLarge = this.#deps.transport.connected().length > maxPeersForTwoMarks
+    const isLarge = this.#records.digest().length > maxWritersForTwoMarks
     this.#cancelMarks = markDelaysMs.slice(isLarge ? 1 : 0).map((delayMs) =>
       this.#deps.clock.after(delayMs, () => {
         const { through } = this.#published

@@ -1,6 +1,7 @@
 import { unreachable } from '../../base/assert.ts'
 import { sleep } from '../../base/clock.ts'
 import type { Datagrams } from '../../base/datagrams.ts'
+import type { DilatedClock } from '../../base/dilated-clock.ts'
 import { parseHostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
@@ -43,9 +44,11 @@ export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'rand
   readonly detours?: Pick<Detours, 'reportSource'>
   readonly signer: Pick<RecordSigner, 'sign' | 'isSignedBy'>
   /** For push-pull, and for probes when UDP is blocked. */
-  readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
+  readonly transport: Omit<Transport, 'openStream' | 'onStream' | 'onConnection'>
   /** Returns the maximum event loop delay since the last call. Null disables the sampling. */
   readonly eventLoopDelayMs: (() => number) | null
+  /** The driver sets its factor. SWIM itself runs on `clock`, because it measures the delays. */
+  readonly peerClock?: DilatedClock
 }
 
 /** This node as a SWIM member. */
@@ -74,6 +77,7 @@ export class MembershipDriver {
   readonly #deps: MembershipDriverDeps
   readonly #pushPull: PushPullDriver
   #duplicateListener: (address: string) => void = () => {}
+  #relayedAckListener: (node: NodeId) => void = () => {}
   /** Members that were last logged as unreachable over UDP. */
   readonly #udpBlocked = new Set<NodeId>()
   readonly #log: Log
@@ -101,9 +105,15 @@ export class MembershipDriver {
       signer: textSigner(deps.signer),
       sizes: swimSizes,
       options: { ...lanDefaults, ...membership },
+      // A manager is connected to all members.
+      relayFor: (target) => {
+        const managers = transport.connected().includes(target) ? [] : transport.managers()
+        return managers.length === 0 ? null : (managers[random.below(managers.length)] ?? null)
+      },
     })
     this.#pushPull = new PushPullDriver({
       ...deps,
+      clock: deps.peerClock ?? clock,
       log: this.#log,
       membership: this.#membership,
       merge: (from, updates) => this.#step({ kind: 'merge', updates }, from),
@@ -172,6 +182,11 @@ export class MembershipDriver {
     this.#duplicateListener = listener
   }
 
+  /** Sets the listener for a live member that this node reaches neither over UDP nor over TCP. */
+  onRelayedAck(listener: (node: NodeId) => void): void {
+    this.#relayedAckListener = listener
+  }
+
   /**
    * Gossips `left`, and resolves once that has had time to spread. The caller then calls `stop`.
    */
@@ -210,7 +225,17 @@ export class MembershipDriver {
       this.#perform(effect, changed, from)
     }
     this.#scheduleTick()
+    this.#updatePeerClock()
     this.#watchers.emit(changed)
+  }
+
+  #updatePeerClock(): void {
+    const { peerClock } = this.#deps
+    const factor = this.#membership.slowdown
+    if (peerClock === undefined || peerClock.factor === factor) return
+    peerClock.factor = factor
+    if (factor > 1 && this.#logThrottle.shouldLog('slow'))
+      this.#log.info({ factor }, 'this node or its peers respond late; its timeouts are longer')
   }
 
   /** @param wasAlone - No tick was due, so the sample covers a long time and says nothing about now. */
@@ -257,6 +282,8 @@ export class MembershipDriver {
         // A dropped frame is treated like a lost packet.
         this.#deps.transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))
         return
+      case 'relayed-ack':
+        return this.#relayedAckListener(effect.node)
       case 'member-changed':
         this.#logChange(effect.member)
         changed.push(effect.member)

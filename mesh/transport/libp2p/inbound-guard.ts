@@ -1,7 +1,11 @@
 import type { Connection, MessageStream, MultiaddrConnection } from '@libp2p/interface'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
+import type { Clock } from '../../base/clock.ts'
 import { plainHost } from '../../base/host-port.ts'
 import type { RejectionLog } from '../rejection-log.ts'
+
+/** On the transport's clock, so a node that is slow gives its peers more time. */
+const upgradeTimeoutMs = 40_000
 
 /**
  * Limits the inbound libp2p connections that have not yet authenticated as members, and logs
@@ -9,6 +13,7 @@ import type { RejectionLog } from '../rejection-log.ts'
  */
 export class InboundGuard {
   readonly #rejections: RejectionLog
+  readonly #clock: Clock
   readonly #unauthenticated = new ConcurrencyLimiter(handshakeLimits)
   /**
    * Keyed by `timeline`, the only object that libp2p shares between a raw and an upgraded
@@ -16,19 +21,27 @@ export class InboundGuard {
    */
   readonly #releases = new WeakMap<object, () => void>()
 
-  constructor(rejections: RejectionLog) {
+  constructor(rejections: RejectionLog, clock: Clock) {
+    this.#clock = clock
     this.#rejections = rejections
   }
 
   /** Counts a new connection. Returns false if a limit is reached. */
   tryAccept(connection: MultiaddrConnection, hasStartedHandshake: () => boolean): boolean {
-    const release = this.#unauthenticated.enter(remoteHost(connection), () => {
+    const leave = this.#unauthenticated.enter(remoteHost(connection), () => {
       connection.abort(new Error('evicted by a newer unauthenticated connection'))
       return true
     })
-    if (release === null) {
+    if (leave === null) {
       this.refuse(connection, 'too many unauthenticated connections')
       return false
+    }
+    const cancelTimeout = this.#clock.after(upgradeTimeoutMs, () =>
+      connection.abort(new Error('timed out')),
+    )
+    const release = (): void => {
+      cancelTimeout()
+      leave()
     }
     this.#releases.set(connection.timeline, release)
     connection.addEventListener('close', ({ error }) => {

@@ -24,7 +24,6 @@ import type { HostPort } from '../../base/host-port.ts'
 import type { DetourTicket, SocketFactory } from '../detours.ts'
 import { hostsByFamily } from '../local-address.ts'
 import { ReadTimeouts } from './read-timeout.ts'
-import { maxDialTimeoutMs } from './redialer.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
 
 /** Separates our identify and ping protocols from those of the public libp2p network. */
@@ -33,6 +32,8 @@ const protocolPrefix = 'mesh'
 export const messageIdBytes = 16
 /** The size limit of a published message, without its id. */
 export const maxPublishedBytes = 512 * 1024
+/** libp2p's own limits are fixed, so they must allow for an overload. A dial and `InboundGuard` have shorter ones. */
+const maxHandshakeMs = 120_000
 /** The kernel accepts at once, however busy the process is. The timeout allows for one lost SYN. */
 const dialOpts = { noDelay: true, timeout: 2000 }
 
@@ -76,9 +77,9 @@ export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
       // libp2p counts per address, but a whole cluster may be behind one NAT or on one machine.
       inboundConnectionThreshold: Infinity,
       maxIncomingPendingConnections: 1000,
-      dialTimeout: maxDialTimeoutMs,
-      addressDialTimeout: maxDialTimeoutMs,
-      inboundUpgradeTimeout: maxDialTimeoutMs,
+      dialTimeout: maxHandshakeMs,
+      addressDialTimeout: maxHandshakeMs,
+      inboundUpgradeTimeout: maxHandshakeMs,
       inboundStreamProtocolNegotiationTimeout: 20_000,
       // Gossipsub opens streams sequentially, so a dead peer delays all others by this long.
       outboundStreamProtocolNegotiationTimeout: 2000,

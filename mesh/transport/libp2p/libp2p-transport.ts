@@ -141,7 +141,7 @@ export class Libp2pTransport implements ClusterTransport {
     deps: Libp2pTransportDeps,
   ): Promise<Libp2pTransport> {
     const current: IdentityRef = { identity: options.identity }
-    const guard = new InboundGuard(new RejectionLog('peer refused', deps))
+    const guard = new InboundGuard(new RejectionLog('peer refused', deps), deps.clock)
     const tls = new ClusterTls({
       version: options.version,
       identity: () => current.identity,
@@ -237,7 +237,8 @@ export class Libp2pTransport implements ClusterTransport {
       connection,
       () => new TimeoutBackoff(this.#deps.clock),
     )
-    const signal = AbortSignal.timeout(timeouts.scale(openTimeoutMs))
+    using deadline = this.#startDeadline(timeouts.scale(openTimeoutMs))
+    const { signal } = deadline
     try {
       const stream = await connection.newStream(protocol, {
         signal,
@@ -279,7 +280,7 @@ export class Libp2pTransport implements ClusterTransport {
 
   setTargets(targets: readonly DialTarget[]): void {
     this.#targets = targets
-    this.#redialer.setTargets(targets)
+    this.#redialer.setTargets(targets.filter(({ isPassive }) => isPassive !== true))
   }
 
   connected(): readonly NodeId[] {
@@ -316,6 +317,12 @@ export class Libp2pTransport implements ClusterTransport {
     for (const stream of this.#sendStreams.values()) stream.close()
     for (const { stream } of this.#requestChannels.values()) stream.close()
     await this.#host.stop()
+  }
+
+  #startDeadline(timeoutMs: number): Disposable & { readonly signal: AbortSignal } {
+    const controller = new AbortController()
+    const cancel = this.#deps.clock.after(timeoutMs, () => controller.abort(new Error('timed out')))
+    return { signal: controller.signal, [Symbol.dispose]: cancel }
   }
 
   #requestChannel(to: NodeId, protocol: string): RequestChannel {
@@ -407,7 +414,8 @@ export class Libp2pTransport implements ClusterTransport {
     if (ticket === null && isOutboundOnly && detours?.isDirect(node) === false) return 'failed'
     const createSocket = ticket === null ? detours?.socketFactoryFor(node) : ticket.createSocket
     const dial = { ticket, createSocket, isConnected: false }
-    const signal = AbortSignal.timeout(timeoutMs)
+    using deadline = this.#startDeadline(timeoutMs)
+    const { signal } = deadline
     const onEnded = (): void => void (ticket && detours?.reportEnded(port, target.address))
     try {
       this.#dials.set(peerId, dial)

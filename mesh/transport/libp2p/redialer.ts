@@ -10,7 +10,7 @@ import type { DialTarget } from '../transport.ts'
  */
 export const dialTimeoutMs = 10_000
 /** The limit doubles with each dial that has used it up, so that a slow handshake can finish. */
-export const maxDialTimeoutMs = 40_000
+const maxDialTimeoutMs = 40_000
 const initialDelayMs = 200
 const maxDelayMs = 5000
 /**

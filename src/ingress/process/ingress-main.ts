@@ -246,6 +246,8 @@ export class IngressMain {
         return this.#deps.accessFile?.acknowledge()
       case 'daemon-addresses':
         return this.#pool.setDaemonAddresses(message)
+      case 'slowdown':
+        return this.#pool.setSlowdown(message.factor)
       case 'probe-peer':
         return this.#pool.probePeer(message.node, message.hasTimedOut)
       case 'detour-request':

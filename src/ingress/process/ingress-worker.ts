@@ -1,6 +1,7 @@
 import { ConcurrencyLimiter, type AdmissionLimits } from '#mesh/base/admission-limits.ts'
 import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import type { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
@@ -69,6 +70,8 @@ export interface IngressWorkerDeps {
   /** Default: `edgeHandshakeLimits`. */
   readonly handshakeLimits?: AdmissionLimits | undefined
   readonly clock: Clock
+  /** For what waits for a peer, also in `channels`. The daemon sets its factor. */
+  readonly peerClock: DilatedClock
   readonly random: Random
   readonly counts: SharedCounts
   readonly capacity: IngressCapacity
@@ -83,6 +86,7 @@ export interface IngressWorkerDeps {
 /** The reasons of a dial that got no TCP connection, on either engine. Overload causes none of them. */
 const connectFailures = /^(?:timed out|refused|unreachable|ECONNREFUSED|E(?:HOST|NET)UNREACH)$/
 const countersIntervalMs = 1000
+const slowdownMs = 60_000
 const wakeIntervalMs = 250
 /** While the node is nearly full, idle connections are closed at most this often. */
 const shedDelayMs = 100
@@ -122,6 +126,7 @@ export class IngressWorker {
   readonly #warningThrottle: LogThrottle
   /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
   readonly #gatewayErrorThrottle: LogThrottle
+  #cancelSlowdown = (): void => {}
   /** Null until the first message, so that a standby is not woken. */
   #cancelCounters: (() => void) | null = null
   #identity: TunnelIdentity | null = null
@@ -154,6 +159,8 @@ export class IngressWorker {
     this.#detours = this.#createDetours()
     this.#tunnelPool = new TunnelPool({
       ...tunnelDeps,
+      clock: deps.peerClock,
+      tunnelClock: clock,
       random,
       detours: this.#detours.dialer,
       hasLanes: (node) => this.#overlay.hasLanes(node),
@@ -249,6 +256,8 @@ export class IngressWorker {
       case 'rebalance':
         this.#tunnelServer.requestRedial()
         return this.#overlay.renew()
+      case 'slowdown':
+        return this.#setSlowdown(message.factor)
       case 'probe-peer':
         return this.#tunnelPool.probe(message.node, message.hasTimedOut)
       case 'detour':
@@ -287,11 +296,20 @@ export class IngressWorker {
     this.#deps.send({ kind: 'counters', counts })
   }
 
+  /** The factor ends by itself, because the daemon that has set it may stop. */
+  #setSlowdown(factor: number): void {
+    const { clock, peerClock } = this.#deps
+    peerClock.factor = factor
+    this.#cancelSlowdown()
+    if (factor > 1) this.#cancelSlowdown = clock.after(slowdownMs, () => this.#setSlowdown(1))
+  }
+
   /** Resets all connections, and closes all sockets. */
   stop(): void {
     this.#cancelCounters?.()
     this.#cancelCounters = () => {}
     this.#cancelShed?.()
+    this.#cancelSlowdown()
     this.#cancelFinishPoll()
     this.#drains.stop()
     this.#health.stop()

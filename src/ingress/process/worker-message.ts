@@ -30,6 +30,7 @@ export type ToWorker =
           | 'networks-changed'
           | 'drain'
           | 'probe-peer'
+          | 'slowdown'
           | 'access-text-taken'
       }
     >

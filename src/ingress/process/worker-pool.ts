@@ -194,6 +194,10 @@ export class WorkerPool {
     for (const { handle } of workers) handle.post(message)
   }
 
+  setSlowdown(factor: number): void {
+    for (const { handle } of this.#workers) handle.post({ kind: 'slowdown', factor })
+  }
+
   setIdentity(identity: TunnelIdentity): void {
     this.#identity = identity
     this.#broadcast({ kind: 'identity', identity })

@@ -36,6 +36,8 @@ import type { WindowPool } from './flow-control.ts'
 export interface PeerLinkDeps {
   readonly loop: Loop
   readonly clock: Clock
+  /** For the tunnels, which measure rates, so it must not be dilated. Default: `clock`. */
+  readonly tunnelClock?: Clock
   readonly random: Random
   readonly detours: Pick<
     DetourDialer,
@@ -232,7 +234,7 @@ export class PeerLink {
     // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
     this.#cancelPings = clock.every(pingPeriodMs, () => loop.defer(() => this.#tick()))
     for (const connection of this.#connections) {
-      connection.tunnel?.sampleActivity()
+      connection.tunnel?.sampleActivity(clock.monotonicMs())
       if (connection.tunnel !== null) this.#ping(connection)
     }
   }
@@ -407,7 +409,8 @@ export class PeerLink {
     channel: SecureChannel,
     connectBulk: (handler: ChannelHandler) => SecureChannel,
   ): void {
-    const { loop, clock, windows, detours } = this.#deps
+    const { loop, windows, detours } = this.#deps
+    const clock = this.#deps.tunnelClock ?? this.#deps.clock
     const traffic = this.#traffic
     const bulkDeps = { loop, clock, traffic, limits: tunnelLimits }
     const bulkDialer = new BulkDialer(bulkDeps, connectBulk, connection.way !== 'direct')
@@ -434,6 +437,7 @@ export class PeerLink {
         },
       },
     )
+    tunnel.lastActiveAtMs = this.#deps.clock.monotonicMs()
     connection.tunnel = tunnel
     this.#ping(connection)
   }
@@ -502,7 +506,7 @@ export class PeerLink {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) continue
-      connection.tunnel.sampleActivity()
+      connection.tunnel.sampleActivity(nowMs)
       if (waitedMs(connection.pingedAtMs, nowMs) >= pingPeriodMs) this.#onPingMissed(connection)
       if (connection.pingedAtMs === null) this.#ping(connection)
       this.#handleSilence(connection)

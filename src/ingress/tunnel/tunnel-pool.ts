@@ -10,10 +10,13 @@ import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
 const idleProbePeriodMs = 1000
+/** With more idle links, TCP's keep-alive finds a failure before the link's turn comes. */
+const maxLinksOfFullRate = 8
+const periodsPerSlowProbe = 5
 
 /**
  * Keeps tunnels open to all peers, so that the first client for a peer does not wait for a
- * handshake. The idle links take turns at one PING a second, as SWIM's members do, so their cost
+ * handshake. The idle links take turns at one PING a second or less, as SWIM's members do, so their cost
  * does not grow with their number.
  */
 export class TunnelPool {
@@ -23,6 +26,7 @@ export class TunnelPool {
   /** Null until the first peer, so that a single node is not woken. */
   #cancelIdleProbes: (() => void) | null = null
   #turn = 0
+  #periods = 0
 
   constructor(deps: Omit<PeerLinkDeps, 'dials'>) {
     this.#deps = { ...deps, dials: new DialQueue(deps.clock) }
@@ -128,6 +132,7 @@ export class TunnelPool {
   #probeIdle(): void {
     const idle = [...this.#links.values()].filter((link) => link.isIdle)
     if (idle.length === 0) return
+    if (idle.length > maxLinksOfFullRate && ++this.#periods % periodsPerSlowProbe !== 0) return
     this.#turn = (this.#turn + 1) % idle.length
     idle[this.#turn]?.probe()
   }

@@ -180,8 +180,8 @@ export class Tunnel implements StreamHost {
    * Updates `lastActiveAtMs`. Liveness checks call it periodically, so that `receive` need not read
    * the clock. Any received byte counts, because a PING or PONG can be queued behind much data.
    */
-  sampleActivity(): void {
-    if (this.hasNewActivity) this.lastActiveAtMs = this.clock.monotonicMs()
+  sampleActivity(nowMs = this.clock.monotonicMs()): void {
+    if (this.hasNewActivity) this.lastActiveAtMs = nowMs
     this.hasNewActivity = false
   }
 

@@ -40,6 +40,7 @@ export function pathOf(
   const isCurrent = isPresent(presenceOf(observed, from)) && isPresent(presenceOf(observed, to))
   if (from === to || !isCurrent || record?.ingressReady !== true) return null
   if (record.unreachablePeers?.includes(to)) return { kind: 'none' }
+  if (observed.nodes.get(to)?.ingressReady !== true) return null
   const relay = record.detours?.[to]
   if (relay === undefined) return { kind: 'direct' }
   if (relay === from) return { kind: 'call-back' }

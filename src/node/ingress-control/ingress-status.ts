@@ -19,7 +19,9 @@ export interface IngressStatusDeps {
   /** The address of published ports; `0.0.0.0` for all addresses. */
   readonly publishAddr: string
   readonly secondaryHost: () => string | null
-  readonly observed: () => Pick<Observed, 'members' | 'dataPath'>
+  readonly observed: () => Pick<Observed, 'members' | 'dataPath' | 'nodes'>
+  /** See `MeshNode.slowdown`. While the cluster is slow, an early report would be wrong, and slow it further. */
+  readonly slowdown: () => number
   /** May be called with an unchanged status. */
   readonly onStatus: (status: IngressStatus) => void
 }
@@ -38,6 +40,8 @@ export function watchIngressStatus(
   const dataPath = new DataPathMonitor(deps.observed, (node) => ingress.relayTo(node))
   const changes = new TokenBucket(pathChanges.burst, pathChanges.perSecond)
   let paths = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
+  let checks = 0
+  let sent = 1
   const report = (): void => {
     deps.onStatus({
       ingressReady: ingress.pid !== null,
@@ -51,7 +55,11 @@ export function watchIngressStatus(
   ingress.onStatusChange(report)
   report()
   return deps.clock.every(checkPeriodMs, () => {
-    dataPath.check()
+    const factor = deps.slowdown()
+    if (++checks % factor === 0) dataPath.check()
+    // It is repeated for a new ingress or worker thread, and because it ends by itself.
+    if (factor !== sent || (factor > 1 && checks % factor === 0)) ingress.setSlowdown(factor)
+    sent = factor
     const found = { unreachablePeers: dataPath.unreachablePeers, detours: dataPath.detours }
     if (!jsonEqual(found, paths) && changes.take(deps.clock.monotonicMs())) paths = found
     report()
@@ -88,13 +96,17 @@ export class DataPathMonitor {
       .sort()
   }
 
-  /** Counts one more failure for each live peer that is unreachable now, and resets all others. */
+  /**
+   * Counts one more failure for each live peer that is unreachable now, and resets all others. A peer
+   * that has no ingress yet says so itself. If all nodes said it too, each join would cost N² messages.
+   */
   check(): void {
-    const { members, dataPath } = this.#observed()
+    const { members, dataPath, nodes } = this.#observed()
     const failures = new Map<NodeId, number>()
     for (const [node, isReachable] of dataPath) {
       const state = members.get(node)?.state
       if (isReachable || (state !== 'alive' && state !== 'suspect')) continue
+      if (nodes.get(node)?.ingressReady !== true) continue
       failures.set(node, (this.#failures.get(node) ?? 0) + 1)
     }
     this.#failures = failures

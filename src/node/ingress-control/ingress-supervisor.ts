@@ -340,6 +340,11 @@ export class IngressSupervisor {
     for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
   }
 
+  /** Stretches the timeouts and retries of the active ingress's tunnels. See `MeshNode.slowdown`. */
+  setSlowdown(factor: number): void {
+    this.#link?.send({ kind: 'slowdown', factor })
+  }
+
   /** See `DaemonDetours.relayTo`. */
   relayTo(node: NodeId): NodeId | undefined {
     return this.#options.detours?.relayTo(node)

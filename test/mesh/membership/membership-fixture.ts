@@ -57,8 +57,12 @@ export class MembershipHarness {
   readonly effects: MembershipEffect[] = []
   #pendingPings: SwimMessage[] = []
 
-  constructor(options: Partial<MembershipOptions> = {}) {
+  constructor(
+    options: Partial<MembershipOptions> = {},
+    relayFor: () => NodeId | null = () => null,
+  ) {
     this.membership = new Membership({
+      relayFor,
       self: idOf('a'),
       meta: metaOf('a'),
       incarnation: 100,

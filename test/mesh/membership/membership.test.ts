@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { SwimMessage } from '#mesh/membership/message.ts'
+import type { MembershipEffect, SwimMessage } from '#mesh/membership/message.ts'
 import { lanDefaults } from '#mesh/membership/options.ts'
 import { duplicateAckText, relayedAckText } from '#mesh/membership/signatures.ts'
 import { encodeSwimMessage } from '#mesh/wire/swim-message.ts'
@@ -412,4 +412,23 @@ test('an oversized member address never causes an oversized message', () => {
   assert.equal(a.state('d'), 'dead')
   const lengths = sentIn(a.effects).map((sent) => encodeSwimMessage(sent).length)
   assert.ok(Math.max(...lengths) <= lanDefaults.maxPayloadBytes)
+})
+
+const isRequest = (effect: MembershipEffect): boolean =>
+  effect.kind === 'send-by-stream' && effect.message.kind === 'ping-request'
+
+test('without a TCP connection to a silent member, a connected relay is asked, and its ack is reported', () => {
+  const a = new MembershipHarness({}, () => idOf('m'))
+  a.join('b', 'm')
+  while (a.nowMs < 5000 && !a.effects.some(isRequest)) a.advance(25, ['m'])
+  const request = a.effects.find(isRequest)
+  assert.ok(request?.kind === 'send-by-stream' && request.message.kind === 'ping-request')
+  assert.deepEqual([request.to, request.message.target], [idOf('m'), idOf('b')])
+  const { seq } = request.message
+  const proof = signerOf('b').sign(relayedAckText(idOf('a'), seq))
+  const effects = a.receive('m', { kind: 'ack', seq, subject: idOf('b'), proof })
+  assert.deepEqual(
+    effects.filter(({ kind }) => kind === 'relayed-ack'),
+    [{ kind: 'relayed-ack', node: idOf('b') }],
+  )
 })

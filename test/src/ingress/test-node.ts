@@ -1,6 +1,7 @@
 import { closeSync } from 'node:fs'
 import type { AdmissionLimits } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { Engine } from '#platform/io/engine.ts'
@@ -91,6 +92,7 @@ export class TestNode {
         tls: engine === 'node' ? nodeTlsProvider(loop) : openSslProvider(loop),
         handshakeLimits: at.handshakeLimits,
         clock,
+        peerClock: new DilatedClock(clock),
         random: systemRandom,
         counts: testCounts(),
         capacity: testCapacity,

@@ -99,8 +99,8 @@ export class ManyNodes implements AsyncDisposable {
   }
 
   /** Sends three requests to each node, without retries. Most of them go on to other nodes. */
-  async countFailedRequests(): Promise<number> {
-    const urls = this.daemons.map(({ address }) => `http://${address}:${port}/?[1-3]`)
+  async countFailedRequests(daemons = this.daemons): Promise<number> {
+    const urls = daemons.map(({ address }) => `http://${address}:${port}/?[1-3]`)
     const [program = '', ...prefix] = this.#lan.hosts.at(-1)?.prefix ?? []
     const curl = ['curl', '--silent', '--noproxy', '*', '--max-time', '5', '--fail-early']
     const { stdout } = await runProgram(program, [...prefix, ...curl, ...urls])

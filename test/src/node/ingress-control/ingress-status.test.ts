@@ -50,6 +50,7 @@ test('a link that flaps changes the record rarely, and its last state is reporte
     clock,
     publishAddr: '0.0.0.0',
     observed: () => cluster.view.observed,
+    slowdown: () => 1,
     onStatus: ({ unreachablePeers = [] }) => {
       if (unreachablePeers.join() !== reports.at(-1)) reports.push(unreachablePeers.join())
     },
@@ -61,4 +62,13 @@ test('a link that flaps changes the record rarely, and its last state is reporte
   assert.ok(reports.length > 6 && reports.length <= 27, `${reports.length} of 100 changes`)
   clock.advance(11_000)
   assert.equal(reports.at(-1), peer)
+})
+
+test('a peer whose ingress has not started is not reported, because all nodes would do so at each join', () => {
+  const cluster = new FakeCluster()
+  const peer = cluster.addNode('peer')
+  cluster.dataPath.set(peer, false)
+  const monitor = new DataPathMonitor(() => ({ ...cluster.view.observed, nodes: new Map() }))
+  for (let second = 0; second < 10; second++) monitor.check()
+  assert.deepEqual(monitor.unreachablePeers, [])
 })
