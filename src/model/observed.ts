@@ -301,6 +301,8 @@ export interface IngressStatus {
   readonly ingressReady: boolean
   /** The I/O engine of the ingress and the reason for that choice, for display. */
   readonly ingressEngine?: string
+  /** The previous ingress still accepts the clients. Absent before 0.8. */
+  readonly isHandingOver?: boolean
   /** The address of its published ports; absent if they listen on all addresses. */
   readonly publishAddr?: string
   /** See `Mesh.SecondaryHost` of a node. Null if it has none. */

@@ -6,6 +6,9 @@ import * as z from 'zod'
 /** How long a replaced ingress may keep its connections. */
 export const defaultHandoverTimeoutMs = 3_600_000
 
+/** A new ingress takes over after this time, even if it lacks a peer that the old ingress reaches. */
+export const maxTakeoverWaitMs = 120_000
+
 /** Validates a `HeldAddress`. */
 export const heldAddressSchema = z.object({
   protocol: z.enum(['tcp', 'udp']),

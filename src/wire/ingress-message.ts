@@ -29,7 +29,7 @@ import { maxAccessTextLength } from './access-text.ts'
  * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
  * ingress of another revision, even of the same version.
  */
-export const controlRevision = 9
+export const controlRevision = 10
 
 /** The control socket of the active ingress, in the data directory. */
 export const controlSocketName = 'ingress.sock'
@@ -46,6 +46,14 @@ export interface ResolverQuery {
   readonly host: string
   /** In Base64. */
   readonly message: string
+}
+
+/** What the previous ingress of a node reaches, or reached before it died. */
+export interface PredecessorReach {
+  readonly peers: readonly NodeId[]
+  /** The peers that it reaches by a call-back. They can call only the process that has the data path port. */
+  readonly callBackPeers: readonly NodeId[]
+  readonly hasNetworks: boolean
 }
 
 /** A message from the daemon to the ingress. */
@@ -90,6 +98,7 @@ export type ToIngress =
       readonly node: NodeId
       readonly port: 'control' | 'gossip'
     }
+  | ({ readonly kind: 'predecessor' } & PredecessorReach)
   /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   | { readonly kind: 'retire'; readonly limitMs: number }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
@@ -341,6 +350,12 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
     id: count,
     node,
     port: z.enum(['control', 'gossip']),
+  }),
+  z.object({
+    kind: z.literal('predecessor'),
+    peers: z.array(node),
+    callBackPeers: z.array(node),
+    hasNetworks: z.boolean(),
   }),
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
   z.object({

@@ -234,6 +234,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   keepsClientAddresses: z.boolean().exactOptional(),
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
+  isHandingOver: z.boolean().exactOptional(),
   publishAddr: text.exactOptional(),
   secondaryHost: z.union([z.ipv4(), z.ipv6()]).nullable().exactOptional(),
   portConflicts: boundedRecord(line, line, maxPorts),

@@ -24,7 +24,7 @@ import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { describeMovesFrom } from '#model/volumes/transfer-report.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '#manager/homes/locate.ts'
-import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
+import { describePathsTo, detourWarning, handoverNote } from '#model/diagnosis/paths.ts'
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
@@ -66,7 +66,7 @@ export function renderNode(
   }
 }
 
-/** Adds what is not in the catalog: a disk's state, a failure or detour of the data path, and a refused name. */
+/** Adds what is not in the catalog: a disk's state, the data path's, an unfinished handover, and a refused name. */
 export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
   const { Status } = stored.body
   const fault = diskFaultOf(view.observed, nodeId(stored.id))
@@ -75,7 +75,8 @@ export function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Statu
   const other = Status.Message ?? dataPathWarning(view, nodeId(stored.id))
   const name = refusedNameOf(view, nodeId(stored.id))
   const detour = detourWarning(view, nodeId(stored.id))
-  const Message = [disk, other, detour, name && describeRefusedName(name)]
+  const handover = handoverNote(view, nodeId(stored.id))
+  const Message = [disk, other, detour, handover, name && describeRefusedName(name)]
     .filter(Boolean)
     .join('; ')
   return { ...Status, State: nodeState(stored, view), ...(Message !== '' && { Message }) }

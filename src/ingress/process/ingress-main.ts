@@ -14,10 +14,11 @@ import {
   defaultShutdownTimeoutMs,
   type EdgeCredentialsMessage,
   type FromIngress,
+  type PredecessorReach,
   type ToIngress,
 } from '#wire/ingress-message.ts'
 import { formatPort } from '#wire/ingress-series.ts'
-import type { HeldAddress } from '#wire/ingress-handover.ts'
+import { maxTakeoverWaitMs, type HeldAddress } from '#wire/ingress-handover.ts'
 import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
 import {
@@ -118,8 +119,11 @@ export class IngressMain {
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
   readonly #setupErrors = new Map<string, SetupError>()
   #engine: string
-  /** `waiting`: the predecessor serves alone, because this process has no routes or certificates yet. */
+  /** `waiting`: the predecessor serves alone, because this process lacks routes, certificates or tunnels. */
   #takeover: 'none' | 'waiting' | 'running' | 'done' = 'none'
+  #cancelTakeover = (): void => {}
+  #predecessor: PredecessorReach = { peers: [], callBackPeers: [], hasNetworks: false }
+  #waitingSinceMs: number | null = null
   #hasCredentials = false
   #isRetired = false
   #dnsClosed = Promise.resolve()
@@ -195,7 +199,11 @@ export class IngressMain {
    */
   serve(control: ControlServer, inherited: readonly HeldAddress[] | null = null): void {
     const { clock } = this.#deps
-    if (inherited !== null) this.#takeover = 'waiting'
+    if (inherited !== null) {
+      this.#takeover = 'waiting'
+      this.#cancelTakeover = clock.every(takeoverPeriodMs, () => this.#advanceTakeover())
+      this.#cancelTimers.push(this.#cancelTakeover)
+    }
     this.#deps.inherited.set(inherited ?? [])
     this.#control = control
     const addresses = new HostWatch(clock, this.#deps.addressEvents, addressesPeriodMs, () => {
@@ -252,6 +260,8 @@ export class IngressMain {
         return this.#pool.probePeer(message.node, message.hasTimedOut)
       case 'detour-request':
         return this.#pool.findDetour(message.id, message.node, message.port)
+      case 'predecessor':
+        return this.#setPredecessor(message)
       case 'retire':
         return this.#retire(message.limitMs)
       case 'shutdown':
@@ -306,33 +316,53 @@ export class IngressMain {
     this.#updateBinds()
   }
 
+  #setPredecessor(reach: PredecessorReach): void {
+    this.#predecessor = reach
+    if (this.#takeover === 'none') this.#pool.expectPeers(reach.peers)
+  }
+
   /**
-   * Starts to serve beside the predecessor. That is reported one period after the workers have the
-   * routes and the addresses, which gives them the time to open UDP sockets, TAPs and tunnels.
+   * Starts to serve beside the predecessor, once this process can serve what the predecessor does. Until
+   * then it only dials: the connections of the predecessor's detours arrive on the data path port.
    */
   #takeOverIfReady(): void {
     if (this.#takeover !== 'waiting' || this.#table === null) return
     // A worker keeps no certificates on disk, so without a manager only the predecessor has them.
     if (this.#table.edge !== undefined && !this.#hasCredentials) return
+    const { clock, log } = this.#deps
+    const { peers, callBackPeers, hasNetworks } = this.#predecessor
+    const missing = this.#table.peers
+      .filter(({ node }) => peers.includes(node) && !this.#pool.reaches(node))
+      .map(({ node, hostname }) => hostname ?? node)
+    const lacksNetworks = hasNetworks && this.#networks === null
+    if (missing.length > 0 || lacksNetworks) {
+      this.#waitingSinceMs ??= clock.monotonicMs()
+      if (clock.monotonicMs() - this.#waitingSinceMs < maxTakeoverWaitMs) return
+      const fields = { missingPeers: missing.join(), lacksNetworks }
+      log.warn(fields, 'taking over after the time limit, although the old ingress reaches more')
+    }
     this.#takeover = 'running'
+    this.#pool.expectPeers([...peers, ...callBackPeers])
     this.#updateBinds()
     if (this.#networks !== null) this.#setNetworks(this.#networks)
-    let wasReady = false
-    const cancel = this.#deps.clock.every(takeoverPeriodMs, () => {
-      const isOpening = this.#binds.states.some(({ state }) => state === 'opening')
-      if (!wasReady) return void (wasReady = this.#pool.applied > 0 && !isOpening)
-      cancel()
-      this.#takeover = 'done'
-      this.#deps.inherited.set([])
-      this.#send({ kind: 'taken-over' })
-    })
-    this.#cancelTimers.push(cancel)
+  }
+
+  /** The predecessor may stop once every worker has opened its sockets and its TAP queues. */
+  #advanceTakeover(): void {
+    if (this.#takeover === 'waiting') return this.#takeOverIfReady()
+    const isOpening = this.#binds.states.some(({ state }) => state === 'opening')
+    if (isOpening || !this.#pool.sync()) return
+    this.#cancelTakeover()
+    this.#takeover = 'done'
+    this.#deps.inherited.set([])
+    this.#send({ kind: 'taken-over' })
   }
 
   /** Stops accepting. Routes and drains still apply, because open connections depend on them. */
   #retire(limitMs: number): void {
     if (this.#isRetired || this.#isShuttingDown) return
     this.#isRetired = true
+    this.#cancelTakeover()
     this.#cancelTimers.push(
       this.#deps.clock.after(limitMs, () => this.shutDown('the handover timeout has passed')),
     )

@@ -2,6 +2,7 @@ import { ConcurrencyLimiter, type AdmissionLimits } from '#mesh/base/admission-l
 import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DilatedClock } from '#mesh/base/dilated-clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
@@ -12,7 +13,7 @@ import { Overlay } from '../overlay/overlay.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
-import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
+import { firstTunnelMs, tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import { hostRemedies } from '#model/remedies.ts'
@@ -92,7 +93,7 @@ const wakeIntervalMs = 250
 const shedDelayMs = 100
 /** During a graceful shutdown, how often the worker checks whether all connections have ended. */
 const finishPollMs = 20
-/** A retired worker stays this long without a connection, while peers move to its successor. */
+/** A retired worker stays this long after its last connection, for the handshakes that it has accepted. */
 const retiredQuietMs = 2000
 
 /**
@@ -173,6 +174,7 @@ export class IngressWorker {
         this.#onRoutesChanged()
       },
       onStatus: (node, isReachable, way, hasSmallSegments) => {
+        if (isReachable) routes.expectedPeers.delete(node)
         const relay = way !== 'direct' && { relay: way }
         send({ kind: 'peer-status', node, isReachable, hasSmallSegments, ...relay })
       },
@@ -260,6 +262,10 @@ export class IngressWorker {
         return this.#setSlowdown(message.factor)
       case 'probe-peer':
         return this.#tunnelPool.probe(message.node, message.hasTimedOut)
+      case 'expect-peers':
+        return this.#expectPeers(message.nodes)
+      case 'sync':
+        return this.#deps.send({ kind: 'synced' })
       case 'detour':
         return this.#detours.receive(message.message)
       case 'finish':
@@ -592,6 +598,12 @@ export class IngressWorker {
     this.#overlay.setPeers(table)
   }
 
+  #expectPeers(nodes: readonly NodeId[]): void {
+    const { expectedPeers } = this.#routes
+    for (const node of nodes) if (!this.#tunnelPool.isReachable(node)) expectedPeers.add(node)
+    this.#deps.clock.after(firstTunnelMs, () => expectedPeers.clear())
+  }
+
   #onListenFailed(address: BindAddress, code: string): void {
     if (isDataPath(address, this.#options)) this.#listeningHosts.delete(address.host)
     this.#deps.send({ kind: 'listen-failed', address, code })
@@ -655,7 +667,8 @@ export class IngressWorker {
     this.#cancelFinishPoll()
     this.#cancelFinishPoll = clock.every(Math.max(finishPollMs, quietMs / 8), () => {
       // A connection counts as ended while the loop may still be sending its last bytes.
-      if (this.openConnections > 0 || loop.hasUnsent()) return void (busyAtMs = clock.monotonicMs())
+      const isBusy = this.openConnections > 0 || loop.hasUnsent()
+      if (isBusy || this.#tunnelServer.awaitsPeers) return void (busyAtMs = clock.monotonicMs())
       if (clock.monotonicMs() - busyAtMs < quietMs) return
       if (!this.#accessFile.isEmpty) return
       this.#cancelFinishPoll()

@@ -1,6 +1,7 @@
 // Messages between the ingress's main thread and its workers. Both run the same build, so unlike
 // the messages of `src/wire` these can change freely.
 
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Handoff } from '#platform/io/node/node-listeners.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { FromBroker, ToBroker } from '../detour/broker-message.ts'
@@ -40,6 +41,10 @@ export type ToWorker =
   | ({ readonly kind: 'ports' } & BindChange)
   /** Workers were added. Peers should dial again, so that their connections spread over all. */
   | { readonly kind: 'rebalance' }
+  /** The node reaches these peers, so clients wait longer for this worker's first tunnels to them. */
+  | { readonly kind: 'expect-peers'; readonly nodes: readonly NodeId[] }
+  /** The reply `synced` shows that the worker has applied all earlier messages. */
+  | { readonly kind: 'sync' }
   /** Stop accepting, and send `finished` once the last connection has closed. */
   | { readonly kind: 'finish' }
   /** Like `finish`, but a successor serves the same sockets, and no connection is hurried. */
@@ -85,6 +90,7 @@ export type FromWorker =
   | ({ readonly kind: 'access-text' } & AccessText)
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'wake'; readonly serviceId: string }
+  | { readonly kind: 'synced' }
   | { readonly kind: 'finished' }
 
 /** A message from a worker thread: `FromWorker`, or an accepted client for another thread. */

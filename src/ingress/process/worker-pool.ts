@@ -87,6 +87,7 @@ interface PoolWorker {
   fallbackReason: string | null
   applied: number
   credentialsVersion: number
+  isSynced: boolean
   hasFinished: boolean
   /** This worker's latest report on each peer (null: unreachable), and on each draining task. */
   readonly peerStatus: Map<NodeId, Way | null>
@@ -196,6 +197,24 @@ export class WorkerPool {
 
   setSlowdown(factor: number): void {
     for (const { handle } of this.#workers) handle.post({ kind: 'slowdown', factor })
+  }
+
+  /** Whether every worker has a tunnel to `node` that responds. */
+  reaches(node: NodeId): boolean {
+    return this.#workers.every(({ peerStatus }) => peerStatus.get(node))
+  }
+
+  /** Makes clients wait for the first tunnels to `nodes`, instead of failing after a second. */
+  expectPeers(nodes: readonly NodeId[], workers: readonly PoolWorker[] = this.#workers): void {
+    if (nodes.length === 0) return
+    for (const { handle } of workers) handle.post({ kind: 'expect-peers', nodes })
+  }
+
+  /** Returns whether every worker has applied the messages from before the first call. Repeat it until then. */
+  sync(): boolean {
+    const pending = this.#workers.filter(({ isSynced }) => !isSynced)
+    for (const { handle } of pending) handle.post({ kind: 'sync' })
+    return pending.length === 0
   }
 
   setIdentity(identity: TunnelIdentity): void {
@@ -327,6 +346,7 @@ export class WorkerPool {
       fallbackReason: null,
       applied: 0,
       credentialsVersion: 0,
+      isSynced: false,
       hasFinished: false,
       peerStatus: new Map(),
       openConnections: new Map(),
@@ -350,6 +370,8 @@ export class WorkerPool {
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
     if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
+    const reached = [...this.#peerStatus].flatMap(([node, way]) => (way === null ? [] : [node]))
+    this.expectPeers(reached, [worker])
     if (worker.isListening) this.#listen(worker)
   }
 
@@ -437,6 +459,8 @@ export class WorkerPool {
         return events.onWarning(message.message, message.fields)
       case 'wake':
         return events.onWake(message.serviceId)
+      case 'synced':
+        return void (worker.isSynced = true)
       case 'finished':
         return this.#markFinished(worker)
       default:

@@ -99,6 +99,11 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
     return open
   }
 
+  /** Whether a peer still has a tunnel after `retire`. The peer closes it once the successor responds. */
+  get awaitsPeers(): boolean {
+    return this.#isRetired && !this.#isShuttingDown && this.#tunnels.size > 0
+  }
+
   onRefused(remote: string, reason: string): void {
     this.#deps.onRefused(remote, reason)
   }

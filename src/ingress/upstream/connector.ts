@@ -4,7 +4,7 @@ import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
 import type { ClientStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
-import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
+import { firstTunnelMs, type Endpoint, type UpstreamControl } from '#wire/tables/route-table.ts'
 import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
 import type { ServiceLoadStats } from '../stats/control-stats.ts'
 import { previewBucket, type LoadBalancer } from './load-balancer.ts'
@@ -296,7 +296,10 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     const { clock, routes } = this.#deps
     this.#cancelRouteWatch?.()
     this.#cancelRouteWatch = routes.onceChanged(() => this.#onHostsChanged())
-    this.#cancelWait ??= this.#expireAfter(Math.max(maxWaitMs, this.waitMs))
+    const endpoints = routes.expectedPeers.size > 0 ? this.#route?.upstream.endpoints : undefined
+    const isOpening = endpoints?.some(({ node }) => routes.expectedPeers.has(node)) === true
+    const limitMs = isOpening ? firstTunnelMs : maxWaitMs
+    this.#cancelWait ??= this.#expireAfter(Math.max(limitMs, this.waitMs))
     this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
     this.#holdForWake()
   }

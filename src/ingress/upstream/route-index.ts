@@ -1,6 +1,7 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import { hash32 } from '#mesh/base/hash.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
 import {
@@ -122,6 +123,8 @@ interface LocalTarget extends Pick<Endpoint, 'task' | 'generation' | 'targetPort
 /** Holds a worker's current route table, indexed for lookups on the data path. */
 export class RouteIndex {
   readonly controlStats = new ControlStats()
+  /** The peers that this node has reached, and to which this worker's first tunnel is still opening. */
+  readonly expectedPeers = new Set<NodeId>()
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #upstreams: ReadonlyMap<string, Upstream> = new Map()

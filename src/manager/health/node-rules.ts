@@ -15,6 +15,7 @@ import {
   type ExaminedNode,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
+import { handoverNote } from '#model/diagnosis/paths.ts'
 import { listOf, rootlessEngine, type Finding } from '#model/diagnosis/report.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { readHostError } from '#model/node-errors.ts'
@@ -44,6 +45,14 @@ const failingController = (name: string): Finding => ({
   hint: 'find `cannot reconcile` in `journalctl -u meshd` there, restart meshd, and report the error',
 })
 
+function handoverFindings(view: ClusterView, id: string): Finding[] {
+  const what = handoverNote(view, nodeId(id))
+  const why =
+    'the new ingress waits for tunnels to the other nodes, or for the certificates of the edge'
+  const hint = 'wait before you upgrade the next node; after two minutes, check that a manager runs'
+  return what === null ? [] : [{ severity: 'warning', what, why, hint }]
+}
+
 /** Reports the nodes that do not respond, that have the name of another, or whose daemon keeps failing. */
 export const nodesCheck: DoctorCheck = {
   name: 'nodes',
@@ -52,6 +61,7 @@ export const nodesCheck: DoctorCheck = {
     mergeProblems([
       ...nodeProblems,
       ...examination.nodes.flatMap(nameProblems),
+      ...ofEachNode(examination, ({ id }) => handoverFindings(examination.view, id)),
       ...ofEachNode(
         examination,
         ({ observation }) => observation.failing?.map(failingController) ?? [],

@@ -120,3 +120,9 @@ export function detourWarning(view: ClusterView, id: NodeId): string | null {
   if (names.length === 0) return null
   return `reached from ${listOf(names.sort())} only by a detour: check firewall, packet loss and --advertise-addr`
 }
+
+/** Says that the new ingress of a live node has not taken over yet. Null for any other node. */
+export const handoverNote = ({ observed }: ClusterView, id: NodeId): string | null =>
+  observed.nodes.get(id)?.isHandingOver === true && isPresent(presenceOf(observed, id))
+    ? 'handover not finished: the old ingress still serves'
+    : null

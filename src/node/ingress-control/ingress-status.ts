@@ -46,6 +46,7 @@ export function watchIngressStatus(
     deps.onStatus({
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
+      isHandingOver: ingress.isHandingOver,
       portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
       secondaryHost: deps.secondaryHost(),

@@ -24,6 +24,7 @@ import {
   type EdgeCredentialsMessage,
   type TunnelIdentity,
 } from '#wire/ingress-message.ts'
+import { coalesce } from '../state/cluster-store.ts'
 import { AccessLogFile, accessLogPath, type AccessLogDeps } from './access-log-file.ts'
 import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
@@ -32,7 +33,7 @@ import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { followNameFiles, removeIngressFiles, writeIngressPid } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
-import { Predecessors, stopMarginMs } from './predecessors.ts'
+import { maxReportedPeers, Predecessors, stopMarginMs } from './predecessors.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
 import { signTable, verifyTable } from './table-signature.ts'
 
@@ -68,12 +69,11 @@ const startTimeoutMs = 15_000
 /** From the sources, the first ingress of a data directory has no compile cache. */
 const loadTimeoutMs = 60_000
 const connectRetryMs = 25
+const reachDelayMs = 100
 const initialRestartMs = 100
 const maxRestartMs = 5000
 /** An ingress that ran this long resets the restart back-off. */
 const stableUptimeMs = 5000
-/** The limit of `unreachablePeers` in a node's record. */
-const maxReportedPeers = 1024
 
 /**
  * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
@@ -128,12 +128,18 @@ export class IngressSupervisor {
     this.#drains = new IngressDrains(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
     this.#standby = new StandbyIngress(options)
+    const sendReachSoon = coalesce(options.clock, reachDelayMs, () => this.#sendReach())
     this.#predecessors = new Predecessors(this.#linkOptions, {
       onAdded: (link) => {
         if (!link.isRetired) this.#inheritNetworks(link)
         this.#addDrainSource(link)
       },
-      onRetired: (link) => this.#sendState(link),
+      onFollowing: (link) => this.#sendState(link),
+      onPeersChanged: (nodes) => {
+        sendReachSoon()
+        for (const node of nodes) this.#reportPeer(node)
+      },
+      onWake: (serviceId) => this.#onWake(serviceId),
       onOpenConnections: (link, task, open) => this.#drains.reportOpenConnections(link, task, open),
       onCounts: (link, counts) => this.#notifyCounts(link, counts),
       onClosed: (link) => this.#removeSource(link),
@@ -168,7 +174,12 @@ export class IngressSupervisor {
 
   /** Whether an ingress serves the tables of an earlier daemon: an adopted one, or a predecessor. */
   get isServing(): boolean {
-    return this.#isAdopted || this.#predecessors.inherited !== null
+    return this.#isAdopted || this.isHandingOver
+  }
+
+  /** Whether a predecessor still accepts the clients, because the active ingress has not taken over. */
+  get isHandingOver(): boolean {
+    return this.#predecessors.inherited !== null
   }
 
   /** Whether an ingress is connected, and it or its predecessor serves a route table. */
@@ -276,6 +287,7 @@ export class IngressSupervisor {
     const keyPair = delegateDataPath(identity, this.#options.clock.nowMs())
     const tunnelIdentity = { nodeId, clusterId, role, peerId, caCertificatesPem, ...keyPair }
     this.#identity = tunnelIdentity
+    this.#sendReach()
     for (const link of this.#configuredLinks)
       link.send({ kind: 'identity', identity: tunnelIdentity })
   }
@@ -292,6 +304,7 @@ export class IngressSupervisor {
     this.#table = table
     this.#accessLog.setEnabled(table.edge?.accessLog !== undefined)
     for (const link of this.#configuredLinks) link.sendRoutes(table)
+    this.#predecessors.onRoutes()
   }
 
   /**
@@ -334,10 +347,12 @@ export class IngressSupervisor {
 
   /**
    * Reports whether each peer's data path is reachable: first the current state, then every change.
+   * In a handover, the tunnels of the old ingress count too.
    */
   onPeerStatus(listener: (node: NodeId, isReachable: boolean) => void): void {
     this.#peerListeners.push(listener)
-    for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
+    const nodes = [...this.#peerStatus.keys(), ...this.#predecessors.reachOf(undefined).peers]
+    for (const node of new Set(nodes)) listener(node, this.#reaches(node))
   }
 
   /** Stretches the timeouts and retries of the active ingress's tunnels. See `MeshNode.slowdown`. */
@@ -451,9 +466,8 @@ export class IngressSupervisor {
     }
   }
 
-  /** A predecessor that still accepts keeps its tables, so that the sockets it listed stay open. */
   get #configuredLinks(): IngressLink[] {
-    return [this.#link ?? [], this.#predecessors.retiredLinks].flat()
+    return [this.#link ?? [], this.#predecessors.followingLinks].flat()
   }
 
   async #spawn(): Promise<void> {
@@ -507,9 +521,18 @@ export class IngressSupervisor {
       onSilenceChange: () => this.#onWorkingChange(),
     })
     if (this.#credentials !== null) link.sendEdgeCredentials(this.#credentials)
+    this.#sendReach()
     this.#sendState(link)
     if (this.#link === link) this.#addDrainSource(link)
     this.#notifyStatus()
+  }
+
+  /** After a crash there is no predecessor, and the last reports of the dead ingress stand in. */
+  #sendReach(): void {
+    const reach = this.#predecessors.reachOf(this.#identity?.nodeId)
+    const reached = () => [...this.#peerStatus].flatMap(([node, isUp]) => (isUp ? [node] : []))
+    const isFailover = !this.isHandingOver && this.#appliedVersion === 0
+    this.#link?.send({ kind: 'predecessor', ...reach, ...(isFailover && { peers: reached() }) })
   }
 
   #sendState(link: IngressLink): void {
@@ -606,7 +629,16 @@ export class IngressSupervisor {
     if (hasSmallSegments === true || (isReachable && relay === undefined))
       this.#options.detours?.setSmallSegments(node, hasSmallSegments === true)
     this.#peerStatus.set(node, isReachable)
-    for (const listener of this.#peerListeners) listener(node, isReachable)
+    this.#reportPeer(node)
+  }
+
+  #reaches(node: NodeId): boolean {
+    return this.#peerStatus.get(node) === true || this.#predecessors.reaches(node)
+  }
+
+  #reportPeer(node: NodeId): void {
+    if (!this.#peerStatus.has(node) && !this.#isPeer(node)) return
+    for (const listener of this.#peerListeners) listener(node, this.#reaches(node))
   }
 
   /** An adopted ingress reports its peers before the first table. */

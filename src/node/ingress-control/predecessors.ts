@@ -1,9 +1,12 @@
 import { readdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { withTimeout } from '#mesh/base/clock.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
+import { firstTunnelMs } from '#wire/tables/route-table.ts'
 import { controlSocketName, defaultShutdownTimeoutMs } from '#wire/ingress-message.ts'
+import type { PredecessorReach } from '#wire/ingress-message.ts'
 import type { InheritedAddress } from './activation.ts'
 import { removeIngressFiles } from './ingress-files.ts'
 import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingress-link.ts'
@@ -11,7 +14,10 @@ import { IngressLink, type IngressLinkOptions, type LinkMessage } from './ingres
 export interface PredecessorEvents {
   onAdded(link: IngressLink): void
   /** From now on the process needs the identity and the tables. */
-  onRetired(link: IngressLink): void
+  onFollowing(link: IngressLink): void
+  /** The result of `reaches` may have changed for these peers. */
+  onPeersChanged?(nodes: readonly NodeId[]): void
+  onWake?(serviceId: string): void
   onOpenConnections(link: IngressLink, task: string, open: number): void
   onCounts?(link: IngressLink, counts: IngressCounts): void
   onClosed(link: IngressLink): void
@@ -22,12 +28,18 @@ interface Predecessor {
   /** `serving`: it still accepts clients. `stopping`: it was told to shut down. */
   state: 'serving' | 'retired' | 'stopping'
   addresses: InheritedAddress[]
+  /** The peers that it reaches, each with its relay. The list ends `firstTunnelMs` after the takeover. */
+  readonly peers: Map<NodeId, NodeId | undefined>
   readonly closed: Promise<void>
 }
 
 const socketPattern = /^old-\d+\.sock$/
 /** Each costs the memory of an ingress. Beyond this many, the oldest are shut down. */
 const maxRetired = 8
+/** The limit of `unreachablePeers` in a node's record. */
+export const maxReportedPeers = 1024
+/** A serving predecessor keeps its tables, and so the sockets it listed, this long. Then stale routes do more harm. */
+const maxStaleMs = 3000
 /** Time for an ingress to exit after its drain timeout, before it is killed. */
 export const stopMarginMs = 2000
 
@@ -39,6 +51,8 @@ export class Predecessors {
   readonly #options: IngressLinkOptions
   readonly #events: PredecessorEvents
   readonly #all = new Set<Predecessor>()
+  readonly #timers = new DisposableStack()
+  #tables: 'none' | 'held' | 'shared' = 'none'
 
   constructor(options: IngressLinkOptions, events: PredecessorEvents) {
     this.#options = options
@@ -55,9 +69,37 @@ export class Predecessors {
     return [...this.#all].map(({ link }) => link)
   }
 
-  /** The links of those that only serve the connections that they have. */
-  get retiredLinks(): IngressLink[] {
-    return this.#inState('retired').map(({ link }) => link)
+  /** The links that get the identity and the tables. */
+  get followingLinks(): IngressLink[] {
+    const serving = this.#tables === 'shared' ? this.#inState('serving') : []
+    return [...serving, ...this.#inState('retired')].map(({ link }) => link)
+  }
+
+  /** Whether a predecessor carries the traffic to `node`, or did so a moment ago. */
+  reaches(node: NodeId): boolean {
+    return [...this.#all].some(({ peers }) => peers.has(node))
+  }
+
+  /** What the successor must reach before it takes over. `self` is the relay of a call-back. */
+  reachOf(self: NodeId | undefined): PredecessorReach {
+    const serving = this.#inState('serving')
+    const all = serving.flatMap(({ peers }) => [...peers])
+    const isCallBack = (relay: NodeId | undefined): boolean => relay !== undefined && relay === self
+    return {
+      peers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [] : [node])),
+      callBackPeers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [node] : [])),
+      hasNetworks: serving.some(({ link }) => (link.networks?.networks.length ?? 0) > 0),
+    }
+  }
+
+  /** Notes that the daemon has a route table. */
+  onRoutes(): void {
+    if (this.#tables !== 'none' || this.inherited === null) return
+    this.#tables = 'held'
+    this.#after(maxStaleMs, () => {
+      this.#tables = 'shared'
+      for (const { link } of this.#inState('serving')) this.#events.onFollowing(link)
+    })
   }
 
   /** Connects to the predecessors that earlier daemons left. */
@@ -87,7 +129,8 @@ export class Predecessors {
       )
       predecessor.state = 'retired'
       link.send({ kind: 'retire', limitMs })
-      this.#events.onRetired(link)
+      this.#events.onFollowing(link)
+      this.#after(firstTunnelMs, () => this.#forgetPeers(predecessor))
     }
     for (const oldest of this.#inState('retired').slice(0, -maxRetired)) {
       shutDown(oldest, defaultShutdownTimeoutMs)
@@ -101,6 +144,7 @@ export class Predecessors {
 
   /** Shuts all down and waits for them. One that takes longer than `limitMs` is killed. */
   async stop(limitMs: number): Promise<void> {
+    this.#timers.dispose()
     this.beginShutdown(limitMs)
     const closed = Promise.all([...this.#all].map((each) => each.closed)).then(() => {})
     await withTimeout(this.#options.clock, limitMs + stopMarginMs, closed, () => {
@@ -115,6 +159,16 @@ export class Predecessors {
     for (const link of links) link.close()
   }
 
+  #after(delayMs: number, action: () => void): void {
+    if (!this.#timers.disposed) this.#timers.defer(this.#options.clock.after(delayMs, action))
+  }
+
+  #forgetPeers({ peers }: Predecessor): void {
+    const nodes = [...peers.keys()]
+    peers.clear()
+    this.#events.onPeersChanged?.(nodes)
+  }
+
   #inState(state: Predecessor['state']): Predecessor[] {
     return [...this.#all].filter((each) => each.state === state)
   }
@@ -126,7 +180,9 @@ export class Predecessors {
     const { pid } = link
     const sockets = link.sockets.map((address) => ({ ...address, pid }))
     const state = link.isRetired ? 'retired' : 'serving'
-    const predecessor: Predecessor = { link, state, addresses: sockets, closed: closed.promise }
+    const peers: Predecessor['peers'] = new Map()
+    const initial = { addresses: sockets, peers, closed: closed.promise }
+    const predecessor: Predecessor = { link, state, ...initial }
     this.#all.add(predecessor)
     this.#events.onAdded(link)
     const onMessage = (message: LinkMessage): void => {
@@ -139,8 +195,15 @@ export class Predecessors {
           .filter((each) => each.state === 'bound')
           .map(({ protocol, host, port }) => ({ protocol, host, port, pid, fds: [] }))
         predecessor.addresses = [...sockets, ...bound]
+      } else if (message.kind === 'peer-status' && predecessor.state === 'serving') {
+        if (!message.isReachable) peers.delete(message.node)
+        else if (peers.size < maxReportedPeers) peers.set(message.node, message.relay)
+        this.#events.onPeersChanged?.([message.node])
+      } else if (message.kind === 'wake') {
+        this.#events.onWake?.(message.serviceId)
       } else if (message.kind === 'stopping') {
         predecessor.state = 'stopping'
+        this.#forgetPeers(predecessor)
       }
       if (message.kind === 'port-conflicts' || message.kind === 'counters') known.resolve()
     }
@@ -150,6 +213,7 @@ export class Predecessors {
       if (!this.#all.delete(predecessor)) return
       ignoreFileError(() => rmSync(path))
       this.#options.log.info({ pid }, 'the old ingress has exited')
+      this.#forgetPeers(predecessor)
       this.#events.onClosed(link)
     }
     link.setHandler({ onMessage, onClosed })
@@ -163,7 +227,7 @@ export class Predecessors {
  */
 export async function stopIngresses(options: Omit<IngressLinkOptions, 'version'>): Promise<void> {
   const linkOptions = { ...options, version: productVersion }
-  const events = { onAdded() {}, onRetired() {}, onOpenConnections() {}, onClosed() {} }
+  const events = { onAdded() {}, onFollowing() {}, onOpenConnections() {}, onClosed() {} }
   const all = new Predecessors(linkOptions, events)
   await all.discover()
   const active = await IngressLink.connect(linkOptions)

@@ -237,3 +237,6 @@ export function displayNames(
   }
   return names
 }
+
+/** The time that a worker thread gets for its first tunnel to a peer which the node already reached. */
+export const firstTunnelMs = 15_000

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
-import type { AddressInfo, Socket } from 'node:net'
+import { connect, createServer as createTcpServer, type AddressInfo, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -52,6 +52,21 @@ const dataPathPort = await freePort()
 const web = createServer((_, response) => response.end('ok')).listen(0, '127.0.0.1')
 await once(web, 'listening')
 
+/** The way to the peer's data path. While `isBlocked`, new connections fail, and open ones go on. */
+const gate = { isBlocked: false, refused: 0 }
+const gateServer = createTcpServer((socket) => {
+  if (gate.isBlocked) return void ((gate.refused += 1), socket.destroy())
+  const upstream = connect(dataPathPort, peer.host)
+  for (const [from, to] of [
+    [socket, upstream],
+    [upstream, socket],
+  ] as const)
+    from.on('error', () => to.destroy()).pipe(to)
+})
+  .listen(0, peer.host)
+  .unref()
+await once(gateServer, 'listening')
+
 const service = async (task: string, node: TestNode, address: string) => ({
   task,
   node,
@@ -68,6 +83,7 @@ const services = {
 
 function tableOf(self: TestNode): RouteTable {
   const other = self === local ? peer : local
+  const otherPort = self === local ? (gateServer.address() as AddressInfo).port : dataPathPort
   const all = Object.values(services)
   const tables = all.map(({ task, node, port }) =>
     buildTable(self.identity.nodeId, {
@@ -81,7 +97,7 @@ function tableOf(self: TestNode): RouteTable {
   return {
     ...buildTable(self.identity.nodeId, {
       port: 1,
-      peers: [{ node: other.identity.nodeId, address: `${other.host}:${dataPathPort}` }],
+      peers: [{ node: other.identity.nodeId, address: `${other.host}:${otherPort}` }],
       localTasks: all.filter(({ node }) => node === self).map((it) => taskAt(it.task, it.address)),
     }),
     listeners: tables.flatMap(({ listeners }) => listeners),
@@ -228,6 +244,27 @@ test('another upgrade and a restart under load fail no request and keep every co
     await load.end()
   }
   assert.deepEqual([load.failed, load.closedConnections], [[], []])
+})
+
+test('the old ingress serves and follows the routes until the new one reaches its peer', async () => {
+  gate.isBlocked = true
+  await restart({ version: 'after next', workers: 2 })
+  const statuses = new Set<boolean>()
+  supervisor.onPeerStatus((_node, isReachable) => statuses.add(isReachable))
+  configure(supervisor, local)
+  const table = tableOf(local)
+  const other = table.listeners.find(({ serviceId }) => serviceId === 'other') ?? assert.fail()
+  const added = { ...other, port: await freePort() }
+  supervisor.setRoutes({ ...table, version: 2, listeners: [...table.listeners, added] })
+  const echo = async (port: number): Promise<void> =>
+    void (await assertEchoes(tasks.client(local.host, port))).destroy()
+  await eventually(() => echo(added.port))
+  await waitFor('the new ingress has dialled several times', () => gate.refused > 4)
+  for (let client = 0; client < 20; client++) await echo(services.far.port)
+  assert.deepEqual([supervisor.isHandingOver, [...statuses]], [true, [true]])
+  gate.isBlocked = false
+  while (supervisor.isHandingOver) await echo(services.far.port)
+  await eventually(() => echo(added.port))
 })
 
 test('a stop ends the active ingress and the old ones', async () => {

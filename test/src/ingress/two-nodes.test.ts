@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls, type ConnectionOptions } from 'node:tls'
 import { Worker } from 'node:worker_threads'
 import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
@@ -304,3 +305,34 @@ async function assertClosedSilently(options: ConnectionOptions): Promise<void> {
 }
 
 const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).digest('hex')
+
+test('a client waits longer for the first tunnel to a peer that the node has reached before', async () => {
+  const spec = { endpoints: [endpointOf('b', second.id)], peers: [second.peer] }
+  first.route({ port, ...spec })
+  const connect = async () => {
+    const socket = tasks.client(entry, port)
+    await once(socket, 'connect')
+    return socket
+  }
+  first.worker.receive({ kind: 'expect-peers', nodes: [second.id] })
+  const patient = await eventually(connect)
+  const reply = roundTrip(patient, 'late')
+  await eventually(() => assert.equal(first.worker.openConnections, 1))
+  // A service without a task shows that the usual wait is over.
+  first.route({ port, ...spec, endpoints: [] })
+  await closeReason(await connect())
+  first.route({ port, ...spec })
+  second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
+  assert.equal(await reply, 'late')
+})
+
+test('a retired worker stays until its peers have left their tunnels', async () => {
+  await routeToSecond(await tasks.echo())
+  second.worker.receive({ kind: 'retire' })
+  const hasFinished = () => second.messages.some(({ kind }) => kind === 'finished')
+  // There is no successor, so the peer keeps its tunnel for longer than the quiet period.
+  await sleep(2600)
+  assert.equal(hasFinished(), false)
+  first.worker.stop()
+  await eventually(() => assert.ok(hasFinished()))
+})

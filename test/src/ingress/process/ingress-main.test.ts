@@ -14,7 +14,7 @@ import { diffRoutes } from '#wire/tables/route-delta.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import { controlRevision, type BindState, type FromIngress } from '#wire/ingress-message.ts'
 import { formatPort } from '#wire/ingress-series.ts'
-import type { HeldAddress } from '#wire/ingress-handover.ts'
+import { maxTakeoverWaitMs, type HeldAddress } from '#wire/ingress-handover.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable } from '../test-routes.ts'
 
@@ -469,9 +469,66 @@ test('a successor opens nothing before it has routes and certificates, and then 
   assert.deepEqual([listening.length, dataPath], [1, true])
   clock.advance(5000)
   assert.equal(hasTakenOver(), false)
-  workers.at(-1)?.onMessage({ kind: 'applied', version: table.version })
+  assert.equal(toWorkers.at(-1)?.kind, 'sync')
+  workers.at(-1)?.onMessage({ kind: 'synced' })
   clock.advance(1000)
   assert.equal(hasTakenOver(), true)
+})
+
+const near = nodeId('a'.repeat(25))
+const behindNat = nodeId('b'.repeat(25))
+const down = nodeId('c'.repeat(25))
+const removed = nodeId('d'.repeat(25))
+const reach = {
+  kind: 'predecessor',
+  peers: [near, removed],
+  callBackPeers: [behindNat],
+  hasNetworks: false,
+} as const
+
+function startSuccessor(): void {
+  ingress.receive({ kind: 'shutdown', graceful: false })
+  toWorkers = []
+  start('127.0.0.1', [])
+  ingress.receive(reach)
+  const peers = [near, behindNat, down].map((node) => ({ node, address: '10.0.0.2:4789' }))
+  ingress.receive({ kind: 'routes', table: buildTable(self, { port: 80, peers }) })
+}
+
+const hasOpened = (): boolean => boundAddresses().dataPath
+
+test('a successor opens ports and networks only when it has the peers and networks of its predecessor', () => {
+  startSuccessor()
+  const table = { version: 1, catalogIndex: 1, self, networks: [] }
+  const steps = [
+    () => ingress.receive({ ...reach, hasNetworks: true }),
+    () => workers.at(-1)?.onMessage({ kind: 'peer-status', node: near, isReachable: true }),
+    () => ingress.receive({ kind: 'networks', table }),
+  ]
+  for (const step of steps) {
+    clock.advance(10_000)
+    assert.deepEqual(
+      toWorkers.map(({ kind }) => kind),
+      ['routes'],
+    )
+    step()
+  }
+  clock.advance(1000)
+  const [, expected, ...later] = toWorkers
+  assert.deepEqual(expected, { kind: 'expect-peers', nodes: [near, removed, behindNat] })
+  assert.deepEqual([hasOpened(), later.some(({ kind }) => kind === 'networks')], [true, true])
+})
+
+test('a successor stops waiting for a peer that the predecessor loses, and at the time limit', () => {
+  startSuccessor()
+  ingress.receive({ ...reach, peers: [] })
+  clock.advance(1000)
+  assert.deepEqual([hasOpened(), logged], [true, []])
+  startSuccessor()
+  clock.advance(maxTakeoverWaitMs - 1000)
+  assert.equal(hasOpened(), false)
+  clock.advance(2000)
+  assert.deepEqual([hasOpened(), logged], [true, [{ missingPeers: near, lacksNetworks: false }]])
 })
 
 test('a retired ingress opens no port, and shuts down at the handover timeout', () => {

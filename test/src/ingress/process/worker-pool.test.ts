@@ -158,9 +158,9 @@ test('an added worker listens only once it has found the detours that the others
   worker(0).emit(status)
   reportLoad(0.9)
   load(1)
-  assert.deepEqual(worker(1).kinds(), [])
+  assert.deepEqual(worker(1).kinds(), ['expect-peers'])
   worker(1).emit(status)
-  assert.deepEqual(worker(1).kinds(), ['ports'])
+  assert.deepEqual(worker(1).kinds(), ['expect-peers', 'ports'])
 })
 
 test('a UDP port starts all workers', () => {

@@ -7,7 +7,7 @@ import {
   type NodeObservation,
   type NodeResult,
 } from '#model/diagnosis/observations.ts'
-import { describePathsTo, detourWarning } from '#model/diagnosis/paths.ts'
+import { describePathsTo, detourWarning, handoverNote } from '#model/diagnosis/paths.ts'
 import { toApiFinding } from '#model/diagnosis/report.ts'
 import type { NodeRecord } from '#model/observed.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -133,4 +133,14 @@ test('an outbound-only node that reaches no manager is one finding, which names 
     assert.match(report.text, /^error: n3 cannot dial n1 at [\d.]+:4789\/tcp; .*$/)
     assert.match(report.pathFindings[0]?.hint ?? '', /--advertise-addr of n1; .* tests the MTU$/)
   }
+})
+
+test('an unfinished handover is noted for its node only', () => {
+  const cluster = createCluster([])
+  const record = cluster.nodeRecords.get(idOf('n2')) as NodeRecord
+  cluster.nodeRecords.set(idOf('n2'), { ...record, isHandingOver: true })
+  assert.deepEqual(
+    names.map((name) => handoverNote(cluster.view, idOf(name))),
+    [null, 'handover not finished: the old ingress still serves', null],
+  )
 })
