@@ -417,8 +417,10 @@ export interface AddressRecord {
   readonly linkAddress?: string
   /** The MAC address of another machine that has responded for the address, and should not have. */
   readonly responder?: string
-  /** The holder did not respond to this node's last probe. */
+  /** A node that claims the address did not respond to this node's last probe. */
   readonly isHolderSilent?: true
+  /** It has a rival that is silent on the segment, and its router was silent too. Absent before 0.8. */
+  readonly isCutOff?: true
   /** The ports (`443`, `53/udp`) that its ingress could not open on the address. */
   readonly closedPorts?: readonly string[]
   /** Its ingress has stopped reporting to the daemon. */

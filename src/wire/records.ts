@@ -143,6 +143,7 @@ const addressRecord: z.ZodType<AddressRecord> = z.object({
   linkAddress: z.union([z.ipv4(), z.ipv6()]).exactOptional(),
   responder: macAddress.exactOptional(),
   isHolderSilent: z.literal(true).exactOptional(),
+  isCutOff: z.literal(true).exactOptional(),
   closedPorts: z
     .array(z.string().regex(/^\d{1,5}(?:\/udp)?$/))
     .max(maxClosedPorts)

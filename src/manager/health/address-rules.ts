@@ -63,7 +63,7 @@ function checkAddress(report: AddressReport): Condition[] {
     }
     case 'conflict': {
       const hint =
-        'check that the nodes reach each other and share one segment, and that no other machine, DHCP server or keepalived uses the address'
+        'check that the nodes reach each other, that their cables and switch ports connect them to one segment, and that no other machine, DHCP server or keepalived uses the address'
       return [{ ...about, severity: 'error', what: `${name} is on several machines`, why, hint }]
     }
     case 'unconfirmed': {

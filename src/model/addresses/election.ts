@@ -1,6 +1,7 @@
 // Decides from gossiped state which node holds a floating address. Every node computes it for itself. The
 // election reads no clock, and nothing that needs a quorum to change, except a requested move. A holder is
-// preferred to every candidate that does not serve more, so an address never moves back by itself.
+// preferred to every candidate that does not serve more, so an address never moves back by itself. Gossip only
+// proposes: a node leaves out the claims that it cannot confirm on the segment.
 import { hash32 } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLeftOutOfEdge } from '../cluster/edge-nodes.ts'
@@ -14,7 +15,7 @@ const livenesses = ['alive', 'suspect', 'no-daemon', 'gone'] as const
 type Liveness = (typeof livenesses)[number]
 
 /** Why a node is no candidate. */
-export type Exclusion = 'constraint' | 'drained' | 'gone' | 'no-record' | ClaimObstacle
+export type Exclusion = 'constraint' | 'drained' | 'gone' | 'silent' | 'no-record' | ClaimObstacle
 
 /** One node in the election of one address. */
 export interface Contender {
@@ -48,10 +49,19 @@ const hasClaim = ({ record }: Contender): boolean =>
   record?.state === 'holding' || record?.state === 'resuming'
 
 const weaknessOf = ({ liveness, record }: Contender): number =>
-  2 * livenesses.indexOf(liveness) + Number(record?.state === 'resuming')
+  4 * livenesses.indexOf(liveness) +
+  2 * Number(record?.isCutOff === true) +
+  Number(record?.state === 'resuming')
 
-/** Ranks the nodes for an address. The claim of a node that is excluded does not count. */
-export function elect(view: ClusterView, address: FloatingAddress): Election {
+/**
+ * Ranks the nodes for an address. The claim of a node that is excluded does not count, and neither do those
+ * of the nodes in `silent`, which get no response on this node's segment.
+ */
+export function elect(
+  view: ClusterView,
+  address: FloatingAddress,
+  silent?: ReadonlySet<NodeId>,
+): Election {
   const rankOf = ({ id, isHung, closedPorts }: Contender): number => {
     if (id === address.Move?.To) return -1
     const impairment = isHung ? maxClosedPorts + 1 : closedPorts.length
@@ -59,6 +69,7 @@ export function elect(view: ClusterView, address: FloatingAddress): Election {
   }
   const nodes = nodesOf(view.catalog)
     .map((node) => contenderOf(view, address, node))
+    .map((node): Contender => (silent?.has(node.id) ? { ...node, exclusion: 'silent' } : node))
     .map((node) => ({ node, rank: rankOf(node) }))
     .sort((a, b) => a.rank - b.rank || (a.node.id < b.node.id ? -1 : 1))
     .map(({ node }) => node)
@@ -118,10 +129,10 @@ function livenessOf(observed: Observed, node: NodeId): Liveness {
  * What a node does next.
  *
  * - `keep`: it is the holder.
- * - `concede`: of two holders it is the weaker. It drops the address once the other responds on the segment.
+ * - `concede`: of two holders it is the weaker. It gives way once the other responds on the segment.
  * - `release`: it has the address, and hands it over.
  * - `contend`: it probes the segment, and claims the address if `mayReplace` all that respond.
- * - `verify`: it is the next candidate, and checks that the holder responds.
+ * - `verify`: it is a candidate, and checks that the holder responds.
  */
 export type AddressIntent = 'keep' | 'concede' | 'release' | 'contend' | 'verify' | 'idle'
 
@@ -130,15 +141,27 @@ export function intentOf(election: Election, self: NodeId): AddressIntent {
   const { nodes, candidates, holders, moveTarget } = election
   const [holder] = holders
   if (holder?.id === self) return 'keep'
-  const claim = holders.find(({ id }) => id === self)
-  if (holder !== undefined && claim !== undefined)
-    return holder.id === moveTarget || servesMore(holder, claim) ? 'release' : 'concede'
+  if (holders.some(({ id }) => id === self)) return 'concede'
   const candidate = candidates.find(({ id }) => id === self)
   const isVacant = holder?.liveness !== 'alive'
   if (candidate && (isVacant || moveTarget === self || servesMore(candidate, holder)))
     return 'contend'
   if (nodes.some((node) => node.id === self && hasAddress(node))) return 'release'
-  return candidates.find((node) => !holders.includes(node))?.id === self ? 'verify' : 'idle'
+  return candidate === undefined ? 'idle' : 'verify'
+}
+
+/**
+ * Whether `self` reaches no other node, and lacks a task of a service that ran on one of them. Such a node
+ * cannot serve, so it leaves the address to any node that is alive on the segment.
+ */
+export function isStranded({ observed }: ClusterView, { nodes }: Election, self: NodeId): boolean {
+  if (nodes.some(({ id, liveness }) => id !== self && liveness !== 'gone')) return false
+  const servicesOn = (node: NodeId): string[] =>
+    [...(observed.tasks.get(node)?.values() ?? [])].flatMap(({ state, service }) =>
+      state === 'running' ? service : [],
+    )
+  const own = new Set(servicesOn(self))
+  return nodes.some(({ id }) => servicesOn(id).some((service) => !own.has(service)))
 }
 
 /** A holder without a daemon is replaced after this time, before its kernel lets the address expire. */
@@ -160,8 +183,9 @@ export function mayReplace(
   return other.liveness === 'no-daemon' && outageMs >= maxDaemonOutageMs
 }
 
-/** Returns the holders that are known to run. A suspect counts only while none is alive. */
+/** Returns the holders that are known to run. One that is suspect or cut off counts only without a better one. */
 export function activeHolders({ holders }: Election): Contender[] {
-  const best = holders[0]?.liveness
-  return holders.filter(({ liveness }) => liveness === best && liveness !== 'no-daemon')
+  const [best] = holders
+  const peers = holders.filter(({ record }) => record?.isCutOff === best?.record?.isCutOff)
+  return peers.filter(({ liveness }) => liveness === best?.liveness && liveness !== 'no-daemon')
 }

@@ -43,6 +43,7 @@ function explainChange(election: Election, last: HolderChange, holder: Contender
   if (election.moveTarget === holder.id) return `an operator moved it from ${last.NodeName}`
   const previous = election.nodes.find(({ id }) => id === last.NodeID)
   if (previous === undefined) return `${last.NodeName} was removed`
+  if (previous.record?.isCutOff) return `${last.NodeName} was cut off from the segment`
   const isWell = election.candidates.includes(previous) && !servesMore(holder, previous)
   const isStarting = previous.record?.state === 'none' && previous.exclusion === 'no-ingress'
   return isWell || isStarting ? `${last.NodeName} was unavailable` : explainPastExclusion(previous)

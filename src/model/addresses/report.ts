@@ -9,7 +9,7 @@ import { activeHolders, elect, type Contender, type Election, type Exclusion } f
 export interface AddressReport {
   readonly Address: string
   readonly Constraints: readonly string[]
-  /** `unconfirmed`: it has one holder, which does not respond on the segment of the next candidate. */
+  /** `unconfirmed`: it has one holder, which does not respond on the segment of a candidate. */
   readonly Status: 'held' | 'unconfirmed' | 'conflict' | 'unheld'
   readonly Holders: readonly string[]
   /** In the order in which they would take over. The holder is among them. */
@@ -33,6 +33,7 @@ const exclusionTexts: Readonly<Record<Exclusion, string>> = {
   constraint: 'does not meet the constraints',
   drained: 'is drained',
   gone: 'is down',
+  silent: 'does not respond on the segment',
   'no-record': 'has not reported on the address',
   stopping: 'was stopped',
   'no-ingress': 'has no working ingress',
@@ -124,8 +125,9 @@ export function reportAddress(
   const lasting = holders.filter(({ record: { sinceMs = 0 } = {} }) => {
     return nowMs - sinceMs >= settleMs || isInFuture(sinceMs, nowMs)
   })
-  const conflict =
-    lasting.length > 1 ? `${listOf(namesOf(lasting))} each hold it` : findRival(election, holder)
+  const isApart = lasting.some(({ record }) => record?.isHolderSilent)
+  const shared = `${listOf(namesOf(lasting))} each hold it${isApart ? ', and get no response from each other on the segment' : ''}`
+  const conflict = lasting.length > 1 ? shared : findRival(election, holder)
   if (conflict !== null) return { ...held, Status: 'conflict', Reason: conflict }
   const verifier = candidates.find(({ record }) => record?.isHolderSilent)
   if (verifier === undefined) {
@@ -165,7 +167,10 @@ function explainVacancy({ holders, candidates }: Election, exclusions: readonly 
 }
 
 /** Names the machine that the holder has found on the segment. The record of a live node is more recent. */
-function findRival({ nodes }: Election, holder: Contender): string | null {
+function findRival({ nodes, holders }: Election, holder: Contender): string | null {
+  const cutOff = holders.find((it) => it !== holder && it.record?.isCutOff)
+  if (cutOff !== undefined)
+    return `${holder.name} holds it, but so does ${cutOff.name}, which is cut off from the segment and its router`
   const mac = holder.record?.responder
   if (mac === undefined) return null
   const owner = nodes.find((it) => it.exclusion !== 'constraint' && it.record?.macs.includes(mac))

@@ -14,7 +14,7 @@ import { hostEvents, type HostEvents } from '#platform/runtime/host-watch.ts'
 import { Firewall } from '../network/firewall.ts'
 import { runCommand } from '../network/host-command.ts'
 import type { Ruleset } from '../network/nft-script.ts'
-import { isArpAnnouncement, neighbourFrames, senderOf } from './neighbour-frames.ts'
+import { isAnnouncement, isArpAnnouncement, neighbourFrames, senderOf } from './neighbour-frames.ts'
 import type { HostLinks, SegmentLink } from './placement.ts'
 
 /** The access to the segment for one address. Its methods return false if they could not send. */
@@ -24,6 +24,9 @@ export interface SegmentSocket extends Disposable {
   announce(): boolean
 }
 
+/** Gets the MAC address of each machine that responds for the address, or announces it. */
+export type ResponseListener = (mac: string, isAnnouncement: boolean) => void
+
 /** The machine. Its synchronous methods throw `KernelError`. */
 export interface AddressHost {
   /** Reports when the result of `read` may have changed. */
@@ -32,8 +35,7 @@ export interface AddressHost {
   /** Adds or renews an address on the interface with the index `link`. */
   lease(link: number, address: string): void
   remove(link: number, address: string): void
-  /** @param onResponse - Gets the MAC address of each machine that responds for the address. */
-  open(link: SegmentLink, address: string, onResponse: (mac: string) => void): SegmentSocket
+  open(link: SegmentLink, address: string, onResponse: ResponseListener): SegmentSocket
   /** Calls `onRequest` whenever a neighbour resolves the address. */
   watchRequests(link: SegmentLink, address: string, onRequest: () => void): Disposable
   /**
@@ -64,7 +66,9 @@ export function systemAddressHost(): AddressHost {
     remove: removeAddress,
     open(link, address, onResponse) {
       const { probe, announcement, responses } = neighbourFrames(address, link.mac, link.address)
-      const socket = openPacketSocket(link.index, responses, (frame) => onResponse(senderOf(frame)))
+      const socket = openPacketSocket(link.index, responses, (frame) =>
+        onResponse(senderOf(frame), isAnnouncement(frame)),
+      )
       return {
         get isOpen() {
           return socket.isOpen

@@ -4,7 +4,8 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { elect, hasAddress, intentOf, mayReplace } from '#model/addresses/election.ts'
+import { elect, hasAddress, intentOf, isStranded } from '#model/addresses/election.ts'
+import { mayReplace, servesMore } from '#model/addresses/election.ts'
 import type { AddressIntent, Contender, Election } from '#model/addresses/election.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { FloatingAddress } from '#model/cluster/floating-address.ts'
@@ -16,10 +17,11 @@ import { KernelError } from '#platform/kernel/syscalls.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 import type { AddressHost } from './address-host.ts'
-import { closedPortsOn, isInSubnet, placeAddress } from './placement.ts'
+import { closedPortsOn, isInSubnet, placeAddress, routerOn } from './placement.ts'
 import type { AddressPlacement, HostLinks, SegmentLink } from './placement.ts'
 import { RemovedMacs } from './removed-macs.ts'
 import { SegmentProbe } from './segment-probe.ts'
+import { SegmentView } from './segment-view.ts'
 
 /** Whether the node could serve an address. While it is `starting`, that is not known. */
 export type NodeFitness = 'fit' | 'starting' | 'stopping' | 'no-ingress' | 'publish-addr'
@@ -59,7 +61,12 @@ const bindMs = 400
 const overlapMs = 1500
 const maxSuccessorWaitMs = 8000
 const connectionsPeriodMs = 500
+/** This many candidates probe the holder every second. The second covers a switch that fails with two nodes. */
+const watchers = 2
+/** The other candidates probe it this often, and after each claim. */
 const verifyPeriodMs = 60_000
+/** After a change in the cluster, a holder announces every second. A stranded node listens this long for that. */
+const listenMs = 1500
 const maxFailureRetryMs = 300_000
 
 /** What the keeper knows of its current state. Times are monotonic, except `sinceMs`. */
@@ -86,8 +93,6 @@ interface Probing {
   endedAtMs: number
   /** `contend`: the end of the first of the latest rounds that would all allow a claim. */
   freeSinceMs?: number | null
-  /** `verify`: in the last round, the holder has not responded. */
-  isHolderSilent?: boolean
 }
 
 /**
@@ -98,6 +103,7 @@ export class AddressKeeper {
   readonly #address: string
   readonly #deps: AddressKeeperDeps
   readonly #segment: SegmentProbe
+  readonly #seen: SegmentView
   #placement: AddressPlacement = { link: null, problem: null, leasedOn: null, macs: [] }
   readonly #removed = new RemovedMacs(expiredMs)
   #ingress: IngressState | null = null
@@ -114,6 +120,7 @@ export class AddressKeeper {
   #lastHolder: NodeId | null = null
   /** The states of all nodes at the last announcement. */
   #announcedStates = ''
+  #changedAtMs = -Infinity
   #renewedAtMs = -Infinity
   #wakeAtMs = Infinity
   #cancelWake = (): void => {}
@@ -121,7 +128,15 @@ export class AddressKeeper {
   constructor(address: string, deps: AddressKeeperDeps) {
     this.#address = address
     this.#deps = deps
-    this.#segment = new SegmentProbe(address, { ...deps, onChange: deps.requestUpdate })
+    this.#seen = new SegmentView({ ...deps, onChange: deps.requestUpdate })
+    this.#segment = new SegmentProbe(address, {
+      ...deps,
+      onChange: deps.requestUpdate,
+      onResponse: (mac, isAnnouncement) => {
+        const isOther = !this.#placement.macs.includes(mac) && !this.#removed.has(mac)
+        if (isOther) this.#seen.onResponse(mac, isAnnouncement)
+      },
+    })
     this.#claim = this.#newClaim('none')
     // A daemon that was killed in a handover has left its rules.
     void this.#forward(null)
@@ -138,11 +153,14 @@ export class AddressKeeper {
     this.#wakeAtMs = Infinity
     try {
       this.#followHost(fitness)
-      const before = elect(this.#deps.store.view, address)
+      const { store, node } = this.#deps
+      const before = elect(store.view, address)
+      const claims = before.holders.filter(({ id }) => id !== node.self)
+      this.#seen.follow(claims, isStranded(store.view, before, node.self))
       this.#removed.follow(before, this.#nowMs)
       if (this.#problem === null && this.#isTaken(before)) this.#problem = 'taken'
       this.#publish()
-      this.#step(elect(this.#deps.store.view, address))
+      this.#step(elect(store.view, address, this.#seen.silent))
     } catch (error) {
       if (!(error instanceof KernelError)) throw error
       this.#fail(error)
@@ -170,6 +188,7 @@ export class AddressKeeper {
   #close(lastStep: () => void): void {
     this.#cancelWake()
     this.#segment[Symbol.dispose]()
+    this.#seen.forgetRouter()
     try {
       lastStep()
     } catch (error) {
@@ -240,6 +259,7 @@ export class AddressKeeper {
     this.#problem = 'failed'
     this.#segment.clear()
     this.#segment.defend(null)
+    this.#segment.watch(null)
     // Without renewals, the kernel removes the address.
     if (this.#claim.state !== 'none') this.#enter('releasing')
     this.#deps.requestUpdate()
@@ -256,7 +276,8 @@ export class AddressKeeper {
       ...(this.#problem === 'failed' && this.#failure && { errno: this.#failure.errno }),
       ...(link !== null && { linkAddress: link.address }),
       ...(this.#rival !== null && { responder: this.#rival.mac }),
-      ...(this.#probing.isHolderSilent === true && { isHolderSilent: true }),
+      ...(this.#seen.silent.size > 0 && { isHolderSilent: true }),
+      ...(this.#seen.isCutOff && { isCutOff: true }),
       ...(closedPorts.length > 0 && { closedPorts }),
       ...(this.#ingress?.isSilent === true && { isIngressSilent: true }),
     }
@@ -266,25 +287,34 @@ export class AddressKeeper {
   #step(election: Election): void {
     const { link } = this.#placement
     const intent = intentOf(election, this.#deps.node.self)
-    const [holder] = election.holders
+    const { holders, candidates } = election
+    const [holder] = holders
     this.#lastHolder = holder?.id ?? this.#lastHolder
-    const key = intent === 'contend' ? intent : `${intent} ${holder?.id}`
+    const key = intent === 'contend' ? intent : [intent, ...holders.map(({ id }) => id)].join()
     if (key !== this.#probing.key) {
       this.#segment.clear()
       this.#probing = { key, rounds: 0, endedAtMs: this.#nowMs }
     }
     this.#reviewPredecessor(election, intent)
+    const next = candidates.filter((it) => !holders.includes(it)).slice(0, watchers)
+    const isWatching = intent === 'verify' && next.some(({ id }) => id === this.#deps.node.self)
+    const laterMs = isWatching ? Infinity : verifyPeriodMs
+    this.#segment.watch(isWatching ? (holder?.record?.macs ?? null) : null)
     if (link === null || this.#problem === 'failed') return
     this.#segment.defend(intent === 'keep' && this.#isContested ? link : null)
     if (intent === 'keep') this.#keep(election, link)
-    else if (intent === 'concede' && holder) this.#concede(holder, link)
-    else if (intent === 'verify' && holder) this.#verify(holder, link)
+    else if (intent === 'concede') this.#concede(election, link)
+    else if (intent === 'verify')
+      this.#probe(link, this.#probing.rounds === 0 ? overlapMs : laterMs)
     else if (intent === 'contend') this.#contend(election, link)
     else if (intent === 'release') this.#release(election)
     else if (this.#problem === 'taken') this.#searchRival(election, link)
     if (this.#claim.state === 'none') return
+    this.#seen.checkRouter(link, () => routerOn(link, this.#deps.readLinks()))
     if (this.#isDue(this.#renewedAtMs + periodMs)) this.#renew(link)
-    if (this.#claim.state === 'holding') this.#announce(election, link, intent)
+    // A node that is cut off may still be able to send, and would take the clients from its rival.
+    if (this.#claim.state === 'holding' && !this.#seen.isCutOff)
+      this.#announce(election, link, intent)
   }
 
   /**
@@ -302,6 +332,7 @@ export class AddressKeeper {
     this.#probing.endedAtMs = this.#nowMs
     this.#deps.requestUpdate()
     if (round.state === 'unsent') return null
+    this.#seen.onRound(round.responders)
     this.#removed.noteResponders(round.responders, this.#nowMs)
     return [...round.responders].filter((mac) => !this.#placement.macs.includes(mac))
   }
@@ -352,7 +383,11 @@ export class AddressKeeper {
       if (this.#predecessor.isReady) this.#take(link, true)
       return
     }
-    const rank = election.candidates.findIndex(({ id }) => id === self)
+    // A candidate that still gets responses from a live holder will not claim the address.
+    const isSilent = election.nodes.some((it) => it.exclusion === 'silent' && isAlive(it))
+    const rank = election.candidates
+      .filter(({ id, record }) => id === self || !isSilent || record?.isHolderSilent)
+      .findIndex(({ id }) => id === self)
     const responders = this.#probe(link, this.#probing.rounds === 0 ? 0 : rank * rankDelayMs)
     if (responders === null) return
     const foreign = responders.find((mac) => this.#isForeign(election, mac))
@@ -361,13 +396,16 @@ export class AddressKeeper {
       return this.#setRival(foreign)
     }
     const others = responders.flatMap((mac) => this.#claimantsOf(election, mac))
-    const isFree = others.every((other) => mayReplace(election, self, other, this.#outageMs(other)))
+    const isFree =
+      !responders.includes(this.#seen.liveRival ?? '') &&
+      others.every((other) => mayReplace(election, self, other, this.#outageMs(other)))
     const { endedAtMs, freeSinceMs } = this.#probing
     this.#probing.freeSinceMs = isFree ? (freeSinceMs ?? endedAtMs) : null
     // One late PONG makes a node whose daemon restarts look gone, so that needs a second round.
     const isPreempting =
       election.moveTarget !== self && others.some((it) => isServing(election, it))
-    const waitMs = rank * rankDelayMs + (isPreempting ? preemptMs : Number(others.some(isGone)))
+    const goneMs = others.some(isGone) ? (this.#seen.isStranded ? listenMs : 1) : 0
+    const waitMs = rank * rankDelayMs + (isPreempting ? preemptMs : goneMs)
     if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
     const predecessor = others.find((other) => !isGone(other))
     const next = predecessor?.record?.linkAddress ?? ''
@@ -390,11 +428,15 @@ export class AddressKeeper {
   }
 
   #keep(election: Election, link: SegmentLink): void {
+    if (this.#seen.liveRival !== null)
+      return this.#drop('it reaches no other node, and another one holds the address')
     if (this.#claim.state === 'resuming') {
       if (this.#isDue(this.#claim.enteredAtMs + resumeMs)) this.#enter('holding')
       return
     }
-    const responders = this.#probe(link, periodMs, this.#rival === null)
+    const isDisputed = election.holders.length > 1 && this.#predecessor === null
+    const pauseMs = isDisputed ? this.#retryMs : periodMs
+    const responders = this.#probe(link, pauseMs, this.#rival === null && !isDisputed)
     if (responders === null) return
     const ownersOf = (mac: string) => this.#ownersOf(election, mac)
     const isLeaving = ({ id, record }: Contender): boolean =>
@@ -410,18 +452,15 @@ export class AddressKeeper {
     this.#rival = rival
   }
 
-  #concede(winner: Contender, link: SegmentLink): void {
+  /** A winner that stays silent for a round leaves the election. */
+  #concede({ holders, moveTarget }: Election, link: SegmentLink): void {
+    const [winner] = holders
+    const own = holders.find(({ id }) => id === this.#deps.node.self)
     const responders = [...(this.#segment.round?.responders ?? [])]
-    if (responders.some((mac) => hasMac(winner, mac))) this.#drop(`${winner.name} also holds it`)
-    else this.#probe(link, this.#retryMs)
-  }
-
-  #verify(holder: Contender, link: SegmentLink): void {
-    const { rounds, isHolderSilent = false } = this.#probing
-    const laterMs = isHolderSilent ? periodMs : verifyPeriodMs
-    const responders = this.#probe(link, rounds === 0 ? overlapMs : laterMs)
-    if (responders !== null)
-      this.#probing.isHolderSilent = !responders.some((mac) => hasMac(holder, mac))
+    if (!winner || !own || !responders.some((mac) => hasMac(winner, mac)))
+      this.#probe(link, this.#retryMs)
+    else if (winner.id === moveTarget || servesMore(winner, own)) this.#enter('releasing')
+    else this.#drop(`${winner.name} also holds it`)
   }
 
   #searchRival(election: Election, link: SegmentLink): void {
@@ -491,12 +530,14 @@ export class AddressKeeper {
     const summary = `${link.hasCarrier} ${states.join()}`
     if (intent === 'keep' && summary !== this.#announcedStates) {
       this.#announcedStates = summary
+      this.#changedAtMs = this.#nowMs
       if (claim.burst === 0) claim.announceAtMs = this.#nowMs
       claim.burst = 3
     }
     if (!this.#isDue(claim.announceAtMs)) return
     this.#segment.announce(link)
-    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : this.#isContested ? 1000 : periodMs)
+    const isUnsettled = this.#isContested || this.#nowMs - this.#changedAtMs < 2 * periodMs
+    claim.announceAtMs = this.#nowMs + (claim.burst > 0 ? 200 : isUnsettled ? 1000 : periodMs)
     claim.burst = Math.max(0, claim.burst - 1)
     this.#isDue(claim.announceAtMs)
   }
@@ -507,6 +548,7 @@ export class AddressKeeper {
     if (this.#claim.state === 'none') return
     const { host, log, readLinks, onAddressChange } = this.#deps
     this.#enter('none')
+    this.#seen.forgetRouter()
     this.#segment.defend(null)
     log.info({ address: this.#address, reason }, 'this node has given up the address')
     onAddressChange(false)
@@ -539,8 +581,9 @@ export class AddressKeeper {
 }
 
 const isServing = ({ holders }: Election, node: Contender): boolean =>
-  holders.includes(node) && node.liveness === 'alive' && !node.isHung
+  holders.includes(node) && isAlive(node) && !node.isHung
 
+const isAlive = ({ liveness }: Contender): boolean => liveness === 'alive'
 const isGone = ({ liveness }: Contender): boolean => liveness === 'gone'
 
 const hasMac = ({ record }: Contender, mac: string): boolean => record?.macs.includes(mac) === true

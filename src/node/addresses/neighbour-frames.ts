@@ -6,6 +6,7 @@ import type { FrameFilter } from '#platform/kernel/packet-socket.ts'
 const etherTypes = { arp: 0x0806, ipv6: 0x86dd } as const
 const ICMPV6 = 58
 const ndpTypes = { solicitation: 135, advertisement: 136 } as const
+const ipv6MulticastPrefix = 0x3333
 const overrideFlag = 0x20
 /** The option types of the source's and of the target's link-layer address. */
 const ndpOptions = { source: 1, target: 2 } as const
@@ -19,7 +20,7 @@ const offsets = {
   type: 54,
   target: 62,
 } as const
-const arpOperations = { request: 1, reply: 2 } as const
+const arpRequestOperation = 1
 
 /** The frames of one address on one interface. */
 export interface NeighbourFrames {
@@ -27,7 +28,7 @@ export interface NeighbourFrames {
   readonly probe: Buffer
   /** Makes the neighbours that know the address send its traffic to this interface. */
   readonly announcement: Buffer
-  /** Matches the responses to `probe`. For IPv6, it also matches announcements. */
+  /** Matches the responses to `probe`, and announcements. */
   readonly responses: FrameFilter
   /** Matches the requests of neighbours. For IPv4, it also matches announcements. */
   readonly requests: FrameFilter
@@ -50,13 +51,10 @@ export function neighbourFrames(
     return {
       probe: arpRequest(own, new Uint8Array(4), target),
       announcement: arpRequest(own, target, target),
-      responses: {
-        etherType: etherTypes.arp,
-        bytes: [[offsets.arpOperation, arpOperations.reply], ...targetAt(offsets.arpSender)],
-      },
+      responses: { etherType: etherTypes.arp, bytes: targetAt(offsets.arpSender) },
       requests: {
         etherType: etherTypes.arp,
-        bytes: [[offsets.arpOperation, arpOperations.request], ...targetAt(offsets.arpTarget)],
+        bytes: [[offsets.arpOperation, arpRequestOperation], ...targetAt(offsets.arpTarget)],
       },
     }
   }
@@ -85,6 +83,10 @@ export const senderOf = (frame: Buffer): string => formatMac(frame.subarray(6, 1
 export const isArpAnnouncement = (frame: Buffer): boolean =>
   frame.readUInt16BE(12) === etherTypes.arp &&
   frame.readUInt32BE(offsets.arpSender) === frame.readUInt32BE(offsets.arpTarget)
+
+/** Whether a frame that matches `responses` is an announcement. A program sends it, whereas a kernel responds. */
+export const isAnnouncement = (frame: Buffer): boolean =>
+  isArpAnnouncement(frame) || frame.readUInt16BE(0) === ipv6MulticastPrefix
 
 const ethernet = (to: Iterable<number>, from: Buffer, type: number, body: number[]): Buffer =>
   Buffer.from([...to, ...from, type >> 8, type & 0xff, ...body])

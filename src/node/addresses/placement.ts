@@ -59,6 +59,15 @@ export function placeAddress(address: string, host: HostLinks): AddressPlacement
   return { link, problem: problemOf(), leasedOn, macs: [...macs].slice(0, maxReportedMacs) }
 }
 
+/** Returns a default router on the segment of `link`. A link-local router is taken to be there. */
+export function routerOn(link: SegmentLink, { addresses, routers }: HostLinks): string | undefined {
+  const own = addresses.filter((each) => each.link === link.index)
+  // An IPv6 probe is sent from `link.address`.
+  return routers
+    .filter((router) => !router.includes(':') || link.address.includes(':'))
+    .find((router) => own.some((it) => isInSubnet(router, `${it.address}/${it.prefixLength}`)))
+}
+
 /**
  * Lists the ports that the ingress cannot open on a floating address of this interface. The state of that
  * address itself is not read: only its holder has one, so two nodes with the same fault would take turns.

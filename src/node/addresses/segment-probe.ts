@@ -1,11 +1,13 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import type { AddressHost, SegmentSocket } from './address-host.ts'
+import type { AddressHost, ResponseListener, SegmentSocket } from './address-host.ts'
 import type { SegmentLink } from './placement.ts'
 
 /** A round has three steps. An outage of the holder that is shorter than a round moves nothing. */
 const steps = 3
 const stepMs = 300
 const maxResponders = 16
+/** Equal to the period of the daemon's other timers, so that the probe needs no wake-up of its own. */
+const watchPeriodMs = 1000
 /** Another machine has responded to a request within this time. It also bounds the rate of announcements. */
 const lateResponseMs = 50
 
@@ -17,11 +19,13 @@ export interface ProbeRound {
   readonly state: 'running' | 'done' | 'unsent'
 }
 
-interface SegmentProbeDeps {
+export interface SegmentProbeDeps {
   readonly host: Pick<AddressHost, 'open' | 'watchRequests'>
   readonly clock: Clock
   /** A round has a new responder, or has ended. */
   readonly onChange: () => void
+  /** It is called outside of rounds too. */
+  readonly onResponse?: ResponseListener
 }
 
 /**
@@ -34,6 +38,7 @@ export class SegmentProbe implements Disposable {
   #opened: { readonly key: string; readonly socket: SegmentSocket } | null = null
   #round: { readonly responders: Set<string>; state: ProbeRound['state'] } | null = null
   #cancelStep = (): void => {}
+  #watch: { macs: readonly string[]; isPending: boolean; readonly cancel: () => void } | null = null
   #defence: { readonly link: number; readonly scope: DisposableStack } | null = null
 
   constructor(address: string, deps: SegmentProbeDeps) {
@@ -54,7 +59,10 @@ export class SegmentProbe implements Disposable {
    */
   start(link: SegmentLink, isBrief = false): void {
     this.clear()
-    const socket = this.open(link)
+    this.#run(this.open(link), isBrief)
+  }
+
+  #run(socket: SegmentSocket, isBrief: boolean): void {
     const round = { responders: new Set<string>(), state: 'running' as ProbeRound['state'] }
     this.#round = round
     let isSent = true
@@ -63,10 +71,30 @@ export class SegmentProbe implements Disposable {
         round.state = isSent && socket.isOpen ? 'done' : 'unsent'
         return this.#deps.onChange()
       }
-      if (at === 0 || !isBrief) isSent = socket.probe() && isSent
-      this.#cancelStep = this.#deps.clock.after(stepMs, () => step(at + 1))
+      isSent = socket.probe() && isSent
+      const count = isBrief ? steps : 1
+      this.#cancelStep = this.#deps.clock.after(count * stepMs, () => step(at + count))
     }
     step(0)
+  }
+
+  /**
+   * Sends one probe a second on the open socket, until it is called with null. A probe without a response
+   * from `macs` starts a round. The holder's kernel responds, so a busy or absent daemon there changes nothing.
+   */
+  watch(macs: readonly string[] | null): void {
+    if (macs === null) {
+      this.#watch?.cancel()
+      return void (this.#watch = null)
+    }
+    const tick = (): void => {
+      if (this.#watch === null || this.#opened === null || this.#round !== null) return
+      const { socket } = this.#opened
+      if (this.#watch.isPending) this.#run(socket, false)
+      this.#watch.isPending = this.#round === null && socket.probe()
+    }
+    this.#watch ??= { macs, isPending: false, cancel: this.#deps.clock.every(watchPeriodMs, tick) }
+    this.#watch.macs = macs
   }
 
   /** Ends and forgets the round. */
@@ -110,6 +138,7 @@ export class SegmentProbe implements Disposable {
   [Symbol.dispose](): void {
     this.clear()
     this.defend(null)
+    this.watch(null)
     this.#opened?.socket[Symbol.dispose]()
     this.#opened = null
   }
@@ -123,12 +152,16 @@ export class SegmentProbe implements Disposable {
     const key = `${link.index} ${link.mac} ${link.address}`
     if (this.#opened?.key === key && this.#opened.socket.isOpen) return this.#opened.socket
     this.#opened?.socket[Symbol.dispose]()
-    const socket = this.#deps.host.open(link, this.#address, (mac) => this.#onResponse(mac))
+    const socket = this.#deps.host.open(link, this.#address, (mac, isAnnouncement) => {
+      this.#deps.onResponse?.(mac, isAnnouncement)
+      this.#onResponse(mac)
+    })
     this.#opened = { key, socket }
     return socket
   }
 
   #onResponse(mac: string): void {
+    if (this.#watch?.macs.includes(mac)) this.#watch.isPending = false
     if (this.#round?.state !== 'running') return
     const { responders } = this.#round
     if (responders.has(mac) || responders.size === maxResponders) return

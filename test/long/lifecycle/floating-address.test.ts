@@ -9,6 +9,7 @@ import type { DoctorReport } from '#model/diagnosis/report.ts'
 import {
   AddressLan,
   addressesAt,
+  clientAddresses,
   floatingAddresses,
   ip,
 } from '#test/support/addresses/address-lan.ts'
@@ -281,5 +282,68 @@ test(
       await world.waitForOwner(1)
     })
     assertGaps(removed, 2500)
+  },
+)
+
+describe(
+  'a floating address on two nodes that talk over a second network',
+  { skip: namespacesUnavailable('nft') ?? false },
+  () => {
+    let world: AddressLan
+    const routeToPeers = (type: 'unicast' | 'blackhole'): void => {
+      for (const number of [1, 2]) {
+        const route = [
+          type,
+          addressesAt(3 - number)[0],
+          ...(type === 'unicast' ? ['dev', 'eth1'] : []),
+        ]
+        ip(world.host(number).name, 'route', 'replace', ...route)
+      }
+    }
+    const ownerCounts = () => floatingAddresses.map((it) => world.ownersOf(it).length).join()
+
+    before(async () => {
+      world = await AddressLan.start(2, ['--constraint', 'node.hostname==n1'])
+      const first = world.host(1).name
+      const second = world.host(2).name
+      ip(first, 'link', 'add', 'eth1', 'type', 'veth', 'peer', 'name', 'eth1', 'netns', second)
+      for (const name of [first, second]) {
+        ip(name, 'link', 'set', 'eth1', 'up')
+        ip(name, 'route', 'add', 'default', 'via', clientAddresses[0])
+      }
+      routeToPeers('unicast')
+      for (const address of floatingAddresses) await ok(world.node(1), 'address', 'add', address)
+      await world.moveTo(2)
+    })
+    after(() => world[Symbol.asyncDispose]())
+
+    test('leaves a holder whose switch port stops forwarding within 5 s, and does not return', async () => {
+      const cut = await world.underLoad(async () => {
+        world.lan.setSilent(2, true)
+        await waitFor('n1 has the addresses too', () => ownerCounts() === '2,2')
+      })
+      assertGaps(cut, 5000)
+      await eventually(async () => {
+        const reasons = await lines(world.node(1), 'address', 'ls', '--format', '{{.Reason}}')
+        for (const reason of reasons)
+          assert.match(reason, /^n1 holds it, but so does n2, which is cut/)
+      })
+      const healed = await world.underLoad(async () => {
+        world.lan.setSilent(2, false)
+        await world.waitForOwner(1)
+      })
+      assert.deepEqual(healed.errors, [])
+    })
+
+    test('leaves a holder that reaches no task, which does not take it back', async () => {
+      await world.moveTo(2)
+      const cut = await world.underLoad(async () => {
+        routeToPeers('blackhole')
+        await world.waitForOwner(1)
+      })
+      assertGaps(cut, 10_000)
+      assert.deepEqual((await world.underLoad(() => sleep(8000))).errors, [])
+      await world.waitForOwner(1)
+    })
   },
 )

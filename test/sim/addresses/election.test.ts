@@ -8,8 +8,9 @@ import { pick } from '../hostile/arbitrary.ts'
 import { floating, routerMac, Segment, type SegmentMachine } from './segment.ts'
 
 /** Starts the machines, and returns them in the order of the election. The first one holds the address. */
-async function settled(nodes: number, seed = firstSeed) {
+async function settled(nodes: number, seed = firstSeed, hasRouter = true) {
   const world = new Segment(nodes, seed)
+  world.hasRouter = hasRouter
   await world.run(2000)
   world.setAddress({})
   await world.run(5000 + world.random.below(5000))
@@ -215,6 +216,91 @@ for (const nodes of [2, 4]) {
       assert.deepEqual([ownersOf(world), world.clientMac], [[holder.name], holder.mac])
     })
 
+    test('leaves a holder that is silent on the segment, and does not move back', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.switch = 1
+      assertAtMost(await world.run(20_000), 4000)
+      const { Holders, Reason } = world.reportOf(holder)
+      assert.deepEqual(Holders, [next.name])
+      assert.match(Reason, new RegExp(`so does ${holder.name}, which is cut off`))
+      holder.switch = 0
+      assertAtMost(await world.run(10_000), 200)
+      assert.deepEqual([world.claims, ownersOf(world)], [[next.name], [next.name]])
+      assert.equal(world.reportOf(holder).Status, 'held')
+    })
+
+    test('has one holder again after a failure of a segment without a router', async () => {
+      const { world, holder, next } = await settled(nodes, firstSeed, false)
+      holder.switch = 1
+      assertAtMost(await world.run(20_000), 4000)
+      assert.match(world.reportOf(next).Reason, /each hold it, and get no response from each other/)
+      holder.switch = 0
+      assertAtMost(await world.run(10_000), 200)
+      assert.equal(world.owners.length, 1)
+    })
+
+    test('stays if the segment fails for a second, and is not moved to a node that is cut off', async () => {
+      const { world, holder, next } = await settled(nodes)
+      holder.switch = 1
+      await world.run(1000)
+      holder.switch = 0
+      assert.deepEqual([await world.run(10_000), world.claims], [0, []])
+      next.switch = 1
+      world.setAddress({ Move: { To: next.id, AtMs: 0 } })
+      assert.equal(await world.run(20_000), 0)
+      next.switch = 0
+      world.setAddress({})
+      assertAtMost(await world.run(10_000), 200)
+      assert.deepEqual(ownersOf(world), [holder.name])
+    })
+
+    test('stays on its holder behind a switch that drops probes', async () => {
+      const world = new Segment(nodes, firstSeed)
+      world.dropsProbes = true
+      await world.run(2000)
+      world.setAddress({})
+      await world.run(40_000)
+      assert.deepEqual([world.claims.length, world.owners.length], [1, 1])
+    })
+
+    test('leaves a holder that reaches no task, and a node that reaches none does not take it', async () => {
+      const { world, holder, next } = await settled(nodes)
+      next.services = ['web']
+      world.network.partition([holder.id])
+      assertAtMost(await world.run(10_000), 6000)
+      assert.deepEqual([await world.run(60_000), ownersOf(world)], [0, [next.name]])
+      world.network.heal()
+      await world.run(15_000)
+      world.network.partition([holder.id])
+      assert.deepEqual([await world.run(60_000), world.claims], [0, [next.name]])
+    })
+
+    test('stays where it is if no node reaches all services, and goes to a lone survivor', async () => {
+      const { world, holder, next, others } = await settled(nodes)
+      holder.services = ['web']
+      next.services = ['db']
+      for (const machine of others) machine.powerOff()
+      world.network.partition([holder.id])
+      await world.run(40_000)
+      assert.deepEqual([world.claims, ownersOf(world)], [[], [holder.name]])
+      holder.powerOff()
+      await world.run(2500)
+      assert.deepEqual(ownersOf(world), [next.name])
+      await world.run(60_000)
+      assert.deepEqual([world.claims, ownersOf(world)], [[next.name], [next.name]])
+    })
+
+    test('goes to a stranded survivor although the kernel of the dead holder responds', async () => {
+      const { world, holder, next, others } = await settled(nodes)
+      holder.services = ['web']
+      for (const machine of others) machine.powerOff()
+      await world.run(10_000)
+      holder.killDaemon()
+      holder.hasIngress = false
+      await world.run(6000)
+      assert.equal(world.clientMac, next.mac)
+    })
+
     test('is left to a machine that has it, also to one that appears later', async () => {
       const world = new Segment(nodes, firstSeed)
       world.isRouterAddress = true
@@ -233,6 +319,38 @@ for (const nodes of [2, 4]) {
     })
   })
 }
+
+describe('a segment that fails for several of five nodes', () => {
+  test('is noticed within 5 s if the holder and the next candidate still hear each other', async () => {
+    const { world, holder, next, others } = await settled(5)
+    holder.switch = next.switch = 1
+    assertAtMost(await world.run(20_000), 4000)
+    assert.deepEqual(world.claims, [others[0]?.name])
+  })
+
+  for (const event of ['power cut', 'drain'] as const) {
+    test(`blocks no failover after a ${event}, although a node that is cut off has a claim`, async () => {
+      const { world, holder, next, others } = await settled(5)
+      for (const machine of [next, ...others.slice(0, 1)]) machine.switch = 1
+      assert.equal(await world.run(20_000), 0)
+      if (event === 'drain') world.cluster.setAvailability(holder.name, 'drain')
+      else holder.powerOff()
+      world.notify()
+      assertAtMost(await world.run(20_000), event === 'drain' ? 0 : 5000)
+    })
+  }
+
+  test('costs two probes a second while it is quiet', async () => {
+    const { world } = await settled(5)
+    for (const machine of world.machines) machine.probes = 0
+    await world.run(60_000)
+    const probes = ranked(world).map((it) => it.probes)
+    assert.ok(
+      probes.every((count, rank) => count <= ([12, 63, 63][rank] ?? 6)),
+      probes.join(),
+    )
+  })
+})
 
 /** Replaces the driver of a machine by one that publishes any record, with any MAC addresses. */
 function lie(world: Segment, { daemon, linkAddress }: SegmentMachine, fixed = {}): void {
@@ -316,6 +434,7 @@ test('after any sequence of faults there is one holder, which the client and all
     const { random, machines, cluster, network } = world
     const repair = (machine: SegmentMachine): void => {
       machine.setPlugged(true)
+      machine.switch = 0
       machine.takePorts()
       if (machine.daemon === null) machine.start(random.below(3000))
       else machine.setIngress(true)
@@ -326,6 +445,8 @@ test('after any sequence of faults there is one holder, which the client and all
       (it) => it.killDaemon(),
       (it) => it.setIngress(false),
       (it) => it.setPlugged(false),
+      (it) => void (it.switch = 1),
+      (it) => void (it.services = pick([[], ['web'], ['db']], random)),
       (it) => it.takePorts(pick([80, 443], random)),
       (it) => cluster.setAvailability(it.name, 'drain'),
       (it) => network.partition([it.id]),

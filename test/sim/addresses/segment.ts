@@ -9,8 +9,8 @@ import { MembershipDriver } from '#mesh/node/gossip/membership-driver.ts'
 import { reportAddress, type AddressReport } from '#model/addresses/report.ts'
 import { addressKind, addressObject, floatingAddressesOf } from '#model/cluster/floating-address.ts'
 import type { FloatingAddress } from '#model/cluster/floating-address.ts'
-import type { ClusterView } from '#model/observed.ts'
-import type { AddressHost } from '#node/addresses/address-host.ts'
+import type { ClusterView, TaskRecord } from '#model/observed.ts'
+import type { AddressHost, ResponseListener } from '#node/addresses/address-host.ts'
 import { FloatingAddresses } from '#node/addresses/floating-addresses.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { leaseMs } from '#platform/kernel/interfaces.ts'
@@ -25,8 +25,12 @@ import { MachineClock } from '../raft/machine-clock.ts'
 
 export const floating = '192.0.2.50'
 export const routerMac = '02:00:00:00:00:fe'
+const routerAddress = '192.0.2.254'
 const clientPeriodMs = 50
 const pingPeriodMs = 1000
+
+const recordOf = (service: string) =>
+  [service, { service, state: 'running' } as TaskRecord] as const
 
 interface SimulatedDaemon {
   readonly clock: MachineClock
@@ -46,6 +50,13 @@ export class SegmentMachine {
   daemon: SimulatedDaemon | null = null
   hasIngress = true
   isPlugged = true
+  /** Machines on different switches do not hear each other on the segment. The client is on switch 0. Gossip has its own network. */
+  switch = 0
+  /** The services of its tasks. */
+  services: readonly string[] = []
+  /** The number of its probes for the floating address. */
+  probes = 0
+  onResponse: ResponseListener | null = null
   /** Whether the ingress has stopped reporting. `hasIngress` says whether it serves. */
   isSilent = false
   /** The TCP ports that another program has. */
@@ -70,6 +81,10 @@ export class SegmentMachine {
 
   get hasAddress(): boolean {
     return this.#world.clock.monotonicMs() < this.#expiresAtMs
+  }
+
+  get isOnClientSwitch(): boolean {
+    return this.isPlugged && this.switch === 0
   }
 
   /** @param ingressMs - How long the ingress takes to load. */
@@ -98,7 +113,10 @@ export class SegmentMachine {
       watchMembers: (listener) => membership.watch(listener),
       watchRecords: (listener) => discovery.watch(listener),
     })
-    const view = () => ({ catalog: cluster.catalog, observed: store.view.observed })
+    const view = () => ({
+      catalog: cluster.catalog,
+      observed: { ...store.view.observed, tasks: this.#world.tasks },
+    })
     const listeners: (() => void)[] = []
     const addresses = new FloatingAddresses({
       node: { self, publish: (key, value) => discovery.publish(key, value) },
@@ -145,6 +163,7 @@ export class SegmentMachine {
     this.daemon?.clock.end()
     this.daemon = null
     this.onRequest = null
+    this.onResponse = null
     this.#world.network.crash(this.id, mode)
   }
 
@@ -185,7 +204,7 @@ export class SegmentMachine {
             ? [{ link: 2, address: floating, prefixLength: 32, isLeased: true }]
             : []),
         ],
-        routers: [],
+        routers: world.hasRouter ? [routerAddress] : [],
       }),
       lease: () => {
         if (!this.isPermitted) throw new KernelError('netlink', constants.errno.EPERM)
@@ -193,18 +212,25 @@ export class SegmentMachine {
         this.renew()
       },
       remove: () => void (this.#expiresAtMs = 0),
-      open: (_link, _address, onResponse) => ({
-        isOpen: true,
-        probe: () => {
-          for (const mac of world.respondersTo(this)) clock.after(1, () => onResponse(mac))
-          return this.isPlugged
-        },
-        announce: () => {
-          if (this.isPlugged) world.clientMac = this.mac
-          return this.isPlugged
-        },
-        [Symbol.dispose]() {},
-      }),
+      open: (_link, address, onResponse) => {
+        if (address === floating) this.onResponse = onResponse
+        return {
+          isOpen: true,
+          probe: () => {
+            if (address === floating) this.probes += 1
+            for (const mac of world.respondersTo(this, address))
+              clock.after(1, () => onResponse(mac, false))
+            return this.isPlugged
+          },
+          announce: () => {
+            if (this.isOnClientSwitch) world.clientMac = this.mac
+            for (const other of world.neighboursOf(this))
+              world.clock.after(1, () => other.onResponse?.(this.mac, true))
+            return this.isPlugged
+          },
+          [Symbol.dispose]() {},
+        }
+      },
       watchRequests: (_link, _address, onRequest) => {
         this.onRequest = onRequest
         return { [Symbol.dispose]: () => void (this.onRequest = null) }
@@ -226,6 +252,10 @@ export class Segment {
   readonly claims: string[] = []
   /** Whether a machine outside the cluster has the address. */
   isRouterAddress = false
+  /** Whether the machines have a default route on the segment. Set it before the address. */
+  hasRouter = true
+  /** The switch drops probes, whose sender has no address, and passes announcements. */
+  dropsProbes = false
   clientMac = ''
   #unservedMs = 0
 
@@ -249,10 +279,22 @@ export class Segment {
       this.clock.advance(this.random.below(400))
     }
     this.clock.every(clientPeriodMs, () => {
-      const { hasAddress, hasIngress, isPlugged } =
-        this.machines.find(({ mac }) => mac === this.clientMac) ?? {}
-      if (!(hasAddress && hasIngress && isPlugged)) this.#unservedMs += clientPeriodMs
+      const machine = this.machines.find(({ mac }) => mac === this.clientMac)
+      if (!(machine && this.#serves(machine))) this.#unservedMs += clientPeriodMs
     })
+  }
+
+  /** The client needs every service, which may run on any machine that its holder reaches. */
+  #serves(holder: SegmentMachine): boolean {
+    const reached = this.machines
+      .filter((it) => it === holder || this.network.reaches(holder.id, it.id))
+      .flatMap(({ services }) => services)
+    const hasAll = this.machines.every((it) => it.services.every((name) => reached.includes(name)))
+    return holder.hasAddress && holder.hasIngress && holder.isOnClientSwitch && hasAll
+  }
+
+  get tasks(): Map<NodeId, Map<string, TaskRecord>> {
+    return new Map(this.machines.map(({ id, services }) => [id, new Map(services.map(recordOf))]))
   }
 
   /** The machines whose kernels have the address. */
@@ -294,9 +336,17 @@ export class Segment {
     return reportAddress(daemon.view(), address, this.clock.nowMs())
   }
 
-  respondersTo(sender: SegmentMachine): string[] {
-    if (!sender.isPlugged) return []
-    const others = this.owners.filter((it) => it !== sender && it.isPlugged)
-    return [...others.map(({ mac }) => mac), ...(this.isRouterAddress ? [routerMac] : [])]
+  neighboursOf(sender: SegmentMachine): SegmentMachine[] {
+    return this.machines.filter(
+      (it) => it !== sender && it.isPlugged && sender.isPlugged && it.switch === sender.switch,
+    )
+  }
+
+  respondersTo(sender: SegmentMachine, address: string): string[] {
+    if (this.dropsProbes) return []
+    const router = sender.isOnClientSwitch ? [routerMac] : []
+    if (address === routerAddress) return router
+    const others = this.neighboursOf(sender).filter(({ hasAddress }) => hasAddress)
+    return [...others.map(({ mac }) => mac), ...(this.isRouterAddress ? router : [])]
   }
 }

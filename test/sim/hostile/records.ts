@@ -75,6 +75,7 @@ export class HostileRecords {
       linkAddress: '10.6.6.6',
       responder: '02:00:00:00:00:02',
       isHolderSilent: true,
+      isCutOff: true,
       closedPorts: ['443'],
       isIngressSilent: true,
     }

@@ -129,6 +129,8 @@ export class AddressLan implements AsyncDisposable {
   async request(host: string, holdMs = 0): Promise<TestResponse> {
     const from = clientAddresses[Number(host.includes(':'))] ?? ''
     const socket = await this.client.connect({ from, host, port: webPort })
+    // A client that only waits hears nothing from a node that has given up the address.
+    socket.setTimeout(10_000, () => socket.destroy())
     try {
       await sleep(holdMs)
       if (socket.destroyed) throw new Error('the connection was reset')
