@@ -9,7 +9,7 @@ import type { Diagnostics } from '../syntax/diagnostics.ts'
 import type { ConversionContext } from './service-spec.ts'
 
 const stayInCompose =
-  'keep the project under docker compose, whose containers get routes too (see `meshctl edge import --help`)'
+  'keep the project under docker compose; `meshctl edge update --containers-add NODE` gives its containers routes'
 const ownNamespace = `each task has its own namespace; remove the key, or ${stayInCompose}`
 const noField = `a service has no such setting; remove the key, or ${stayInCompose}`
 
