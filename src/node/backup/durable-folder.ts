@@ -3,7 +3,7 @@
 import { constants, lstat, mkdir, open, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'
-import { pipeline } from 'node:stream/promises'
+import { finished } from 'node:stream/promises'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 
 /** The folder of one repository. A path is relative to it, and a failure is thrown. */
@@ -93,6 +93,10 @@ async function writeAsOwner(
   const file = await enter(basename(path), 'wx')
   const writev = (batch: { chunk: Buffer }[], done: (error?: Error) => void): void =>
     void writes.run(() => file.writev(batch.map(({ chunk }) => chunk))).then(() => done(), done)
-  await pipeline(body, new Writable({ highWaterMark: 2 ** 20, writev }))
+  const sink = new Writable({ highWaterMark: 2 ** 20, writev })
+  // `pipeline` would wait for ever for an HTTP/2 stream that was closed while the file was being opened.
+  const onClose = (): void => void (body.readableEnded || sink.destroy())
+  if (body.once('close', onClose).destroyed) onClose()
+  await finished(body.pipe(sink))
   if ((await file.stat()).size !== bytes) throw new Error('the upload was cut')
 }

@@ -2,9 +2,11 @@ import assert from 'node:assert/strict'
 import { chown, mkdir, mkdtempDisposable, readdir, readFile, stat, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
+import { duplexPair, Readable } from 'node:stream'
 import { test } from 'node:test'
 import { localFolder } from '#node/backup/durable-folder.ts'
+import { serveRequests } from '#node/backup/relay.ts'
+import { TargetSession } from '#node/backup/target-session.ts'
 
 const write = async (root: string, path: string, bytes = 4): Promise<void> =>
   localFolder(root).write?.(path, Readable.from([Buffer.from('pa'), Buffer.from('ck')]), bytes)
@@ -28,3 +30,25 @@ test('a pack is refused if it is incomplete, exists already, or lies behind a li
   await assert.rejects(write(root.path, 'data/cd/cde'), /ENOTDIR|ELOOP/)
   assert.deepEqual(await readdir(other), [])
 })
+
+// A write that never ends keeps its files open, and their garbage collection ends the daemon.
+for (const turns of [0, 1, 3, 10, 100]) {
+  test(
+    `a write fails if its connection is cut after ${turns} turns of the event loop`,
+    { timeout: 20_000 },
+    async () => {
+      await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
+      const [client, server] = duplexPair()
+      const { promise: written, resolve } = Promise.withResolvers<void>()
+      const handle = async (request: Readable): Promise<void> => {
+        resolve(localFolder(root.path).write?.('data/ab/abc', request, 2 ** 20))
+        for (let turn = 0; turn < turns; turn++) await new Promise((next) => setImmediate(next))
+        server.destroy()
+      }
+      serveRequests(server, handle, assert.fail)
+      await using session = new TargetSession(client, new AsyncDisposableStack(), async () => '')
+      session.request('POST', '/').write(Buffer.alloc(60_000))
+      await assert.rejects(written)
+    },
+  )
+}
