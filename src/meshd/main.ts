@@ -39,7 +39,8 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   const sources = await addConfigFile({ flags, env: process.env, prefersTextLog })
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
-  const stopReleasing = releaseMemoryWhenIdle(systemClock)
+  // No request of a published port waits for the daemon, so it collects sooner than the ingress.
+  const stopReleasing = releaseMemoryWhenIdle(systemClock, { quietPeriods: 3 })
   try {
     await runDaemon(config, sources)
   } catch (error) {

@@ -8,7 +8,7 @@ const maxIdleShare = 0.04
 /** After a collection, the next one is due when the process has grown by this much. */
 const minGrowthBytes = 8 * 2 ** 20
 /** It then also waits for this many idle periods, so that light traffic rarely meets the pause. */
-const quietPeriods = 30
+const defaultQuietPeriods = 30
 /** A larger heap is left to V8, because collecting it in one go would block the thread too long. */
 const maxHeapBytes = 32 * 2 ** 20
 
@@ -54,7 +54,10 @@ const currentThread: CollectedThread = {
  *
  * @returns A function that stops the checks.
  */
-export function releaseMemoryWhenIdle(clock: Clock, thread = currentThread): () => void {
+export function releaseMemoryWhenIdle(
+  clock: Clock,
+  { thread = currentThread, quietPeriods = defaultQuietPeriods } = {},
+): () => void {
   let lastCpuMs = thread.cpuMs()
   /** The least size of the process since the last collection. */
   let leastBytes = -Infinity

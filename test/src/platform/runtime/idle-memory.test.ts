@@ -10,12 +10,13 @@ test('a small heap is collected once when idle after the start, and again after 
   let residentBytes = 2 ** 25
   let collections = 0
   const collect = (): void => void collections++
-  releaseMemoryWhenIdle(clock, {
+  const thread = {
     cpuMs: () => cpuMs,
     heapBytes: () => heapBytes,
     residentBytes: () => residentBytes,
     collect,
-  })
+  }
+  releaseMemoryWhenIdle(clock, { thread })
   const countAfter = (...periods: number[]): number => {
     for (const usedMs of periods) {
       cpuMs += usedMs
