@@ -152,6 +152,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
     ),
+    ...(edge.RuleSyntax ? [edgeRow('rule-syntax', edge.RuleSyntax, true, 'import')] : []),
     ...(edge.ServiceConstraints
       ? [edgeRow('service-constraints', edge.ServiceConstraints, true, 'import')]
       : []),

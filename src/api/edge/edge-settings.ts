@@ -87,6 +87,7 @@ const changeSchema = z.strictObject({
       'must be an expression of Label and LabelRegex',
     )
     .exactOptional(),
+  RuleSyntax: z.enum(['v3', '']).exactOptional(),
   TraefikLabels: z.record(z.string(), z.string()).exactOptional(),
 })
 
@@ -141,6 +142,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       change.EntryPointDefaults ??
       change.DefaultRule ??
       change.ServiceConstraints ??
+      change.RuleSyntax ??
       change.TraefikLabels
     const feature = isSet === undefined ? null : findSettingOf08(settings)
     if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })

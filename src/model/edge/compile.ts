@@ -204,11 +204,28 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
   })
 }
 
-function linkRouter(
+/** A router with a guard of its own is closed instead, or a wider router would get its requests. */
+function withRuleSyntax(
   service: EdgeService,
   router: RouterDeclaration,
-  { settings, file, upstreams, middlewares }: LinkContext,
+  { settings, middlewares }: LinkContext,
+): RouterDeclaration {
+  const { matcherInV3: matcher, declared = router } = router
+  if (settings.RuleSyntax !== 'v3' || matcher === undefined) return router
+  const text =
+    'the imported Traefik 3 does not understand its v2 rule; rewrite the rule, or set ruleSyntax=v2'
+  return matcher === null || declared.tlsOptions || middlewares.isGuarded(service, declared)
+    ? { problem: text, ...router }
+    : { ...router, matcher, warning: text }
+}
+
+function linkRouter(
+  service: EdgeService,
+  given: RouterDeclaration,
+  context: LinkContext,
 ): LinkedRouter {
+  const { settings, file, upstreams, middlewares } = context
+  const router = withRuleSyntax(service, given, context)
   const { entryPoints, problems } = resolveEntryPoints(service, router, settings)
   if (router.warning !== undefined) problems.push(router.warning)
   const steps = middlewares.resolve(service, router)

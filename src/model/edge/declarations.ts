@@ -46,6 +46,8 @@ export interface RouterDeclaration {
   readonly rule: string
   /** Null if the rule is invalid. A UDP router matches everything. */
   readonly matcher: Matcher | null
+  /** Present if Traefik 3 reads the rule differently, and null if it refuses the rule. */
+  readonly matcherInV3?: Matcher | null
   readonly priority: number
   /** Empty means all. */
   readonly entryPoints: readonly string[]

@@ -44,6 +44,8 @@ export interface EdgeSettings {
   readonly DefaultRule?: string
   /** The `constraints` of an imported Traefik. The `traefik.*` labels of other services have no effect. */
   readonly ServiceConstraints?: string
+  /** `v3` after the import of a Traefik 3: a v2 rule needs `ruleSyntax=v2`. Empty or absent: both work. */
+  readonly RuleSyntax?: 'v3' | ''
   /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
   readonly TraefikLabels?: Readonly<Record<string, string>>
 }
@@ -103,6 +105,7 @@ export function mergeDefaults(
 export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
   if (settings.ServiceConstraints) return 'a constraint on services'
+  if (settings.RuleSyntax) return "Traefik 3's rule syntax"
   if (settings.DefaultRule) return 'a default rule'
   return Object.keys(settings.TraefikLabels ?? {}).length > 0 ? "keeping Traefik's labels" : null
 }

@@ -32,7 +32,6 @@ import {
 export interface FoundTraefik extends TraefikDeployment {
   /** Such as `container traefik`. */
   readonly name: string
-  readonly image: string
   readonly workingDirectory: string
   readonly files: ConfigFiles
   /** Returns the container of this Traefik on the engine, running or not. */

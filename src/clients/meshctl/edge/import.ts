@@ -99,6 +99,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
     'exposed-by-default': settings.ExposedByDefault,
     'insecure-skip-verify': settings.InsecureSkipVerify,
     'default-rule': settings.DefaultRule,
+    'rule-syntax': settings.RuleSyntax,
     'service-constraints': settings.ServiceConstraints,
     network: settings.Network,
     trust: settings.Trust.join(','),

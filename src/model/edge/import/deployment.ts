@@ -12,6 +12,7 @@ export interface TraefikPort {
 
 /** A Traefik container or service, whatever defines it. */
 export interface TraefikDeployment {
+  readonly image: string
   /** Its entrypoint and command. */
   readonly args: readonly string[]
   readonly env: Readonly<Record<string, string>>

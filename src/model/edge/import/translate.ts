@@ -57,7 +57,7 @@ export function translateTraefik(
     entryPoints.resolver,
     remarks,
   )
-  const { services, containers, DefaultRule } = readProviders(options)
+  const { services, containers, DefaultRule, isSwarmMode } = readProviders(options)
   const dynamic = readFileProvider(options)
   const ownLabels = [
     [services, deployment.serviceLabels],
@@ -91,6 +91,7 @@ export function translateTraefik(
     InsecureSkipVerify: options.flag('serverstransport.insecureskipverify'),
     ServiceConstraints: services?.Constraints ?? '',
     DefaultRule,
+    RuleSyntax: isSwarmMode || readsV2Rules(options, deployment) ? '' : 'v3',
     PingEntryPoint: (hasPing && ping) || '',
     ...(hasAccessLog && { AccessLogFormat: format }),
     TraefikLabels: {
@@ -108,6 +109,19 @@ export function translateTraefik(
     ...(containers && { containers }),
     ...(dynamic && { dynamic }),
   }
+}
+
+/** An unknown version counts as 3, because that guess opens no route. The official image has the label. */
+function readsV2Rules(
+  options: OptionReader,
+  { image, containerLabels }: TraefikDeployment,
+): boolean {
+  const label = containerLabels['org.opencontainers.image.version']
+  return (
+    /:v?2\b[^/]*$/.test(image) ||
+    label?.startsWith('v2.') === true ||
+    options.text('core.defaultrulesyntax') === 'v2'
+  )
 }
 
 /** In Traefik 2, `providers.docker.swarmMode` is what `providers.swarm` is in Traefik 3. */
@@ -142,6 +156,7 @@ function readProviders(options: OptionReader) {
     services: isSwarmMode ? docker : swarm,
     containers: isSwarmMode ? undefined : docker,
     DefaultRule,
+    isSwarmMode,
   }
 }
 

@@ -1,8 +1,9 @@
 // Reads the options of Traefik's routers and services.
+import { jsonEqual } from '../../json-equal.ts'
 import type { BackendDeclaration, RouteProtocol, RouterDeclaration } from '../declarations.ts'
 import type { Matcher, StickyCookie } from '../route-model.ts'
 import type { OptionReader } from './options.ts'
-import { parseRule } from './rule.ts'
+import { parseAsTraefik3, parseRule } from './rule.ts'
 
 /** What a router gets without `rule` and `service`. */
 export interface RouterDefaults {
@@ -54,6 +55,7 @@ function readMatching(
   const syntax = options.choice('rulesyntax', 'v2', 'v3', 'default')
   const parsed = parseRule(rule, { protocol, syntax: syntax === 'default' ? '' : syntax })
   const matcher = parsed.kind === 'matcher' ? parsed.matcher : null
+  const matcherInV3 = matcher && !syntax.startsWith('v') ? parseAsTraefik3(rule, protocol) : matcher
   const isCatchAll = protocol === 'tcp' && matcher?.kind === 'host' && matcher.name === '*'
   // Traefik's priorities are 64 bits wide.
   const priority =
@@ -64,6 +66,7 @@ function readMatching(
   const router = {
     rule,
     matcher,
+    ...(!jsonEqual(matcher, matcherInV3) && { matcherInV3 }),
     priority,
     ...tls,
     ...readObservability(options),

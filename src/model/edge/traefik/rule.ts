@@ -15,6 +15,16 @@ const tokenPattern = /\s*(&&|\|\||[!(),]|[A-Za-z]\w*|`[^`]*`|"(?:[^"\\\n]|\\.)*"
 export const parseRule = (text: string, dialect: RuleDialect): RuleResult =>
   parseExpression(text, (name, values) => buildMatcher(name, values, dialect))
 
+/** Returns what Traefik 3 makes of a rule, or null if it refuses a call of Traefik 2. */
+export function parseAsTraefik3(text: string, protocol: RuleDialect['protocol']): Matcher | null {
+  const parsed = parseExpression(text, (name, values) => {
+    const maxValues = /^(?:header|query)/i.test(name) ? 2 : 1
+    if (values.length > maxValues || /^(?:headers|hostheader)/i.test(name)) throw new RuleError()
+    return buildMatcher(name, values, { protocol, syntax: 'v3' })
+  })
+  return parsed.kind === 'matcher' ? parsed.matcher : null
+}
+
 /** Builds the condition of one call. It throws `RuleError` if the call is wrong. */
 type CallBuilder = (name: string, values: readonly string[]) => Matcher
 

@@ -464,6 +464,21 @@ test('the import names the services whose labels Traefik has not read', async ()
   assert.doesNotMatch((await importWith('--providers.swarm')).err, /Swarm provider/)
 })
 
+test('v2 rules stay in effect only if Traefik has read them', async () => {
+  await using api = await startApi()
+  for (const [traefik, syntax] of [
+    [{}, 'v3'],
+    [{ image: 'traefik:v2.11' }, ''],
+    [{ image: 'registry.test:2/traefik' }, 'v3'],
+    [{ command: [...base, '--core.defaultRuleSyntax=v2'] }, ''],
+    [{ image: 'traefik', command: [...base, '--providers.docker.swarmMode'] }, ''],
+    [{ image: 'traefik', labels: { 'org.opencontainers.image.version': 'v2.11.2' } }, ''],
+  ] as const) {
+    await succeeded(runImport(api, composeWith({ command: base, ...traefik })))
+    assert.equal(settingsOf(api).RuleSyntax, syntax, JSON.stringify(traefik))
+  }
+})
+
 test('a port that the operator names is opened', async () => {
   const { out } = await succeeded(
     dryRun({ ports: [], command: base }, {}, '--entrypoint-add', 'http=8080,websecure=8443'),

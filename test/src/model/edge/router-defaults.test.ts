@@ -109,6 +109,29 @@ test("a service that does not meet an imported Traefik's constraints gets no rou
   assert.deepEqual(labelsNamedBy(ServiceConstraints), ['zone', 'tier'])
 })
 
+const compile = (rule: string, labels = {}, RuleSyntax: 'v3' | '' = 'v3') =>
+  compileLabels({ a: { 'r.a.rule': rule, ...labels } }, { Dynamic, RuleSyntax })
+const matcherOf = (...args: Parameters<typeof compile>) => compile(...args).routes.http[0]?.matcher
+
+test('after the import of a Traefik 3, a v2 rule opens nothing and loses no guard', () => {
+  const template = 'HostRegexp(`{sub:[a-z]+}.a.test`)'
+  const literal = { kind: 'host-regexp', pattern: '{sub:[a-z]+}.a.test' }
+  const expanded = { kind: 'host-regexp', pattern: '(?i)^(?:[a-z]+)\\.a\\.test$' }
+  assert.deepEqual(matcherOf(`Host(\`a.test\`) || ${template}`), {
+    kind: 'or',
+    operands: [{ kind: 'host', name: 'a.test' }, literal],
+  })
+  assert.match(problemsOf(compile(template)), /v2 rule; rewrite the rule, or set ruleSyntax=v2/)
+  assert.deepEqual(matcherOf(template, { 'r.a.ruleSyntax': 'v2' }), expanded)
+  assert.deepEqual(matcherOf(template, {}, ''), expanded)
+  for (const rule of ['Host(`a.test`, `b.test`)', 'Headers(`X-A`, `b`)'])
+    assert.deepEqual(routesOf(compile(rule)), [])
+  const guard = { 'r.a.middlewares': 'login@file' }
+  assert.deepEqual(routesOf(compile(template, guard)), ['a web,websecure plain 503'])
+  assert.deepEqual(matcherOf(template, guard), expanded)
+  assert.equal(problemsOf(compile('Header(`X-A`, `b`) && Query(`a`, `b`)', guard)), '')
+})
+
 test('the routes of an unchanged service keep their identity', () => {
   const settings = withDefaults({ websecure: { Middlewares: ['login@file'], Tls: true } })
   const all = { ...defaultEdgeSettings, ...settings }
