@@ -1,9 +1,9 @@
 // `meshctl edge import`.
 import { createHash } from 'node:crypto'
-import { declaresRoutes } from '#model/cluster/edge.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { directoryOf } from '#model/edge/acme-settings.ts'
 import { defaultsOf } from '#model/edge/settings.ts'
+import { parseGoBool } from '#model/edge/traefik/options.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
@@ -46,7 +46,6 @@ export async function importTraefik(
     })
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
-  if (!isDryRun && !plan.readsServices) await warnOfNewRoutes(session)
   const needsNode = !isDryRun && plan.containers !== undefined
   const networks = needsNode ? (await traefik.findContainer())?.NetworkSettings?.Networks : null
   const whole = needsNode
@@ -58,12 +57,15 @@ export async function importTraefik(
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
 }
 
-async function warnOfNewRoutes({ client, io }: Session): Promise<void> {
-  const services = (await client.services()).filter(({ Spec }) => declaresRoutes(Spec.Labels ?? {}))
-  if (services.length === 0) return
-  const names = listOf(services.map(({ Spec }) => Spec.Name))
-  io.err(
-    `warning: Traefik has no Swarm provider, but the edge also serves the labels of ${names}\n`,
+const isExposing = ([label, value]: [string, string]) =>
+  /^traefik\.enable$/i.test(label) && parseGoBool(value.trim())
+
+/** Lists the services whose labels Traefik has ignored, and which the edge would begin to serve. */
+async function findNewlyExposed({ client }: Session, plan: ImportPlan): Promise<string[]> {
+  if (plan.readsServices) return []
+  if ((await client.call('GET /mesh/edge', { query: { brief: true } })).Enabled) return []
+  return (await client.services()).flatMap(({ Spec }) =>
+    Object.entries(Spec.Labels ?? {}).some(isExposing) ? Spec.Name : [],
   )
 }
 
@@ -163,6 +165,12 @@ async function apply(session: Session, plan: ImportPlan): Promise<string[]> {
   // Enabling repeats the warnings about routes, proxies and nodes, and the plan has those of the files.
   for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
   await addCertificates(session, plan.certificates)
+  const exposed = await findNewlyExposed(session, plan)
+  if (exposed.length > 0) {
+    return [
+      `the settings are saved, but the edge stays off: it would serve the labels of ${listOf(exposed)}, and this Traefik has no Swarm provider; set traefik.enable=false there, or accept these routes with \`meshctl edge enable\``,
+    ]
+  }
   try {
     const { Trust, Constraints } = plan.settings
     await changeEdge(session, { Enabled: true, Trust, ...(Constraints && { Constraints }) })

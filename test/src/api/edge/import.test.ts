@@ -139,7 +139,7 @@ test('one command takes the settings, the files and the certificates, and can be
 
 const filesWith = (...flags: string[]) => ({
   ...composeWith({
-    command: [...base, '--providers.file.filename=/d.yml', ...flags],
+    command: [...base, '--providers.swarm', '--providers.file.filename=/d.yml', ...flags],
     volumes: ['./d.yml:/d.yml'],
   }),
   'd.yml': { http: { middlewares: { ban: { plugin: { crowdsec: { enabled: true } } } } } },
@@ -450,7 +450,7 @@ test('of two routers with one name, the import takes the first, unless the other
   assert.match((await withSecond({ middlewares: ['login'] })).err, /^error: .*defined differently/)
 })
 
-test('the import names the services whose labels Traefik has not read', async () => {
+test('the import does not open the services whose labels Traefik has not read', async () => {
   await using api = await startApi()
   const TaskTemplate = { ContainerSpec: { Image: 'x' } }
   await api.call('POST', '/services/create', {
@@ -460,8 +460,13 @@ test('the import names the services whose labels Traefik has not read', async ()
   })
   const importWith = (...flags: string[]) =>
     runImport(api, composeWith({ command: [...base, ...flags] }))
-  assert.match((await importWith()).err, /no Swarm provider, but .* labels of app$/m)
-  assert.doesNotMatch((await importWith('--providers.swarm')).err, /Swarm provider/)
+  const { code, err } = await importWith()
+  assert.match(err, /edge stays off: .* labels of app, .* no Swarm provider/)
+  assert.deepEqual([code, settingsOf(api).Enabled], [1, false])
+  await succeeded(importWith('--providers.swarm'))
+  assert.equal(settingsOf(api).Enabled, true)
+  // The edge serves them by now, so a repeated import opens nothing.
+  await succeeded(importWith())
 })
 
 test('v2 rules stay in effect only if Traefik has read them', async () => {
