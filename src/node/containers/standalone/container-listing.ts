@@ -36,7 +36,11 @@ export function listingOf(
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
     if ('mesh.task' in Labels && hasTaskName(Labels, Names)) return []
-    const isExposed = typeof meets !== 'string' && meets(Labels) && isEnabled(container, provider)
+    const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
+    // Traefik could not reach a container outside its networks, so only a label exposes that container.
+    const isPrivate = way.isElsewhere && !Object.keys(Labels).some(isEdgeLabel)
+    const isExposed =
+      !isPrivate && typeof meets !== 'string' && meets(Labels) && isEnabled(container, provider)
     const labels = Object.entries(Labels).filter(
       ([it]) => isEdgeLabel(it) || ruleLabels.includes(it),
     )
@@ -44,7 +48,6 @@ export function listingOf(
       ...recordOf(container),
       ...(isExposed && { labels: Object.fromEntries(labels) }),
     }
-    const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
     // As in Docker's DNS, a container outside the proxy's network has no name there.
     if (!isExposed && (way.address === undefined || way.isElsewhere)) return []
     const { address, obstacle } = way

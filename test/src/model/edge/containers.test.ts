@@ -330,6 +330,12 @@ test("the provider's options expose by default, choose the network and select by
   )
 })
 
+test("outside the provider's networks, a container without labels is not exposed by default", () => {
+  const site = new Site({ ExposedByDefault: true, Network: 'proxy' })
+  site.run({ a: {}, adminer: { networks: { back: '172.21.0.2' } } })
+  assert.deepEqual([site.get('a'), site.get('adminer')], [first, '404'])
+})
+
 test('the default rule reads the names and the labels of a container', () => {
   const DefaultRule =
     'Host(`{{ .Name }}.{{ normalize .ContainerName }}.{{ index .Labels "zone" }}`)'
