@@ -3,9 +3,12 @@ import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { containerNodesOf, providerOf } from '#model/cluster/edge-containers.ts'
+import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
+import { isNodeOlderThan } from '#model/cluster/node-versions.ts'
 import type { ListingProblem } from '#model/diagnosis/observations.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
+import { findSettingOf08 } from '#model/edge/settings.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -100,5 +103,18 @@ export function listingProblemsOf({ catalog, observed }: ClusterView): ListingPr
         hint: 'if you trust the node with routes, run `meshctl edge update --containers-add NODE`',
       })),
   )
-  return [...ofChosen, ...ofOthers]
+  return [...ofChosen, ...ofOthers, ...oldNodeProblemsOf(catalog)]
+}
+
+/** A worker of 0.7 may join after the settings were made. It then gets no edge, or no containers. */
+function oldNodeProblemsOf(catalog: CatalogReader): ListingProblem[] {
+  const settings = edgeSettingsOf(catalog)
+  const feature = settings && findSettingOf08(settings)
+  if (settings === null || !(feature || settings.Containers)) return []
+  const problem = feature
+    ? `it does not serve the edge, because ${feature} needs meshd 0.8`
+    : 'it has no routes to containers, which need meshd 0.8'
+  return selectedNodes(catalog, settings)
+    .filter(({ id }) => isNodeOlderThan(catalog, id, '0.8'))
+    .map(({ name }) => ({ subject: `node ${name}`, problem, hint: 'upgrade that node' }))
 }

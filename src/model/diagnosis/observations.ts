@@ -320,7 +320,7 @@ export interface RouteExamination {
   readonly listings: readonly ListingProblem[]
 }
 
-/** Why stand-alone containers lack routes, whatever their labels are. */
+/** Why stand-alone containers or a node lack routes, whatever the labels are. */
 export interface ListingProblem {
   readonly subject: string
   readonly problem: string

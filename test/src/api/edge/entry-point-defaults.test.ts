@@ -63,6 +63,7 @@ test('defaults are refused while a node runs 0.7, and such a node that comes lat
   assert.equal(isServed(), true)
   setVersion('0.7.0')
   assert.equal(isServed(), false)
+  assert.match((await run(api, 'route ls')).out, /node \S+ .* it does not serve the edge, because/)
 
   setVersion('0.8.0')
   await succeeded(run(api, 'edge update --default-rule Host(`{{.Labels.sub}}.test`)'))
