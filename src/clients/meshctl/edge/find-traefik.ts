@@ -40,6 +40,7 @@ export interface FoundTraefik extends TraefikDeployment {
 
 interface ListedContainer {
   readonly Id: string
+  readonly Labels?: Readonly<Record<string, string>>
   readonly NetworkSettings?: { readonly Networks: Readonly<Record<string, unknown>> | null }
 }
 
@@ -320,6 +321,7 @@ async function fromFiles(
       [`com.docker.compose.project=${project.name}`, `com.docker.compose.service=${key}`],
       [`com.docker.swarm.service.name=${project.name}_${key}`],
     )
+  checkAllFilesNamed(files, await findContainer())
   return {
     name: `service ${key} of ${files.join(', ')}`,
     image,
@@ -345,6 +347,19 @@ async function fromFiles(
     ),
     findContainer,
   }
+}
+
+/** Another file of the project may add a guard, or bind a port to one address. */
+function checkAllFilesNamed(files: readonly string[], container: ListedContainer | null): void {
+  const [first = ''] = files
+  const overrides = ['yaml', 'yml'].map((it) => first.replace(/\.ya?ml$|$/, `.override.${it}`))
+  const label = container?.Labels?.['com.docker.compose.project.config_files']
+  const used = container ? (label?.split(',') ?? []) : [first, ...overrides.filter(existsSync)]
+  if (used.length <= files.length) return
+  throw usageError(
+    `Compose reads more files for this Traefik: ${used.join(' ')}`,
+    "name them all in that order, or name Traefik's container",
+  )
 }
 
 function composePortOf(port: NonNullable<ComposeService['ports']>[number]): TraefikPort[] {

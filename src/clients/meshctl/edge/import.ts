@@ -6,11 +6,12 @@ import { defaultsOf } from '#model/edge/settings.ts'
 import { parseGoBool } from '#model/edge/traefik/options.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import type { HttpClient } from '../../api-client/http-client.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
-import { findNodeOf, findTraefik, openEngine } from './find-traefik.ts'
+import { findNodeOf, findTraefik, openEngine, type FoundTraefik } from './find-traefik.ts'
 import { planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
@@ -46,11 +47,7 @@ export async function importTraefik(
     })
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
-  const needsNode = !isDryRun && plan.containers !== undefined
-  const networks = needsNode ? (await traefik.findContainer())?.NetworkSettings?.Networks : null
-  const whole = needsNode
-    ? withNode(plan, await findNodeOf(session, engine, traefik), Object.keys(networks ?? {}))
-    : plan
+  const whole = isDryRun || !plan.containers ? plan : await withNode(session, engine, traefik, plan)
   const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole))]
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
@@ -72,21 +69,44 @@ async function findNewlyExposed({ client }: Session, plan: ImportPlan): Promise<
 /**
  * Adds the node whose containers get routes, or the failure to find it.
  *
- * @param networks - Traefik's own. Of a container's networks, it could reach only these.
+ * @throws CommandError for a second Traefik, whose settings would replace the guards of the first.
  */
-function withNode(plan: ImportPlan, Node: string | null, networks: readonly string[]): ImportPlan {
+async function withNode(
+  session: Session,
+  engine: HttpClient,
+  traefik: FoundTraefik,
+  plan: ImportPlan,
+): Promise<ImportPlan> {
+  const query = { brief: true }
+  const { Containers: chosen = [] } = await session.client.call('GET /mesh/edge', { query })
+  const container = await traefik.findContainer()
   const { ExposedByDefault = false, Network: named = '', Constraints = '' } = plan.containers ?? {}
+  // Of a container's networks, Traefik could reach only its own.
+  const networks = Object.keys(container?.NetworkSettings?.Networks ?? {})
   const Network = [...new Set([named, ...networks])].filter((it) => it && it !== 'host').join(',')
-  if (Node !== null) {
-    const Containers = [{ Node, ExposedByDefault, Network, Constraints }]
-    return { ...plan, settings: { ...plan.settings, Containers } }
-  }
   const flags = Object.entries({
     'exposed-by-default': ExposedByDefault,
     network: Network,
     constraints: Constraints,
   }).flatMap(([name, value]) => (value ? ` --containers-opt '${name}=${value}'` : []))
-  const failure = `containers get no routes yet, because no node is known to run this Traefik; import it on its machine, or run: meshctl edge update --containers-add NODE${flags.join('')}`
+  const Node = await findNodeOf(session, engine, traefik)
+  const command = `meshctl edge update --containers-add ${Node ?? 'NODE'}${flags.join('')}`
+  if (chosen.length > 0 && (container === null || Node === null)) {
+    const text = "Traefik's container is on no known node, so the chosen nodes keep their options"
+    return (session.io.err(`warning: ${text}\n`), plan)
+  }
+  if (chosen[0] !== undefined && !chosen.some((it) => it.Node === Node)) {
+    throw new CommandError(exitCodes.conflict, {
+      what: 'the edge serves the containers of another node, so nothing was changed',
+      why: 'it has one set of entry points and one dynamic file, and this import would replace their guards',
+      hint: `to replace them, first run \`meshctl edge update --containers-rm ${chosen[0].Node}\`; to serve both, add this Traefik's guards and files by hand, and run: ${command}`,
+    })
+  }
+  if (Node !== null) {
+    const Containers = [{ Node, ExposedByDefault, Network, Constraints }]
+    return { ...plan, settings: { ...plan.settings, Containers } }
+  }
+  const failure = `containers get no routes yet, because no node is known to run this Traefik; import it on its machine, or run: ${command}`
   return { ...plan, failures: [...plan.failures, failure] }
 }
 

@@ -34,11 +34,11 @@ export interface ImportRemarks {
   readonly errors: string[]
 }
 
-/** Reads `--a.b=c`, `--a.b c` and `--a.b`. As in Traefik, a repeated flag makes a list. */
+/** Reads `--a.b=c`, `--a.b c` and `--a.b`, also with one dash. As in Traefik, a repeated flag makes a list. */
 export function flagEntriesOf(args: readonly string[]): OptionEntry[] {
   const flags = new Map<string, readonly [string, string]>()
   for (const [at, arg] of args.entries()) {
-    const [, path, value] = /^--([^=]+)(?:=(.*))?$/s.exec(arg) ?? []
+    const [, path, value] = /^(?:--|-(?=\w+\.))([^=]+)(?:=(.*))?$/s.exec(arg) ?? []
     if (path === undefined) continue
     const next = args[at + 1] ?? '-'
     const text = value ?? (next.startsWith('-') ? 'true' : next)

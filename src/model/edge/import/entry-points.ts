@@ -80,13 +80,18 @@ function assignNames(all: readonly Declared[]): Map<string, string> {
 }
 
 /** Returns the port that the edge opens, or null if that would admit clients that Traefik does not get. */
-function choosePort(one: Declared, isNeeded: boolean, remarks: ImportRemarks): number | null {
+function choosePort(
+  one: Declared,
+  flagName: string,
+  isNeeded: boolean,
+  remarks: ImportRemarks,
+): number | null {
   const { name, options, port, published, address } = one
   if (name === 'traefik' && !isNeeded) return null
   if (published !== undefined && address === '') return published
   if (isNeeded && options.has('http.redirections')) return published ?? port
   const reach = address === '' ? 'is not published' : `is open only on ${address}`
-  const flag = `--entrypoint-add ${name}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
+  const flag = `--entrypoint-add ${flagName}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
   const text = `entryPoints.${name} ${reach}, but the edge listens on every address of its nodes`
   if (isNeeded) remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}`)
   else
@@ -130,7 +135,10 @@ export function translateEntryPoints(
     const AsDefault = one.options.flag('asdefault')
     const choice = chosen.find((it) => [one.name, Name].includes(canonicalEntryPoint(it.Name)))
     if (choice !== undefined) unused.delete(choice)
-    const Port = choice?.Port ?? choosePort(one, AsDefault || isBuiltInEntryPoint(Name), remarks)
+    // Without `https`, the routers that name it would be served on `websecure`.
+    const isShadowed = Name !== one.name && Name.startsWith(`${one.name}-`)
+    const isNeeded = AsDefault || isBuiltInEntryPoint(Name) || isShadowed
+    const Port = choice?.Port ?? choosePort(one, isShadowed ? Name : one.name, isNeeded, remarks)
     if (Port === null) names.delete(one.name)
     return Port === null ? [] : { ...one, Name, Port, AsDefault, isChosen: choice !== undefined }
   })
@@ -206,8 +214,8 @@ export function translateEntryPoints(
           `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
       ),
     )
-  if (trusted.size > 0 && kept.length > 1)
-    remarks.notes.push('trustedIPs: the edge trusts these proxies on every entry point')
+  if (trusted.size > 0)
+    remarks.notes.push('trustedIPs count on every entry point, and also for the PROXY protocol')
   const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
   const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
   if (RedirectHttps)

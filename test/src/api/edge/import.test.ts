@@ -324,6 +324,18 @@ const cases: readonly (readonly [string, object, number, RegExp])[] = [
     /host.docker.internal exists only in containers/,
   ],
   [
+    'a flag with one dash counts',
+    { command: [...base, '-entrypoints.web.http.middlewares=login@docker'] },
+    0,
+    /web: 80\/tcp middlewares=login@docker/,
+  ],
+  [
+    'an unpublished https is not left out, because its routers would get websecure',
+    { command: [...base, '--entrypoints.https.address=:9443'] },
+    1,
+    /https is not published.* --entrypoint-add https-9443=9443/,
+  ],
+  [
     'another provider fails',
     { command: [...base, '--providers.redis.endpoints=r:6379'] },
     1,
@@ -348,16 +360,14 @@ for (const [name, traefik, code, pattern] of cases) {
 test("the import chooses the node that has Traefik's container, with the Docker provider's options", async () => {
   await using api = await startApi()
   await using engine = await startEngine()
-  const node = api.mesh.view().catalog.list('node')[1] ?? assert.fail()
-  const body = typedBody('node', node)
-  const Description = { ...body.Description, Runtime: 'docker' }
-  api.mesh.apply([
-    {
-      kind: 'update',
-      object: { ...node, body: toJson({ ...body, Description }) },
-      ifVersion: null,
-    },
-  ])
+  const withDocker = (at: number) => {
+    const object = api.mesh.view().catalog.list('node')[at] ?? assert.fail()
+    const old = typedBody('node', object)
+    const body = toJson({ ...old, Description: { ...old.Description, Runtime: 'docker' } })
+    api.mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
+    return { id: object.id, Hostname: old.Description.Hostname }
+  }
+  const node = withDocker(1)
   api.mesh.listings.set(nodeId(node.id), { records: new Map(), omitted: 0 })
   const Constraints = 'Label(`zone`,`public`)'
   const command = [
@@ -369,7 +379,7 @@ test("the import chooses the node that has Traefik's container, with the Docker 
   const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
   const run = () =>
     meshctl(api.socketPath, ['edge', 'import', join(folder.path, 'compose.yaml')], { env })
-  engine.responses.set('GET /info', { Name: Description.Hostname })
+  engine.responses.set('GET /info', { Name: node.Hostname })
 
   engine.responses.set('GET /containers/json', [])
   const unknown = await run()
@@ -383,11 +393,32 @@ test("the import chooses the node that has Traefik's container, with the Docker 
     { Id: 'a', NetworkSettings: { Networks: { auth: {}, proxy: {} } } },
   ])
   await succeeded(run())
-  assert.deepEqual(settingsOf(api).Containers, [
+  const imported = settingsOf(api)
+  assert.deepEqual(imported.Containers, [
     { Node: node.id, ExposedByDefault: true, Network: 'proxy,auth', Constraints },
   ])
+
+  engine.responses.set('GET /info', { Name: withDocker(0).Hostname })
+  assert.match((await run()).err, /serves the containers of another node, so nothing was changed/)
+  engine.responses.set('GET /containers/json', [])
+  assert.match((await succeeded(run())).err, /on no known node, so the chosen nodes keep/)
+  assert.deepEqual(settingsOf(api), imported)
   const invalid = await dryRun({ command: [...base, '--providers.docker.constraints=Tag(`a`)'] })
   assert.match(invalid.err, /providers\.docker\.constraints is invalid/)
+})
+
+test('the import refuses a Compose file without the other files that made its Traefik', async () => {
+  const alone = await dryRun({ command: base }, { 'compose.override.yml': {} })
+  assert.match(alone.err, /reads more files .*compose\.yaml .*compose\.override\.yml/)
+  await using engine = await startEngine()
+  using folder = folderWith({ ...composeWith({ command: base }), 'compose.override.yml': {} })
+  const args = ['edge', 'import', join(folder.path, 'compose.yaml'), '--dry-run']
+  const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
+  for (const [files, code] of Object.entries({ '/a.yml': 0, '/a.yml,/prod.yml': 2 })) {
+    const Labels = { 'com.docker.compose.project.config_files': files }
+    engine.responses.set('GET /containers/json', [{ Id: 'a', Labels }])
+    assert.equal((await meshctl('/nonexistent', args, { env })).code, code)
+  }
 })
 
 test('on an external macvlan network, Traefik needs no published port', async () => {
