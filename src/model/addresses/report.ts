@@ -129,7 +129,8 @@ export function reportAddress(
   const shared = `${listOf(namesOf(lasting))} each hold it${isApart ? ', and get no response from each other on the segment' : ''}`
   const conflict = lasting.length > 1 ? shared : findRival(election, holder)
   if (conflict !== null) return { ...held, Status: 'conflict', Reason: conflict }
-  const verifier = candidates.find(({ record }) => record?.isHolderSilent)
+  // A node that has just claimed the address misses the former holder, not itself.
+  const verifier = candidates.find((it) => it.record?.isHolderSilent && !holders.includes(it))
   if (verifier === undefined) {
     const lastMove = change?.Reason ? `last move: ${change.Reason}` : ''
     return { ...held, Status: 'held', Reason: Impairments.join('; ') || lastMove }

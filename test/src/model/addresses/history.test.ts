@@ -76,6 +76,8 @@ test('the doctor reports no holder, lasting rivals, and a holder that does not r
   assert.match(findings({ n1: holding, n2: holding }), /^error: it is on several machines: n. and/)
   assert.match(findings({ n1: { ...holding, responder: 'aa' } }), /^error: .*machine aa also/)
   assert.match(findings({ n1: holding, n2: { isHolderSilent: true } }), /^warning: it may be unr/)
+  const claimant = { ...holding, sinceMs: nowMs - 1000, isHolderSilent: true } as const
+  assert.equal(findings({ n1: holding, n2: claimant }), '')
   const broken = { problem: 'no-ingress' } as const
   assert.equal(
     findings({ n1: holding, n2: broken, n3: broken }, (it) => it.setMember('n1', 'dead')),
