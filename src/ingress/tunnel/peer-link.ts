@@ -1,6 +1,7 @@
 import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
 import { smallSegmentBytes } from '#platform/kernel/sockets.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { TimeoutBackoff } from '#mesh/base/timeout-backoff.ts'
@@ -35,9 +36,10 @@ import type { WindowPool } from './flow-control.ts'
 /** The services and callbacks that all peer links of a worker share. */
 export interface PeerLinkDeps {
   readonly loop: Loop
-  readonly clock: Clock
-  /** For the tunnels, which measure rates, so it must not be dilated. Default: `clock`. */
-  readonly tunnelClock?: Clock
+  /** For dials, which get more time while the cluster is slow. */
+  readonly clock: DilatedClock
+  /** Real time, for the tunnels, which measure rates, and for the PINGs of a link with traffic. */
+  readonly tunnelClock: Clock
   readonly random: Random
   readonly detours: Pick<
     DetourDialer,
@@ -158,6 +160,8 @@ export class PeerLink {
   /** Replaced connections. They take no new streams and close after their last one. */
   readonly #retiring = new Set<PeerConnection>()
   readonly #timeouts: TimeoutBackoff
+  /** For PINGs and silence. See `#setPace`. */
+  readonly #pingClock: DilatedClock
   readonly #segments: SegmentSize
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
@@ -188,6 +192,7 @@ export class PeerLink {
     this.#address = peer.address
     this.#deps = deps
     this.#timeouts = new TimeoutBackoff(deps.clock)
+    this.#pingClock = new DilatedClock(deps.tunnelClock)
     this.#segments = new SegmentSize(deps)
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
@@ -229,8 +234,10 @@ export class PeerLink {
 
   /** Sends a PING now if the link is idle. The link is checked every second until it is idle again. */
   probe(): void {
+    this.#setPace()
     if (!this.isIdle || this.#isStopped) return
-    const { clock, loop } = this.#deps
+    const { loop } = this.#deps
+    const clock = this.#pingClock
     // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
     this.#cancelPings = clock.every(pingPeriodMs, () => loop.defer(() => this.#tick()))
     for (const connection of this.#connections) {
@@ -409,8 +416,7 @@ export class PeerLink {
     channel: SecureChannel,
     connectBulk: (handler: ChannelHandler) => SecureChannel,
   ): void {
-    const { loop, windows, detours } = this.#deps
-    const clock = this.#deps.tunnelClock ?? this.#deps.clock
+    const { loop, windows, detours, tunnelClock: clock } = this.#deps
     const traffic = this.#traffic
     const bulkDeps = { loop, clock, traffic, limits: tunnelLimits }
     const bulkDialer = new BulkDialer(bulkDeps, connectBulk, connection.way !== 'direct')
@@ -437,7 +443,7 @@ export class PeerLink {
         },
       },
     )
-    tunnel.lastActiveAtMs = this.#deps.clock.monotonicMs()
+    tunnel.lastActiveAtMs = this.#pingClock.monotonicMs()
     connection.tunnel = tunnel
     this.#ping(connection)
   }
@@ -502,8 +508,9 @@ export class PeerLink {
   #tick(): void {
     if (this.#isStopped || this.isIdle) return
     if (!this.#wasDialled && this.#becomeIdle()) return
+    this.#setPace()
     this.#wasDialled = false
-    const nowMs = this.#deps.clock.monotonicMs()
+    const nowMs = this.#pingClock.monotonicMs()
     for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) continue
       connection.tunnel.sampleActivity(nowMs)
@@ -517,6 +524,24 @@ export class PeerLink {
     const wallClockMs = this.#deps.clock.nowMs()
     if (this.#currentConnections().some(({ renewAtMs }) => wallClockMs >= renewAtMs)) this.renew()
     if ([...this.#connections].some(({ tunnel }) => tunnel !== null)) this.#reportStatus()
+  }
+
+  get #hasStreams(): boolean {
+    return this.#allConnections().some(
+      ({ tunnel }) => tunnel && tunnel.openStreams + tunnel.openFlows > 0,
+    )
+  }
+
+  /**
+   * Only a link without traffic slows down with the cluster, because clients would wait for a silent
+   * peer. A link does not slow down while it waits for a PONG.
+   */
+  #setPace(): void {
+    const hasTraffic = this.#wasDialled || this.#hasStreams || this.#deps.hasLanes(this.#node)
+    const factor = hasTraffic ? 1 : this.#deps.clock.factor
+    const isSlower = factor > this.#pingClock.factor
+    if (isSlower && this.#allConnections().some(({ pingedAtMs }) => pingedAtMs !== null)) return
+    this.#pingClock.factor = factor
   }
 
   /** Whether the daemon needs to know at once that the peer's data path has failed. */
@@ -547,7 +572,7 @@ export class PeerLink {
 
   #isStalled(connection: PeerConnection): boolean {
     const limitMs = this.#status.isDead || this.#status.isLost ? pingPeriodMs : stalledMs
-    const nowMs = this.#deps.clock.monotonicMs()
+    const nowMs = this.#pingClock.monotonicMs()
     return !connection.isResponsive && silentMs(connection, nowMs) >= limitMs
   }
 
@@ -555,7 +580,7 @@ export class PeerLink {
   #handleSilence(connection: PeerConnection): void {
     const { tunnel } = connection
     if (tunnel === null || connection.isResponsive) return
-    const forMs = silentMs(connection, this.#deps.clock.monotonicMs())
+    const forMs = silentMs(connection, this.#pingClock.monotonicMs())
     const isStalled = this.#isStalled(connection)
     const limitMs = this.#timeouts.scale(this.ways.hasRelay ? stalledWithRelayMs : stalledMs)
     const isDue = forMs >= limitMs || (isStalled && this.#status.isDead === true)
@@ -591,14 +616,14 @@ export class PeerLink {
   #ping(connection: PeerConnection): void {
     connection.pingSequence = (connection.pingSequence + 1) >>> 0
     this.#traffic.pings += 1
-    connection.pingedAtMs = this.#deps.clock.monotonicMs()
+    connection.pingedAtMs = this.#pingClock.monotonicMs()
     connection.tunnel?.ping(connection.pingSequence)
   }
 
   #onPong(connection: PeerConnection, sequence: number): void {
     const { pongs, pingedAtMs, way } = connection
     if (sequence !== connection.pingSequence || pongs === null) return
-    const nowMs = this.#deps.clock.monotonicMs()
+    const nowMs = this.#pingClock.monotonicMs()
     const verdict = pongs.judge(nowMs - (pingedAtMs ?? nowMs))
     if (connection === this.#probe) {
       // TCP does not see what is lost behind a relay.

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
+import { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
@@ -114,6 +115,7 @@ class FakeChannels {
 }
 
 let clock: FakeClock
+let peerClock: DilatedClock
 let loop: Loop
 let channels: FakeChannels
 let statuses: boolean[]
@@ -125,6 +127,7 @@ let peers: PeerStatsMap
 
 beforeEach(() => {
   clock = new FakeClock()
+  peerClock = new DilatedClock(clock)
   loop = testLoop(clock)
   channels = new FakeChannels()
   statuses = []
@@ -136,7 +139,8 @@ beforeEach(() => {
     { node: peer.nodeId, address: { host: '127.0.0.1', port: 1 } },
     {
       loop,
-      clock,
+      clock: peerClock,
+      tunnelClock: clock,
       detours: channels,
       hasLanes: () => hasLanes,
       onWayChanged: () => {},
@@ -216,6 +220,33 @@ async function statsAfterSilence(): Promise<PeerStats> {
   await advance(5000)
   return peers.of(peer.nodeId)
 }
+
+for (const traffic of ['a stream', 'a dial that was given up', 'overlay packets']) {
+  test(`in a slow cluster, a silent link with ${traffic} is left and replaced within the usual time`, async () => {
+    peerClock.factor = 8
+    await open(0)
+    channels.isResponsive = false
+    hasLanes = traffic === 'overlay packets'
+    if (hasLanes) link.probe()
+    const cancel = hasLanes ? null : link.dial(request, noopDialHandler)
+    if (traffic === 'a dial that was given up') cancel?.()
+    await advance(2100)
+    assert.equal(link.isReachable, false)
+    await advance(2000)
+    assert.equal(channels.channels.length, 2)
+  })
+}
+
+test('in a slow cluster, a link without traffic waits longer for a PONG', async () => {
+  await open(0)
+  peerClock.factor = 8
+  channels.isResponsive = false
+  link.probe()
+  await advance(7000)
+  assert.deepEqual([link.isReachable, channels.channels.length], [true, 1])
+  await advance(2000)
+  assert.equal(link.isReachable, false)
+})
 
 test('counts streams, bytes and PINGs, and one late PING per silence', async () => {
   const { pings, latePings, opened, open: openNow, bytesOut } = await statsAfterSilence()
