@@ -121,11 +121,17 @@ export function planPruning(
   const absent = listed.filter((it) => !present.includes(it))
   // A lost cluster has gone on pruning after it saved its list.
   const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep)
+  // It may have emptied an earlier folder. A later backup shows that the target itself is not empty.
+  const isOutlived = ({ AtMs }: Backup): boolean =>
+    RecoveredFolders !== undefined &&
+    (present.some((it) => it.AtMs > AtMs) || others.some((it) => it.timeMs > AtMs))
   // An interrupted pruning removes expired backups without a report, and leaves the others of their folder.
   const isDropped = (it: Backup): boolean =>
     it.MissingSinceMs === undefined
       ? due.includes(it) &&
-        (Run.Pruning?.IsRepeated === true || usedFolders.has(folderOf(repository, it)))
+        (Run.Pruning?.IsRepeated === true ||
+          usedFolders.has(folderOf(repository, it)) ||
+          isOutlived(it))
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   return {
     isConfirmed: true,

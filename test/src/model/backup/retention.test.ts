@@ -137,6 +137,14 @@ describe('the pruning', () => {
     assert.deepEqual([plan.missing.length, plan.dropped.length], [0, 3])
   })
 
+  test('unlists the last backup of an earlier folder too, unless the target has no later one', () => {
+    const Backups = repository.Backups.map((it, at) => (at === 3 ? { ...it, Folder: 'old' } : it))
+    const recovered = { ...repository, Backups, RecoveredFolders: ['r'] }
+    const plan = planPruning(recovered, stored.slice(1), 'us')
+    assert.deepEqual([plan.missing, plan.dropped], [[], ['aaaaaaaa']])
+    assert.equal(planPruning(recovered, stored.slice(3), 'us').missing.length, 3)
+  })
+
   test('removes only the snapshot of a run that is incomplete', () => {
     const fields = { Run: { ...Run, ID: 'e', Pruning: { Error: 'unreadable' } } }
     assert.equal(forgotten([...stored, snapshot('e', 4 * day, 'run=e')], fields), 'e')
