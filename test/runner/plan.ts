@@ -277,6 +277,8 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/traffic/scaling.test.ts': 'it needs a cluster of its own',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
+  'test/long/hosts/paths.test.ts': 'it takes more than three minutes',
+  'test/long/scale/active-view.test.ts': 'it needs a cluster of twelve nodes',
   'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/guides/home-and-cloud.test.ts': 'it needs a cluster of its own, and takes minutes',
   'test/long/guides/tutorial.test.ts': 'it builds Debian systems, and takes minutes',
