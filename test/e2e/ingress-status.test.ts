@@ -223,7 +223,7 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     }
     const { stdout } = await at(0).meshctl('backup', 'ls', '--format', '{{.Status}}', 'cluster')
     assert.match(stdout, /^verified$/m)
-    assert.match((await at(0).meshctl('doctor')).stdout, /^backups +ok/m)
+    assert.match((await at(0).meshctl('doctor', '--verbose')).stdout, /^backups +ok/m)
   })
 
   test('every metric and label of the alert rules and the Grafana dashboard exists', async () => {

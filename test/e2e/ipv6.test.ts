@@ -31,7 +31,7 @@ test('machines with only IPv6 form a cluster without an address flag', { skip },
     assert.equal((await getOver(socket, {})).status, 200)
   })
   assert.match(
-    (await manager.meshctl('doctor')).stdout,
+    (await manager.meshctl('doctor', '--verbose')).stdout,
     /^cluster-ports +ok +16 probes from 2 nodes$/m,
   )
 })

@@ -51,9 +51,20 @@ export function describeStatus({ Status, IsPartial }: CheckResult): string {
   return IsPartial ? 'partly checked' : 'not checked'
 }
 
-/** Returns the last line of a report without findings. */
-export const describeCleanReport = (checks: readonly CheckResult[]): string =>
-  `No problems found${checks.some(({ IsPartial }) => IsPartial) ? ' in what was checked' : ''}.`
+/** Sums up a report without findings in one line, which names what was left out. */
+export function describeCleanReport({
+  Checks,
+  Nodes,
+}: Pick<DoctorReport, 'Checks' | 'Nodes'>): string {
+  const checked = Nodes.flatMap(({ IsChecked, Name }) => (IsChecked ? printable(Name) : []))
+  if (checked.length < Nodes.length)
+    return `No problems found on ${listOf(checked)}. The other nodes were not checked.`
+  const partial = Checks.flatMap(({ IsPartial, Name }) => (IsPartial ? Name : []))
+  const gaps = partial.length > 0 ? ` Only partly checked: ${listOf(partial)}.` : ''
+  if (Nodes.length === 0)
+    return `No problems found on this machine.${gaps} It is in no cluster yet.`
+  return `No problems found on ${countOf(Nodes.length, 'node')}.${gaps}`
+}
 
 export interface DoctorReport {
   /** The most severe finding. */

@@ -39,7 +39,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     const logLengths = fixture.machines.map(({ daemon }) => daemon.log().length)
     const failures = await fixture.underLoad(18_400, fixture.machines, async () => {
       for (const { daemon } of [...fixture.machines, ...fixture.machines]) {
-        const { code, stdout } = await daemon.meshctl('doctor')
+        const { code, stdout } = await daemon.meshctl('doctor', '--verbose')
         assert.equal(code, 0, stdout)
         assert.match(stdout, /traffic and DNS on 2 networks; not checked: empty \(no container/)
         if (daemon === n3.daemon) t.diagnostic(stdout)

@@ -30,9 +30,12 @@ test('a single node is clean, and a full disk and a stopped daemon are explained
     daemon.start()
     await waitUntilUp(daemon)
     await ok(daemon, 'service', 'create', '--name', 'web', '-p', '8080:80', 'meshd/whoami')
-    const text = await ok(daemon, 'doctor', '--strict')
+    const text = await ok(daemon, 'doctor', '--strict', '--verbose')
     t.diagnostic(text)
-    assert.match(text, /^published-ports +ok +1 port on 1 node$[^]*\nNo problems found\.$/m)
+    assert.match(
+      text,
+      /^No problems found on 1 node\.$[^]*^published-ports +ok +1 port on 1 node$/m,
+    )
     const filler = join(data, 'filler')
     execFileSync('fallocate', ['-l', '375M', filler])
     await expectFindings(

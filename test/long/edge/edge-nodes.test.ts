@@ -94,7 +94,8 @@ test('only the chosen nodes serve the edge', { skip: enginesUnavailable() }, asy
       )
       assert.equal(body.trim(), 'home')
     }, timeoutMs)
-  const doctor = async (): Promise<string> => (await n1.daemon.meshctl('doctor')).stdout
+  const doctor = async (): Promise<string> =>
+    (await n1.daemon.meshctl('doctor', '--verbose')).stdout
   await reachByName()
   const report = await doctor()
   assert.match(report, /\d routes? on n2/)

@@ -165,7 +165,7 @@ describe('a public manager with two workers at home', { skip: enginesUnavailable
 
   test('the doctor checks all three nodes, and finds no problem with the network', async (t) => {
     const report = await eventually(async () => {
-      const { stdout } = await fixture.machines[0].daemon.meshctl('doctor')
+      const { stdout } = await fixture.machines[0].daemon.meshctl('doctor', '--verbose')
       assert.match(stdout, /^nodes +ok +3 of 3 checked/m)
       for (const check of ['cluster-ports', 'published-ports', 'networks', 'certificates'])
         assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))

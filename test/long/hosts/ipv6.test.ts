@@ -36,7 +36,7 @@ test('an overlay network with sites works between machines with only IPv6', { sk
       )
     })
   await waitForResponders(['n1', 'n2', 'n3'])
-  const { stdout } = await n1.daemon.meshctl('doctor')
+  const { stdout } = await n1.daemon.meshctl('doctor', '--verbose')
   for (const check of ['nodes', 'cluster-ports', 'networks'])
     assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))
 

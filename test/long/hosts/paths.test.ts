@@ -74,7 +74,7 @@ test('a node with both families relays between IPv4 and IPv6', { skip }, async (
 
   await addRule(hosts[0], 'meta nfproto ipv6 tcp dport 4789 reject with tcp reset')
   await eventually(async () => {
-    const { stdout } = await manager.meshctl('doctor')
+    const { stdout } = await manager.meshctl('doctor', '--verbose')
     assert.match(stdout, /n\d has only IPv\d and n\d only IPv\d, and no node relays/)
   }, 90_000)
 })

@@ -74,7 +74,10 @@ for (const [title, count] of [
       await context.test(`with a tenth of the time, in bursts every ${periodMs} ms`, async () => {
         // Longer than the 30 s after which the tasks of an unhealthy node are replaced.
         const [errors, doctor] = await starve(slow, { periodMs, minMs: 35_000 }, () =>
-          Promise.all([write(managers, [0, 9000, 18_000]), managers.at(-1)?.meshctl('doctor')]),
+          Promise.all([
+            write(managers, [0, 9000, 18_000]),
+            managers.at(-1)?.meshctl('doctor', '--verbose'),
+          ]),
         )
         assert.deepEqual(errors, [])
         assert.match(doctor?.stdout ?? '', new RegExp(`${count} of ${count} checked`))

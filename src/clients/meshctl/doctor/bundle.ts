@@ -35,7 +35,7 @@ export async function saveBundle(
   let collected = 0
   async function* listFiles(): AsyncGenerator<BundleFile> {
     yield ['bundle.json', toJson({ CreatedAt: now, MeshctlVersion: productVersion })]
-    yield ['doctor.txt', formatReport(report)]
+    yield ['doctor.txt', formatReport(report, { verbose: true })]
     yield ['doctor.json', toJson(report)]
     for (const [kind, objects] of Map.groupBy(state, ({ Kind }) => Kind)) {
       yield [`state/${toFileName(kind)}.json`, toJson(objects)]

@@ -34,6 +34,7 @@ export function addDoctorCommands(program: Command, withSession: WithSession): v
     .description('Check every node, and explain how to repair what is wrong')
     .addOption(new Option('--format <format>', 'Output format').choices(['text', 'json']))
     .option('--strict', 'Exit with 8 after warnings too')
+    .option('--verbose', 'Also list each check, with what it has covered and what not')
     .addOption(bundleOption.conflicts(['format', 'strict']))
     .addHelpText('after', `${doctorHelp}\n${bundleHelp}`)
     .action(({ bundle, ...flags }: DoctorFlags & { readonly bundle?: string | true }) =>

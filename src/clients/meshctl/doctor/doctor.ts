@@ -9,6 +9,7 @@ import type { Session } from '../session/session.ts'
 export interface DoctorFlags {
   readonly format?: 'text' | 'json'
   readonly strict?: boolean
+  readonly verbose?: boolean
 }
 
 /**
@@ -19,7 +20,9 @@ export interface DoctorFlags {
 export async function runDoctor(session: Session, flags: DoctorFlags): Promise<void> {
   const print = (report: DoctorReport): void =>
     session.io.out(
-      flags.format === 'json' ? `${JSON.stringify(report, null, 2)}\n` : formatReport(report),
+      flags.format === 'json'
+        ? `${JSON.stringify(report, null, 2)}\n`
+        : formatReport(report, flags),
     )
   const report = await session.client.call('GET /mesh/doctor').catch((error: unknown) => {
     if (!isTransient(error)) throw error
@@ -50,13 +53,18 @@ function reportOfFailure(error: unknown): DoctorReport {
   }
 }
 
-/** Formats the checks as a table, and each finding with its remedy below. */
-export function formatReport({ Checks, Findings }: DoctorReport): string {
-  const rows = Checks.map((check) => [check.Name, describeStatus(check), printable(check.Summary)])
+/**
+ * Formats each finding with its remedy, or one line if there is no finding. With `verbose`, the table
+ * of the checks follows.
+ */
+export function formatReport(report: DoctorReport, { verbose }: DoctorFlags = {}): string {
+  const { Checks, Findings } = report
   const findings = Findings.map(
     ({ Severity, Problem, Remedy }) =>
-      `\n${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
+      `${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
   )
-  const table = formatTable([['CHECK', 'STATUS', 'SCOPE'], ...rows])
-  return table + (findings.join('') || `\n${describeCleanReport(Checks)}\n`)
+  const answer = [...new Set(findings)].join('\n') || `${describeCleanReport(report)}\n`
+  if (verbose !== true) return answer
+  const rows = Checks.map((check) => [check.Name, describeStatus(check), printable(check.Summary)])
+  return `${answer}\n${formatTable([['CHECK', 'STATUS', 'SCOPE'], ...rows])}`
 }

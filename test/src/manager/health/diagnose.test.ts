@@ -783,3 +783,17 @@ test('no text of a node becomes a remedy, or a line of the report', () => {
     assert.doesNotMatch(Problem, /\n/)
   }
 })
+
+test('prints one line or the findings, and the table only on request', () => {
+  const checks = doctorChecks.filter(({ name }) => ['nodes', 'clocks', 'networks'].includes(name))
+  const textOf = (faults: Faults, verbose = false) =>
+    formatReport(reportOf(faults, checks), { verbose })
+  assert.equal(textOf({}), 'No problems found on 3 nodes.\n')
+  assert.match(textOf({ networks: ['net', 'empty'] }), /^.* Only partly checked: networks\.\n$/)
+  assert.equal(
+    textOf({ size: 2, hasQuorum: null, results: { n2: { kind: 'skipped' } } }),
+    'No problems found on n1. The other nodes were not checked.\n',
+  )
+  assert.match(textOf({ results: { n3: silent } }), /^error: n3.*\n {2}try: .*\n$/)
+  assert.match(textOf({ results: { n3: silent } }, true), /^error: .*\n.*\n\nCHECK +STATUS/)
+})

@@ -71,9 +71,11 @@ export function DoctorPage(): JSX.Element {
         </button>
       </PageHeader>
       <Loaded from={result} what="the report">
-        {({ Findings, Checks }) => (
+        {({ Findings, Checks, Nodes }) => (
           <>
-            {Findings.length === 0 && <Notice tone="good" title={describeCleanReport(Checks)} />}
+            {Findings.length === 0 && (
+              <Notice tone="good" title={describeCleanReport({ Checks, Nodes })} />
+            )}
             <FindingList findings={Findings} />
             <Panel title="Checks">
               <Table
