@@ -96,6 +96,15 @@ export const addressClaims = (addresses: readonly NetworkAddress[] = []): string
 /** The label, with the network's id as its value, of the engine's bridge network for an overlay. */
 export const overlayLabel = 'mesh.network'
 
+/**
+ * Ends the name of an overlay's bridge network if the engine was in a Swarm at its creation. The Swarm
+ * may need the plain name on that engine at any time, for an overlay of its own.
+ */
+export const besideSwarmSuffix = '.meshd'
+
+/** Whether a network in the engine's own listing belongs to a Docker Swarm that runs beside meshd. */
+export const isSwarmNetwork = ({ Scope }: { readonly Scope?: string }): boolean => Scope === 'swarm'
+
 /** The name of a network's Linux bridge. Interface names have at most 15 characters. */
 export const bridgeDevice = (networkId: string): string => `mb-${networkId.slice(0, 12)}`
 

@@ -5,7 +5,7 @@ import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
-import { findEngineNetwork } from '../networks/lookup.ts'
+import { findEngineNetwork, listAllEngineNetworks } from '../networks/lookup.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import {
   ApiError,
@@ -91,15 +91,6 @@ export async function resolveForJoin(
     if (range === undefined && waitedMs >= rangeTimeoutMs) throw noRange(overlay)
     if (waitedMs >= bridgeTimeoutMs) throw noBridge(overlay)
   }
-}
-
-/**
- * Lists the engine's networks, including the bridges of overlays.
- *
- * @throws ApiError 503 if the engine does not respond.
- */
-export async function listAllEngineNetworks(engine: LocalEngine): Promise<readonly ApiNetwork[]> {
-  return (await engine.json('/networks')) as readonly ApiNetwork[]
 }
 
 function requireJoinable(

@@ -4,7 +4,9 @@ import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
+import type { ApiNetwork } from '#model/responses/objects.ts'
 import { hasRole } from '../auth/authorize.ts'
+import { listAllEngineNetworks } from '../networks/lookup.ts'
 import { forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -13,7 +15,6 @@ import type { RequestContext } from '../server/request-context.ts'
 import {
   checkStaticAddress,
   findOverlay,
-  listAllEngineNetworks,
   overlayIdOf,
   resolveForJoin,
   type JoinableNetwork,
@@ -147,9 +148,16 @@ async function disconnect(
   { req, res }: EngineRequest,
   reference: string,
 ): Promise<void> {
-  const overlay = findOverlay(context, reference)
-  if (overlay !== undefined) req.url = withNetwork(req.url, overlay.name)
+  const name = engineNameOf(context, await listAllEngineNetworks(engine), reference)
+  req.url = withNetwork(req.url, name)
   return engine.forward(req, res)
+}
+
+/** Returns the name of an overlay's bridge among `networks`. Any other reference stays as it is. */
+function engineNameOf(context: ApiContext, networks: readonly ApiNetwork[], reference: string): string {
+  const overlay = findOverlay(context, reference)
+  if (overlay === undefined) return reference
+  return networks.find((each) => overlayIdOf(each) === overlay.id)?.Name ?? overlay.name
 }
 
 const withNetwork = (url: string | undefined, name: string): string =>
@@ -168,7 +176,7 @@ function onBridge(
 }
 
 /**
- * Serves a listing or an inspection with the ids of overlays in place of those of their bridges.
+ * Serves a listing or an inspection with the ids and names of overlays in place of those of their bridges.
  * Compose recreates a container whose `NetworkID` is not that of its network. A reader's request is
  * never passed on as it is, because the response has the output of health checks.
  *
@@ -185,15 +193,22 @@ async function read(
   if (!isReader && networksOf(catalog).length === 0) return serveMountRequest(engine, request)
   const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
-  const url = withNetworkFilter(context, req.url ?? '/', query)
+  const overlayNames = new Map(
+    networks.map((each) => [each.Name, findOverlay(context, overlayIdOf(each) ?? '')?.name]),
+  )
+  const url = withNetworkFilter(req.url ?? '/', query, (value) => engineNameOf(context, networks, String(value)))
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
   await sendContainers(engine, url, res, (body) =>
     (isReader ? withoutHealthOutput(body) : body)
       .toString()
-      .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id),
+      .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
+.replace(networkNames, (name) => overlayNames.get(name) ?? name),
   )
   return true
 }
+
+/** The value of `NetworkMode`, and the keys of objects, such as those in `NetworkSettings.Networks`. */
+const networkNames = /(?<="NetworkMode":")[\w.-]+(?=")|(?<=[{,]")[\w.-]+(?=":\{)/g
 
 const healthSchema = z.object({
   State: z.object({
@@ -210,12 +225,11 @@ function withoutHealthOutput(body: Buffer): Buffer {
   return toBody(container as object)
 }
 
-/** Replaces the ids of overlays in the `network` filter by their names. */
-function withNetworkFilter(context: ApiContext, url: string, query: URLSearchParams): string {
+/** Replaces each value of the `network` filter. */
+function withNetworkFilter(url: string, query: URLSearchParams, nameOf: (value: unknown) => string): string {
   const filters = parseJsonObject(query.get('filters') ?? '')
   const values = filters?.['network']
   if (typeof values !== 'object' || values === null) return url
-  const nameOf = (value: unknown): unknown => findOverlay(context, String(value))?.name ?? value
   // All keys of one request must have the same form: lists, or objects with the values as keys.
   const network: unknown = Array.isArray(values)
     ? values.map(nameOf)

@@ -85,7 +85,9 @@ export class EngineEvents {
       const input = await this.#engine.get(`${pathname}?${query.toString()}`, signal)
       for await (const text of createInterface({ input })) {
         const digits = /"timeNano":(\d+)/.exec(text)?.[1]
-        if (digits !== undefined) yield { timeNs: BigInt(digits), text }
+        // Such an event is of a Swarm on the same engine. An attribute is never followed by a number.
+        const isOfSwarm = /"scope":"swarm","time":\d/.test(text)
+        if (digits !== undefined && !isOfSwarm) yield { timeNs: BigInt(digits), text }
       }
     } catch {
       // The engine is down or the client is gone; the caller decides whether to try again.

@@ -3,11 +3,12 @@ import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { Network } from '#model/docker.ts'
-import { overlayLabel } from '#model/network.ts'
+import { isSwarmNetwork, overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ambiguous } from '../server/api-error.ts'
+import type { LocalEngine } from '../server/local-engine.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { builtInIngressOf } from './ingress-network.ts'
 
@@ -44,7 +45,7 @@ export function findNetworkByPrefix(
 const engineTimeoutMs = 15_000
 
 /**
- * Lists the networks of this node's engine, without the bridges of overlay networks.
+ * Lists the networks of this node's engine, without the bridges of overlays and the networks of a Swarm.
  *
  * @param url - `/networks`, with the client's version and filters if they apply.
  * @returns Null if the engine does not respond. The `process` runtime has no networks.
@@ -56,10 +57,20 @@ export async function listEngineNetworks(
   if (engine === null) return []
   const read = async (signal: AbortSignal): Promise<ApiNetwork[]> => {
     const networks = (await json(await engine.get(url, signal))) as ApiNetwork[] | null
-    return (networks ?? []).filter(({ Labels }) => Labels?.[overlayLabel] === undefined)
+    return (networks ?? []).filter(
+      (each) => each.Labels?.[overlayLabel] === undefined && !isSwarmNetwork(each),
+    )
   }
   return withDeadline(deps.clock, engineTimeoutMs, read).catch(() => null)
 }
+
+/**
+ * Lists the engine's networks, including the bridges of overlays, but not the networks of a Swarm.
+ *
+ * @throws ApiError 503 if the engine does not respond.
+ */
+export const listAllEngineNetworks = async (engine: LocalEngine): Promise<ApiNetwork[]> =>
+  ((await engine.json('/networks')) as ApiNetwork[]).filter((each) => !isSwarmNetwork(each))
 
 /** Looks up one of the engine's networks by its name, its id or a prefix of its id. */
 export const findEngineNetwork = (

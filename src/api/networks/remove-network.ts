@@ -4,17 +4,16 @@ import type { Change } from '#mesh/catalog/types.ts'
 import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import type { Network } from '#model/docker.ts'
-import { overlayLabel } from '#model/network.ts'
+import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
-import type { JsonFields } from '../server/local-engine.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
-import { formatFilters, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { matchesPruneLabels, parseFilters, type Filters } from '../server/filters.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { ingressTombstone } from './ingress-network.ts'
-import { findNetwork } from './lookup.ts'
+import { findNetwork, listAllEngineNetworks } from './lookup.ts'
 import { containersOn, inUseError, isAttached } from './network-users.ts'
 import { resolveNetwork } from './networks.ts'
 
@@ -22,6 +21,7 @@ import { resolveNetwork } from './networks.ts'
 const stoppingTasksTimeoutMs = 15_000
 /** The record of a container that was just removed may still be on its way. */
 const containerRecordTimeoutMs = 3_000
+const engineRemovalTimeoutMs = 30_000
 
 /** Removes a network of the cluster, or passes the request to the engine. */
 export const removeNetwork: ApiHandler<'DELETE /networks/{}'> = async (context, request) => {
@@ -85,12 +85,10 @@ export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context,
   const filters = parseFilters(request.query, ['label', 'label!', 'until'])
   const untilMs = untilOf(filters, context.deps.clock.nowMs())
   const view = context.isManager ? await context.linearizableView() : null
-  const deleted = await pruneEngine(context, filters)
+  const deleted = await pruneEngine(context, filters, untilMs)
   for (const network of view === null ? [] : listObjects(view.catalog, 'network')) {
     const { Name, Labels = {}, Ingress } = network.body.Spec
-    const isExcluded = filters.has('label!') && matchesLabelFilter(filters, 'label!', Labels)
-    if (Ingress || isExcluded || network.createdAtMs > untilMs) continue
-    if (!matchesLabelFilter(filters, 'label', Labels)) continue
+    if (Ingress || network.createdAtMs > untilMs || !matchesPruneLabels(filters, Labels)) continue
     try {
       await deleteUnused(context, network)
       deleted.push(Name)
@@ -102,13 +100,23 @@ export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context,
 }
 
 /**
- * The engine spares a network only if it has all labels of `label!`. So the bridges of overlay
- * networks can be excluded only if the client excludes nothing. Otherwise the daemon restores them.
+ * Applies the engine's rule to its local networks. The engine's own prune would also remove the bridges
+ * of overlays, and the unused networks of a Swarm. It refuses to remove a network that is in use.
  */
-async function pruneEngine(context: ApiContext, filters: Filters): Promise<string[]> {
-  const url = `/networks/prune?filters=${formatFilters(new Map([['label!', [overlayLabel]], ...filters]))}`
-  const response = ((await context.engine?.json(url, 'POST')) ?? {}) as JsonFields
-  const names = (response['NetworksDeleted'] ?? []) as string[]
+async function pruneEngine(
+  context: ApiContext,
+  filters: Filters,
+  untilMs: number,
+): Promise<string[]> {
+  const { engine } = context
+  if (engine === null) return []
+  const names: string[] = []
+  for (const { Id, Name, Labels, Created, ConfigOnly } of await listAllEngineNetworks(engine)) {
+    if (ConfigOnly || predefinedNetworks.includes(Name) || Labels?.[overlayLabel]) continue
+    if (Date.parse(Created) > untilMs || !matchesPruneLabels(filters, Labels ?? {})) continue
+    const { status } = await engine.delete(`/networks/${Id}`, engineRemovalTimeoutMs)
+    if (status === 204) names.push(Name)
+  }
   return names.filter((name) => findNetwork(context.localView(), name) === undefined)
 }
 

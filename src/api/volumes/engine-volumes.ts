@@ -138,7 +138,7 @@ async function releaseVolume(
   const filters = formatFilters(new Map([['volume', [name]]]))
   const all = containersSchema.parse(await engine.json(`/containers/json?all=1&filters=${filters}`))
   const containers = all.map((container) => {
-    const id = container.Labels?.['com.docker.swarm.task.id']
+    const id = container.Labels?.['mesh.task']
     const task = id === undefined ? undefined : taskById(context.localView().catalog, id)
     return { ...container, task, isWanted: id === undefined || task?.isRunnable === true }
   })

@@ -3,18 +3,14 @@
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
-import * as z from 'zod'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { requireEngineNotStopped } from '#node/containers/socket-activation.ts'
-import type { Config } from './config.ts'
+import { isSwarmMember } from '#node/containers/swarm-mode.ts'
+import { isSettingGiven, type Config } from './config.ts'
 
 const requestTimeoutMs = 5000
 /** The ports that dockerd listens on while it is in a Swarm: cluster management and gossip. */
 const swarmPorts: readonly unknown[] = [2377, 7946]
-
-const swarmInfo = z.object({
-  Swarm: z.object({ LocalNodeState: z.enum(['active', 'pending', 'locked', 'error']) }),
-})
 
 /**
  * Returns the task runtime of this start: the one given with `--runtime`, else `docker` if the
@@ -29,30 +25,29 @@ export async function chooseRuntime(config: Config): Promise<'docker' | 'process
   return 'docker'
 }
 
-async function requireEngine(socket: string): Promise<void> {
+/** @throws MeshError `daemon/engine-missing` if the engine does not respond. */
+export async function requireEngine(socket: string): Promise<void> {
   const reason = await pingEngine(socket)
   if (reason !== null) throw new MeshError({ code: 'daemon/engine-missing', socket, reason })
 }
 
+/** The flags that replace the default ports beside a Swarm. The data path is TCP, and Swarm's is UDP. */
+export const portsBesideSwarm = { port: '2378', gossipPort: '7947' } as const
+
 /**
- * Checks the engine before `swarm init` and `swarm join`.
- *
- * @throws MeshError `daemon/engine-missing`, or `daemon/engine-in-swarm` if the engine is in a
- *   Swarm and meshd would use one of Swarm's ports.
+ * Returns the flags with which a new node avoids the ports of a Swarm on its engine, except for ports that
+ * the operator has chosen. They are saved like other flags, so nothing changes when the Swarm is left.
  */
-export async function checkEngine(config: Config): Promise<void> {
-  const { dockerSocket: socket, controlPort, gossipPort } = config
-  await requireEngine(socket)
-  const port = [controlPort, gossipPort].find((each) => swarmPorts.includes(each))
-  if (port === undefined || !(await isInSwarm(socket))) return
-  throw new MeshError({ code: 'daemon/engine-in-swarm', port, socket })
+export async function avoidSwarmPorts(config: Config): Promise<Record<string, string>> {
+  const unset = Object.entries(portsBesideSwarm).filter(([name]) => !isSettingGiven(config, name))
+  return unset.length > 0 && (await isInSwarm(config.dockerSocket)) ? Object.fromEntries(unset) : {}
 }
 
 async function isInSwarm(socketPath: string): Promise<boolean> {
   const info = await callEngine(socketPath, '/info')
     .then(json)
     .catch(() => null)
-  return swarmInfo.safeParse(info).success
+  return isSwarmMember(info)
 }
 
 /**
@@ -65,10 +60,7 @@ export async function diagnoseSwarmConflict(error: unknown, socketPath: string):
   const { port, reason } = error.fault
   if (!swarmPorts.includes(port) || !String(reason).includes('EADDRINUSE')) return error
   if (!(await isInSwarm(socketPath))) return error
-  return new MeshError(
-    { code: 'daemon/engine-in-swarm', port: Number(port), socket: socketPath },
-    { cause: error },
-  )
+  return new MeshError({ code: 'daemon/engine-in-swarm', port: Number(port) }, { cause: error })
 }
 
 /** Returns null if the engine responds to `GET /_ping`, else the reason why it does not. */

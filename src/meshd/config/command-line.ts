@@ -105,8 +105,14 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       'Address of published ports, including host mode (default: all IPv4 and IPv6 addresses, or ' +
         '--listen-addr if that is loopback)',
     )
-    .option('--port <port>', 'TCP port for joins and API calls between nodes (default: 2377)')
-    .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)')
+    .option(
+      '--port <port>',
+      'TCP port for joins and API calls between nodes (default: 2377, or 2378 beside a Swarm)',
+    )
+    .option(
+      '--gossip-port <port>',
+      'TCP and UDP port for Raft and gossip (default: 7946, or 7947 beside a Swarm)',
+    )
     .option('--data-path-port <port>', 'TCP port for service traffic between nodes (default: 4789)')
     .optionsGroup('Tasks and ingress:')
     // `meshd dev` and the tests start nodes with these two.

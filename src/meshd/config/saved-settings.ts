@@ -8,6 +8,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { portsBesideSwarm } from './choose-runtime.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 import * as z from 'zod'
 import { withCurrentSpellings } from './former-settings.ts'
@@ -89,7 +90,9 @@ const addressNames = new Set(
 /** Forgets the addresses of a node that leaves its cluster, and makes later starts wait for one. */
 export async function saveStandbySettings(disk: Disk): Promise<void> {
   const saved = await loadSettings(disk)
-  const kept = Object.entries(saved?.flags ?? {}).filter(([name]) => !addressNames.has(name))
+  const kept = Object.entries(saved?.flags ?? {})
+    .filter(([name]) => !addressNames.has(name))
+    .filter(([name, value]) => name !== 'gossipPort' || value !== portsBesideSwarm.gossipPort)
   const flags = { ...Object.fromEntries(kept), standby: true }
   const last = saved?.last ?? { name: '', logFormat: '', logLevel: '' }
   await writeSettings(disk, { flags, preferredAddress: null, last })

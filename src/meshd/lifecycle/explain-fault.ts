@@ -25,7 +25,7 @@ function joinRemedyOf(field: FieldReader): string {
     return 'the port is open, but no handshake completes: check the load of the manager, and that the path has an MTU of at least 1280'
   if (isIP(field('host')) !== 0 && /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason')))
     return `this machine has no IPv${isIP(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
-  return `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`
+  return `check that meshd is running there, that its --port (default 2377, or 2378 beside a Swarm) is ${field('port')}, and that no firewall blocks it`
 }
 
 const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {
@@ -63,7 +63,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
   'daemon/engine-in-swarm': (field) => ({
     error: `cannot listen on port ${field('port')}`,
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
-    remedy: `run "docker -H unix://${field('socket')} swarm leave" (--force on a manager), which stops the Swarm tasks here; or start meshd beside it with --port 2378 --gossip-port 7947`,
+    remedy: 'start meshd beside the Swarm with --port 2378 --gossip-port 7947',
   }),
   'daemon/no-snapshot': () => ({
     error: 'cannot save a snapshot',

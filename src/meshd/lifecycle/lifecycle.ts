@@ -31,7 +31,7 @@ import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
-import { checkEngine } from '../config/choose-runtime.ts'
+import { avoidSwarmPorts, requireEngine } from '../config/choose-runtime.ts'
 import { parseConfig, type Config, type ConfigSources } from '../config/config.ts'
 import { loadSettings, saveStandbySettings, type SavedSettings } from '../config/saved-settings.ts'
 import { explainToClient } from './explain-fault.ts'
@@ -202,7 +202,9 @@ export class Lifecycle implements AsyncDisposable {
   async #runNode(isMember: boolean): Promise<'kept' | 'left' | 'removed' | 'failed'> {
     const { log, runNode, runtime } = this.#deps
     const entry = this.#entry
-    const { config, saved } = await this.#configure(entry?.flags ?? {})
+    const given = await this.#configure(entry?.flags ?? {})
+    const ports = isMember || runtime !== 'docker' ? {} : await avoidSwarmPorts(given.config)
+    const { config, saved } = await this.#configure({ ...entry?.flags, ...ports })
     let member: StartedMember | undefined
     this.#interrupt = Promise.withResolvers()
     try {
@@ -315,7 +317,7 @@ export class Lifecycle implements AsyncDisposable {
 
   async #check(flags: Flags): Promise<Config> {
     const { config } = await this.#configure(flags)
-    if (this.#deps.runtime === 'docker') await checkEngine(config)
+    if (this.#deps.runtime === 'docker') await requireEngine(config.dockerSocket)
     return config
   }
 

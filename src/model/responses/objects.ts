@@ -82,6 +82,8 @@ export interface ApiNetwork {
   readonly Internal: boolean
   readonly Attachable: boolean
   readonly Ingress: boolean
+  /** It only holds the settings for networks that are created with `--config-from`. */
+  readonly ConfigOnly?: boolean
   readonly IPAM: {
     readonly Driver?: string
     readonly Options?: Labels | null

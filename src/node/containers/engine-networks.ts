@@ -18,6 +18,8 @@ export interface EngineNetwork {
   readonly subnets: readonly string[]
   /** The name of its Linux bridge. Null for other drivers. */
   readonly device: string | null
+  /** It belongs to a Swarm on the same engine. Its subnets are taken, but its name is not. */
+  readonly isOfSwarm?: true
   /** Set if a daemon created it for an overlay network. `node` is that daemon's node id. */
   readonly overlay?: BridgeNetwork & { readonly node: string }
 }

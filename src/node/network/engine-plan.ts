@@ -4,6 +4,7 @@ import { blocksOverlap, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { BridgeNetwork, EngineNetwork } from '../containers/engine-networks.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { besideSwarmSuffix } from '#model/network.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
 import type { TaskBridgeLink } from './link-plan.ts'
@@ -65,24 +66,28 @@ export function findClash(
     )
     return { reason, isTransient: false }
   }
+  const names = [network.name, network.name + besideSwarmSuffix]
   const other =
-    existing.find(({ name }) => name === network.name) ??
+    existing.find(({ name, isOfSwarm }) => !isOfSwarm && names.includes(name)) ??
     existing.find(({ subnets }) => overlaps(subnets, network.subnet))
   if (other === undefined) return null
+  if (other.isOfSwarm) {
+    const reason = `its subnet ${network.subnet} overlaps the Swarm's network ${other.name}`
+    return { reason: withRemedy(reason, 'use another --subnet or --gateway'), isTransient: false }
+  }
   if (other.overlay !== undefined) {
     const reason = `containers still use the removed network ${other.name}, which has its name or subnet`
     return { reason: withRemedy(reason, 'stop them'), isTransient: true }
   }
-  const reason =
-    other.name === network.name
-      ? withRemedy(
-          'the engine has a local network of the same name',
-          'remove that one on the node, or use another name',
-        )
-      : withRemedy(
-          `its subnet ${network.subnet} overlaps the engine's local network ${other.name}`,
-          'remove that one on the node, or use another --subnet',
-        )
+  const reason = names.includes(other.name)
+    ? withRemedy(
+        'the engine has a local network of the same name',
+        'remove that one on the node, or use another name',
+      )
+    : withRemedy(
+        `its subnet ${network.subnet} overlaps the engine's local network ${other.name}`,
+        'remove that one on the node, or use another --subnet',
+      )
   return { reason, isTransient: false }
 }
 

@@ -182,14 +182,16 @@ export class HostNetworks implements Disposable {
     if (this.#kernelError !== null) return { reason: this.#kernelError, isTransient: true }
     if (this.#faults.isDnsPortTaken) return { reason: dnsPortTaken, isTransient: true }
     for (const { id, name } of networks) {
-      const hasBridge =
-        this.#existing?.some(({ overlay }) => overlay?.overlayId === id) === true &&
-        !this.#missingBridges.includes(id)
-      if (hasBridge) continue
+      if (this.bridgeName(id) !== undefined && !this.#missingBridges.includes(id)) continue
       const { reason, isTransient } = this.#failures.get(id) ?? noBridge
       return { reason: `network ${name}: ${reason}`, isTransient }
     }
     return null
+  }
+
+  /** Returns the engine's name of an overlay's bridge network, if it has that network. */
+  bridgeName(overlayId: string): string | undefined {
+    return this.#existing?.find(({ overlay }) => overlay?.overlayId === overlayId)?.name
   }
 
   /** Removes every bridge, TAP device and rule, because the node leaves its cluster. */

@@ -1,12 +1,13 @@
 import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
-import { bridgeDevice, overlayLabel } from '#model/network.ts'
+import { besideSwarmSuffix, bridgeDevice, isSwarmNetwork, overlayLabel } from '#model/network.ts'
 import type {
   BridgeMember,
   BridgeNetwork,
   EngineNetwork,
   EngineNetworks,
 } from '../engine-networks.ts'
+import { isSwarmMember } from '../swarm-mode.ts'
 import type { DockerCalls } from './calls.ts'
 import type { ContainerOwner } from './container-state.ts'
 
@@ -36,7 +37,9 @@ export class DockerNetworks implements EngineNetworks {
   }
 
   async create(network: BridgeNetwork): Promise<EngineNetwork> {
-    const { overlayId, name, subnet, gateway, range, isInternal } = network
+    const { overlayId, subnet, gateway, range, isInternal } = network
+    const info: unknown = await this.#calls.run(() => this.#docker.info())
+    const name = isSwarmMember(info) ? network.name + besideSwarmSuffix : network.name
     const { cluster, node } = this.#owner
     const device = bridgeDevice(overlayId)
     const { id } = await this.#calls.run(() =>
@@ -58,7 +61,7 @@ export class DockerNetworks implements EngineNetworks {
         Labels: { 'mesh.cluster': cluster, 'mesh.node': node, [overlayLabel]: overlayId },
       }),
     )
-    return { id, name, subnets: [subnet], device, overlay: { ...network, node } }
+    return { id, name, subnets: [subnet], device, overlay: { ...network, name, node } }
   }
 
   async isInUse(id: string): Promise<boolean> {
@@ -123,6 +126,7 @@ function networkOf(info: NetworkInspectInfo): EngineNetwork {
   const device =
     info.Driver === 'bridge' ? options?.[deviceOption] || `br-${id.slice(0, 12)}` : null
   const network = { id, name, subnets: configs.flatMap(({ Subnet }) => Subnet ?? []), device }
+  if (isSwarmNetwork(info)) return { ...network, isOfSwarm: true }
   const overlayId = labels?.[overlayLabel]
   if (overlayId === undefined || device !== bridgeDevice(overlayId)) return network
   const { Subnet: subnet = '', Gateway: gateway = '', IPRange: range = '' } = configs[0] ?? {}

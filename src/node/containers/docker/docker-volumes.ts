@@ -83,7 +83,7 @@ export class DockerVolumes implements EngineVolumes {
     return users.map((container) => ({
       id: container.Id,
       name: container.Names[0]?.slice(1) ?? '',
-      taskId: container.Labels['com.docker.swarm.task.id'] ?? '',
+      taskId: container.Labels['mesh.task'] ?? '',
       isOwnTask: isOwnedBy(container, this.#owner),
       isWriter: container.Mounts.some((mount) => mount.RW && isWanted(mount)),
       isPaused: container.State === 'paused',

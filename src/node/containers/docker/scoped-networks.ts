@@ -2,7 +2,7 @@ import type Docker from 'dockerode'
 import type { NetworkCreateOptions, NetworkInspectInfo } from 'dockerode'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Task } from '#model/docker.ts'
-import { overlayLabel } from '#model/network.ts'
+import { isSwarmNetwork, overlayLabel } from '#model/network.ts'
 import { engineFault } from '../engine-fault.ts'
 import { attachmentsIn, type NetworkAttachment } from './attachments.ts'
 import type { DockerCalls } from './calls.ts'
@@ -31,6 +31,8 @@ export class ScopedNetworks {
     for (const { ID, Spec } of networks) {
       await this.#queue.run(async () => {
         const existing = await this.#find(Spec.Name)
+        if (existing !== undefined && isSwarmNetwork(existing))
+          throw engineFault('engine/refused', `the Swarm still has a network named ${Spec.Name}`)
         // The engine allows no labels on a network that takes its configuration from another.
         const source = Spec.ConfigFrom?.Network ?? ''
         const owner = existing?.Labels?.[overlayLabel]
@@ -52,7 +54,7 @@ export class ScopedNetworks {
       if (isScoped !== true) continue
       const removal = this.#queue.run(async () => {
         const existing = await this.#find(name)
-        if (existing === undefined) return
+        if (existing === undefined || isSwarmNetwork(existing)) return
         // The engine would remove a network for which a created container still waits.
         const all = await this.#calls.run(() => this.#docker.listContainers({ all: true }))
         const isWanted = all.some(

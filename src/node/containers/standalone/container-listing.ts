@@ -11,7 +11,9 @@ import {
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { parseGoBool } from '#model/edge/traefik/options.ts'
+import { besideSwarmSuffix } from '#model/network.ts'
 import { hasTaskName } from '../docker/container-state.ts'
+import { isSwarmTask } from '../swarm-mode.ts'
 
 /** Gossip takes 16 KiB for a record, and 512 KiB for a node, whose tasks need most of that. */
 const maxRecordBytes = 15_500
@@ -35,7 +37,7 @@ export function listingOf(
   const meets = parseConstraints(provider.Constraints ?? '')
   const all = containers.flatMap((container) => {
     const { Id, Labels, Names } = container
-    if ('mesh.task' in Labels && hasTaskName(Labels, Names)) return []
+    if (('mesh.task' in Labels || isSwarmTask(Labels)) && hasTaskName(Labels, Names)) return []
     const way = wayTo(networkOwnerOf(container, containers), container, bridges, provider)
     // Traefik could not reach a container outside its networks, so only a label exposes that container.
     const isPrivate = way.isElsewhere && !Object.keys(Labels).some(isEdgeLabel)
@@ -131,7 +133,7 @@ function wayTo(
     labelOf(owner, 'traefik.docker.network') ?? labelOf(container, 'traefik.docker.network')
   const project = owner.Labels['com.docker.compose.project']
   const chosen = [label, `${project}_${label}`, ...Network.split(',')].flatMap(
-    (name = '') => addresses.get(name) ?? [],
+    (name = '') => addresses.get(name) ?? addresses.get(name + besideSwarmSuffix) ?? [],
   )
   const [address] = [...chosen, ...addresses.values()]
   // A container has no address between two restarts.

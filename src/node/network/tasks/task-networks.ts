@@ -156,7 +156,7 @@ export class TaskNetworks implements TaskOverlays {
     }
     const overlays = found.map(
       ({ network: { id, name, subnet, gateway, isInternal }, address }) => {
-        return { id, name, subnet, gateway, isInternal, address }
+        return { id, name: this.#host.bridgeName(id) ?? name, subnet, gateway, isInternal, address }
       },
     )
     return { kind: 'ready', overlays }

@@ -215,22 +215,28 @@ test("filters the list, and prunes unused networks by Docker's filters", async (
   assert.deepEqual(await prune({}), { NetworksDeleted: ['app_back'] })
 })
 
-test("merges the engine's networks, hides its overlay bridges, and spares them in a prune", async () => {
+test("merges the engine's networks, hides its overlay bridges and a Swarm's networks, and spares them in a prune", async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const id = await addNetwork(server, 'back')
   const bridge = { Id: 'b'.repeat(64), Name: 'back', Labels: { 'mesh.network': id } }
-  engine.responses.set('GET /networks', [bridge, { Id: 'a'.repeat(64), Name: 'lan', Labels: null }])
-  engine.responses.set('POST /networks/prune', { NetworksDeleted: ['lan'] })
+  const ofSwarm = ['back', 'ingress', 'old'].map((Name) => ({ Id: Name, Name, Scope: 'swarm' }))
+  const lan = { Id: 'a'.repeat(64), Name: 'lan', Labels: null }
+  engine.responses.set('GET /networks', [bridge, ...ofSwarm, lan])
   assert.deepEqual(await namesOf(server), ['back', 'ingress', 'lan'])
   for (const method of ['GET', 'DELETE']) {
     assert.match((await server.call(method, '/networks/lan')).text, /^response to/)
   }
   assertError(await postNetwork(server, 'lan'), 409, /already exists/)
   assertError(await postNetwork(server, 'back', undefined, { Driver: 'bridge' }), 409, /exists/)
-  const { json } = await server.call('POST', '/networks/prune')
-  assert.deepEqual(json, { NetworksDeleted: ['lan', 'back'] })
-  assert.match(decodeURIComponent(engine.requests.at(-1)?.req.url ?? ''), /label!.*mesh.network/)
+  assertError(await server.call('DELETE', '/networks/old'), 404, /not found/)
+  const seen = engine.requests.length
+  await server.call('POST', '/networks/prune')
+  const writes = engine.requests.slice(seen).filter(({ req }) => req.method !== 'GET')
+  assert.deepEqual(
+    writes.map(({ req }) => `${req.method} ${req.url}`),
+    [`DELETE /networks/${lan.Id}`],
+  )
   assertError(await server.call('GET', '/networks/back'), 404, /not found/)
 })
 

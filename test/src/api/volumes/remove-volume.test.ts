@@ -29,7 +29,7 @@ test('a container keeps the volume and its home, unless it belongs to a task tha
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'v1')
   const containers = cluster.engines[1]?.containers ?? new Map()
-  const Labels = { 'com.docker.swarm.task.id': 'gone' }
+  const Labels = { 'mesh.task': 'gone' }
   containers.set('task', { volume: 'v1', State: 'exited', Labels })
   containers.set('by-hand', { volume: 'v1', State: 'exited' })
   const refused = await cluster.meshctl('volume', 'rm', 'v1')
@@ -48,7 +48,7 @@ test('a removal waits until the home learns that the task of a removed service m
   const body = { ServiceID: 'removed', DesiredState: 'running', Status: { State: 'running' } }
   mesh.apply([{ kind: 'create', object: { ...ref, claims: [], body } }])
   const engine = cluster.engines[0] ?? assert.fail()
-  const Labels = { 'com.docker.swarm.task.id': ref.id }
+  const Labels = { 'mesh.task': ref.id }
   engine.containers.set('task', { volume: 'v1', State: 'running', Labels })
   const removal = cluster.meshctl('volume', 'rm', 'v1')
   const attempts = () => engine.requests.filter((route) => route === 'DELETE /volumes/v1').length

@@ -26,7 +26,7 @@ test("a conflict on Swarm's ports is explained if the engine is in a Swarm", asy
   await once(engine.listen(socket), 'listening')
   assert.doesNotMatch(await explain(2377), /Swarm/)
   LocalNodeState = 'active'
-  assert.match(await explain(2377), /engine is in a Swarm[^]*try: run "docker -H \S+ swarm leave/)
+  assert.match(await explain(2377), /engine is in a Swarm[^]*try: .* --port 2378/)
   assert.match(await explain(7946), /engine is in a Swarm/)
   assert.doesNotMatch(await explain(5000), /Swarm/)
 })
