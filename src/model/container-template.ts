@@ -39,10 +39,11 @@ export function templateContext(
   host: { node: string; hostname: string; platform: TemplateContext['Node']['Platform'] },
 ): TemplateContext {
   const { serviceId: ID, serviceName: Name, body } = task
+  const Slot = body.IsSlotNodeId ? host.node : String(visibleSlot(body) ?? 0)
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
     Node: { ID: host.node, Hostname: host.hostname, Platform: host.platform },
-    Task: { ID: task.id, Name: containerName(task), Slot: String(visibleSlot(task.body) ?? 0) },
+    Task: { ID: task.id, Name: containerName(task), Slot },
   }
 }
 
@@ -85,12 +86,15 @@ export function expandTemplate(
   budget: TemplateBudget = templateBudget(),
 ): ExpansionResult {
   if (!template.includes('{{')) return { kind: 'text', text: template }
-  const isPrintable = (value: unknown): boolean =>
-    !isRecord(value) || value === context.Service.Labels
+  const { Platform } = context.Node
+  const print = (value: unknown): string | null => {
+    if (value === Platform) return `{${Platform.Architecture} ${Platform.OS}}`
+    return !isRecord(value) || value === context.Service.Labels ? formatGoValue(value) : null
+  }
   try {
     const text = parseGoTemplate(template, { join, ...added }, 'lenient').render(
       (path, action) => readField(context, path, action),
-      (value) => (isPrintable(value) ? formatGoValue(value) : null),
+      print,
       budget,
     )
     return { kind: 'text', text }

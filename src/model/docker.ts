@@ -199,6 +199,8 @@ export interface Task {
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
   readonly ServiceLabels?: Readonly<Record<string, string>>
+  /** Extension: copied from the service. The API omits it. */
+  readonly IsSlotNodeId?: true
   /** Extension: the cluster allowed the task's privileged labels when the task was created. */
   readonly AllowsPrivileged?: true
   /** Extension: the host-mode ports that the service published when the task was created. */
@@ -311,6 +313,11 @@ export interface Service {
   readonly JobStatus?: JobStatus
   /** Extension, which the API omits. Only workers that serve the edge get it. */
   readonly Routing?: ServiceRouting
+  /**
+   * Extension of a global service, which the API omits: `{{.Task.Slot}}` is the node's id, as in Swarm.
+   * Version 0.7 gives 0, so a service from a cluster with such a node keeps 0, which may name its data.
+   */
+  readonly IsSlotNodeId?: true
   /** Only in a worker's projection, which has no images: the result of `imageKeysOf`. */
   readonly ImageKeys?: readonly number[]
 }

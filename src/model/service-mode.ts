@@ -23,3 +23,6 @@ export function modeView(mode: ServiceMode | undefined): ModeView {
   }
   return { kind: 'replicated', replicas: mode?.Replicated?.Replicas ?? 1 }
 }
+
+/** Whether a service has a task on each node, and so no slots. It may be a job. */
+export const isGlobal = (mode: Parameters<typeof modeView>[0]): boolean => modeView(mode).kind.startsWith('global')

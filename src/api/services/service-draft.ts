@@ -25,10 +25,11 @@ import {
   validateServiceName,
   type ServiceView,
 } from '#model/service.ts'
-import { modeView } from '#model/service-mode.ts'
+import { isGlobal, modeView } from '#model/service-mode.ts'
 import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#model/task-spec.ts'
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -150,8 +151,13 @@ function draft(
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()
+  const isSlotNodeId =
+    current === null
+      ? isGlobal(spec.Mode) && nodesOlderThan(context.view.catalog, '0.8').length === 0
+      : current.IsSlotNodeId
   const body: Service = {
     Spec: spec,
+    ...(isSlotNodeId && { IsSlotNodeId: true }),
     ...(current === null ? {} : { PreviousSpec: current.Spec }),
     Endpoint: {
       Spec: endpoint,

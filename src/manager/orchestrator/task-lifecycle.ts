@@ -48,6 +48,7 @@ export function createTask(
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
+    ...(service.body.IsSlotNodeId && { IsSlotNodeId: true }),
     Labels: meshLabels(service),
     ...(traitsOf(service).needsPrivileges &&
       clusterOf(changeSet.catalog)?.allowsPrivileged && { AllowsPrivileged: true }),

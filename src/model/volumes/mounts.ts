@@ -5,7 +5,7 @@ import type { ServiceSpec } from '../docker.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { visibleSlot } from '../jobs/job.ts'
 import { type ServiceView } from '../service.ts'
-import { modeView } from '../service-mode.ts'
+import { isGlobal, modeView } from '../service-mode.ts'
 import type { TaskView } from '../task.ts'
 
 /**
@@ -46,8 +46,9 @@ export const maxVolumeNameLength = 240
 export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): ClassifiedMount[] {
   const cached = readLabel(spec.Labels, 'mesh.volume.cache') ?? []
   const Service = { ID: serviceId, Name: spec.Name, Labels: spec.Labels ?? {} }
+  const expand = (text: string) => expandSource(text, Service, isGlobal(spec.Mode) ? null : slot)
   return (spec.TaskTemplate.ContainerSpec?.Mounts ?? []).map((mount) => {
-    const { text, scope } = expandSource(mount.Source ?? '', Service, slot)
+    const { text, scope } = expand(mount.Source ?? '')
     const storage = storageOf(mount)
     const isCached = cached === 'all' || cached.includes(mount.Target.replace(/(?<=.)\/$/, ''))
     // The engine rejects the task, as in Swarm. With a home, it would wait for ever instead.
@@ -61,7 +62,7 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
       target: mount.Target,
       isWritable: mount.ReadOnly !== true,
       isPerSlot: scope === 'slot',
-      ...(storage === 'local' && device && { device: expandSource(device, Service, slot).text }),
+      ...(storage === 'local' && device && { device: expand(device).text }),
     }
   })
 }
@@ -118,25 +119,26 @@ function localClassOf({ Mode }: ServiceSpec, scope: NameScope): MountClass {
   return concurrent > 1 && scope !== 'slot' ? 'replicated' : 'kept'
 }
 
-/** Finds what a template depends on by expanding it with other values. */
+/** Finds what a template depends on by expanding it with other values. Without a slot, the node's id takes its place. */
 function expandSource(
   template: string,
   Service: TemplateContext['Service'],
-  slot: number,
+  slot: number | null,
 ): { readonly text: string; readonly scope: NameScope } {
   if (!template.includes('{{')) return { text: template, scope: 'service' }
-  const expand = (task: string, node: string, number: number): string | null => {
+  const expand = (task: string, node: string, step = 0): string | null => {
     const ID = task.repeat(25)
     const Hostname = node.repeat(25)
+    const Slot = slot === null ? Hostname : String(slot + step)
     const expanded = expandTemplate(template, {
       Service,
       Node: { ID: Hostname, Hostname, Platform: { Architecture: Hostname, OS: 'linux' } },
-      Task: { ID, Name: `${Service.Name}.${number}.${ID}`, Slot: String(number) },
+      Task: { ID, Name: `${Service.Name}.${Slot}.${ID}`, Slot },
     })
     return expanded.kind === 'text' ? expanded.text : null
   }
-  const text = expand('a', 'a', slot)
-  if (text === null || text !== expand('b', 'a', slot)) return { text: template, scope: 'task' }
-  if (text !== expand('a', 'b', slot)) return { text: template, scope: 'node' }
-  return { text, scope: text === expand('a', 'a', slot + 1) ? 'service' : 'slot' }
+  const text = expand('a', 'a')
+  if (text === null || text !== expand('b', 'a')) return { text: template, scope: 'task' }
+  if (text !== expand('a', 'b')) return { text: template, scope: 'node' }
+  return { text, scope: text === expand('a', 'a', 1) ? 'service' : 'slot' }
 }

@@ -33,6 +33,7 @@ test("expands Swarm's templates as Go does", () => {
     ['{{index .Service.Labels `none`}}', ''],
     ['{{join "-" .Service.Name .Task.Slot}}', 'web-2'],
     ['{{if eq .Task.Slot "1"}}primary{{else}}replica{{end}}', 'replica'],
+    ['{{.Node.Platform}}', '{x86_64 linux}'],
     ['{{with .Node}}{{.Hostname | printf "%s.local"}}{{end}}', 'alpha.local'],
     ['a {{- .Task.Slot }} b', 'a2 b'],
     ['a {{- .Task.Slot -}} b', 'a2b'],

@@ -59,7 +59,7 @@ export const includedMountsOf: (service: ServiceView) => readonly ClassifiedMoun
       classifyMounts(body.Spec, slot, id).filter(
         (mount) => needsInclusion(mount) && isIncluded({ service, mount }),
       )
-    const all = ofSlot(mode.kind === 'global' || mode.kind === 'global-job' ? 0 : 1)
+    const all = ofSlot(1)
     const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
     for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
       all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
@@ -78,7 +78,7 @@ export function sourceOnNode(
   const expanded = expandTemplate(mount.source, {
     Service: { ID: service.id, Name: service.name, Labels: service.labels },
     Node: { ID: node.id, Hostname, Platform },
-    Task: { ID: '', Name: '', Slot: String(slot) },
+    Task: { ID: '', Name: '', Slot: service.body.IsSlotNodeId ? node.id : String(slot) },
   })
   if (expanded.kind !== 'text') return null
   const { text } = expanded
