@@ -1,8 +1,9 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { isOnSharedStorage, volumesOf } from '#model/volumes/volume.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
-import { ApiError, hasStatus } from '../server/api-error.ts'
-import { queryFlag, type RequestContext } from '../server/request-context.ts'
+import { ApiError } from '../server/api-error.ts'
+import { queryFlag, sendUpdated, type RequestContext } from '../server/request-context.ts'
 import {
   describeQuorum,
   hasQuorum,
@@ -22,9 +23,23 @@ const pollIntervalMs = 100
  */
 export const leaveSwarm: ApiHandler<'POST /swarm/leave'> = async (context, request) => {
   requireLocalCaller(request, 'leave')
-  if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'))
+  const warnings = volumeWarnings(context)
+  if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'), warnings)
+  // Docker's clients ignore the body.
+  for (const warning of warnings) context.deps.log.warn({}, warning)
   await context.deps.membership.leave()
-  request.res.writeHead(200, { 'content-length': 0 }).end()
+  sendUpdated(request, warnings)
+}
+
+/** Names the volumes whose home is this node. After a move, the operator may expect them elsewhere. */
+function volumeWarnings(context: ApiContext): string[] {
+  const names = volumesOf(context.localView().catalog)
+    .filter(({ home, body }) => home === context.deps.node.self && !isOnSharedStorage(body))
+    .map(({ name }) => name)
+  if (names.length === 0) return []
+  return [
+    `only this machine has the current data of volume ${names.join(', ')}; the data stays in its engine, so a service that needs it must run here`,
+  ]
 }
 
 /** @throws ApiError 403 unless the request came through this node's unix socket. */
@@ -38,19 +53,24 @@ export function requireLocalCaller({ caller }: RequestContext, action: string): 
   })
 }
 
-async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<void> {
+async function leaveAsManager(
+  context: ApiContext,
+  isForced: boolean,
+  warnings: readonly string[],
+): Promise<void> {
   const { self } = context.deps.node
   const remaining = remainingManagers(self, context.localView())
   if (!isForced) {
+    const why =
+      remaining.total === 0
+        ? 'it is the last manager, so all cluster state would be lost'
+        : describeQuorum(remaining)
     throw new ApiError({
       status: 503,
       message: swarmRefusal(remaining),
       code: 'api/is-manager',
       what: 'You are attempting to leave the swarm on a node that is participating as a manager',
-      why:
-        remaining.total === 0
-          ? 'it is the last manager, so all cluster state would be lost'
-          : describeQuorum(remaining),
+      why: [why, ...warnings].join('; '),
       hint:
         remaining.total === 0
           ? 'use --force to leave anyway'
@@ -81,7 +101,8 @@ async function demoteSelf(context: ApiContext): Promise<void> {
     const self = findNode(await context.linearizableView(), 'self', node.self)
     await updateNodeSpec(context, self, { ...self.body.Spec, Role: 'worker' })
   } catch (error) {
-    if (!(error instanceof MeshError) && !hasStatus(error, 503)) throw error
+    // The demotion is refused if the other managers have left meanwhile.
+    if (!(error instanceof MeshError || error instanceof ApiError)) throw error
     log.warn({ err: error }, 'demotion failed; leaving the cluster anyway')
     return
   }

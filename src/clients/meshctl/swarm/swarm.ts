@@ -4,7 +4,7 @@ import type { RotationQuery } from '#model/responses/endpoints/requests.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
-import { readText, type Session } from '../session/session.ts'
+import { printWarnings, readText, type Session } from '../session/session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,
@@ -49,11 +49,12 @@ export async function rotateGossipKey({ client, io }: Session): Promise<void> {
 }
 
 export async function leaveSwarm(
-  { client, io }: Session,
+  session: Session,
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await client.call('POST /swarm/leave', { query: { force: flags.force } })
-  io.out('Node left the swarm.\n')
+  const query = { force: flags.force }
+  printWarnings(session, await session.client.call('POST /swarm/leave', { query }))
+  session.io.out('Node left the swarm.\n')
 }
 
 /**

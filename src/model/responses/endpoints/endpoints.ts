@@ -56,7 +56,7 @@ export interface Endpoints extends DataEndpoints {
   /** Takes Docker's `JoinRequest`. */
   'POST /swarm/join': { body: object; response: null }
   /** It returns once the node's tasks have stopped. */
-  'POST /swarm/leave': { query: { force?: Flag }; response: null }
+  'POST /swarm/leave': { query: { force?: Flag }; response: WriteResult | null }
   'GET /swarm/unlockkey': { response: objects.ApiUnlockKey }
   /** Unlocks the connected manager only. */
   'POST /swarm/unlock': { body: objects.ApiUnlockKey; response: null }

@@ -193,6 +193,18 @@ test('a concurrent leave and demotion leave one manager', async () => {
   assert.equal(managers.length, 1)
 })
 
+test('a manager leaves by force although it has become the last manager meanwhile', async () => {
+  const membership = { leave: async () => {}, recover: async () => '' }
+  await using server = await startApi({ membership }, { nodes: ['n1', 'n2'] })
+  const propose = server.mesh.propose.bind(server.mesh)
+  server.mesh.propose = async (...proposal) => {
+    server.mesh.propose = propose
+    assert.equal((await setRole(server, 'n2', 'worker')).status, 200)
+    return propose(...proposal)
+  }
+  assert.equal((await server.call('POST', '/swarm/leave?force=1')).status, 200)
+})
+
 test('does not remove a node that is promoted concurrently', async () => {
   await using server = await startApi()
   assert.equal((await setRole(server, 'n3', 'worker')).status, 200)
