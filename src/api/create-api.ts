@@ -18,6 +18,8 @@ import { rejectUpgrade } from './server/gateway.ts'
 import {
   apiVersion,
   checkVersion,
+  maxApiMinor,
+  requestedMinor,
   parseTarget,
   sendError,
   type RequestContext,
@@ -105,7 +107,11 @@ async function handleRequest(
   }
   if (engineRoots.has(rootOf(path))) throw noEngineError()
   // Paths that involve the engine accept any version, which is clamped to the engine's range.
-  if (engine === null || isClusterPath(path)) checkVersion(req.url ?? '/')
+  if (engine === null || isClusterPath(path)) {
+    const url = req.url ?? '/'
+    const isNewer = (requestedMinor(url) ?? 0) > maxApiMinor
+    checkVersion(url, isNewer ? (await engine?.status())?.maxMinor : undefined)
+  }
   switch (matched.kind) {
     case 'found':
       return matched.handle(context, { ...request, reference: matched.reference })

@@ -103,7 +103,12 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
     unavailable(
       'This node is not a swarm manager',
       undefined,
-      'use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
+      'run `meshctl swarm init` to create a cluster, or `meshctl swarm join` to join one',
+    ).asInSwarm(
+      engineError(
+        'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
+        503,
+      ),
     ),
   pending: () =>
     unavailable('This node is entering or leaving a swarm', undefined, 'try again in a moment'),
@@ -118,7 +123,7 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
         503,
       ),
     ),
-  error: () => unavailable(removedText, undefined, 'use "docker swarm leave", then join again'),
+  error: () => unavailable(removedText, undefined, 'use "meshctl swarm leave", then join again'),
 }
 
 async function handleRequest(

@@ -25,4 +25,5 @@ export function modeView(mode: ServiceMode | undefined): ModeView {
 }
 
 /** Whether a service has a task on each node, and so no slots. It may be a job. */
-export const isGlobal = (mode: Parameters<typeof modeView>[0]): boolean => modeView(mode).kind.startsWith('global')
+export const isGlobal = (mode: ServiceMode | undefined): boolean =>
+  modeView(mode).kind.startsWith('global')

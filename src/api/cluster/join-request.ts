@@ -136,7 +136,12 @@ export const alreadyMemberError = (): ApiError =>
   unavailable(
     'This node is already part of a swarm',
     undefined,
-    'use "docker swarm leave" to leave this swarm and join another one.',
+    'to enter another cluster, first run `meshctl swarm leave`',
+  ).asInSwarm(
+    engineError(
+      'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
+      503,
+    ),
   )
 
 /** `POST /swarm/join` on a member. */

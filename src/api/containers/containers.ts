@@ -1,5 +1,6 @@
 import { Resolver } from 'node:dns'
 import { isIPv4 } from 'node:net'
+import type { ContainerInspectInfo } from 'dockerode'
 import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
@@ -7,7 +8,7 @@ import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import { hasRole } from '../auth/authorize.ts'
 import { listAllEngineNetworks } from '../networks/lookup.ts'
-import { forbidden } from '../server/api-error.ts'
+import { conflict, forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readBody } from '../server/request-body.ts'
@@ -79,7 +80,7 @@ const createSchema = goStruct({
     EndpointsConfig: z.record(z.string(), endpointSchema).nullish(),
   }).nullish(),
 })
-const connectSchema = goStruct({ EndpointConfig: endpointSchema })
+const connectSchema = goStruct({ Container: z.string().nullish(), EndpointConfig: endpointSchema })
 
 type EndpointSettings = z.infer<typeof endpointSchema>
 
@@ -137,9 +138,22 @@ async function connect(
   const network = await resolveForJoin(context, engine, reference)
   const body = connectSchema.safeParse(parseLossless(original)).data
   if (network === null || body === undefined) return engine.forward(req, res, original)
+  await requireDetached(engine, body.Container ?? '', network)
   const EndpointConfig = onBridge(context, network, body.EndpointConfig)
   req.url = withNetwork(req.url, network.bridgeName)
   return engine.forward(req, res, toBody({ ...body, EndpointConfig }))
+}
+
+/** @throws ApiError 409 with Swarm's text, which clients match, if the container runs on the network. */
+async function requireDetached(
+  engine: LocalEngine,
+  container: string,
+  { overlay, bridgeName }: JoinableNetwork,
+): Promise<void> {
+  const url = `/containers/${encodeURIComponent(container)}/json`
+  const info = (await engine.optionalJson(url)) as Partial<ContainerInspectInfo> | null
+  if (!info?.NetworkSettings?.Networks?.[bridgeName]?.EndpointID) return
+  throw conflict(`${info.Name?.slice(1)} is already attached to network ${overlay.name}`)
 }
 
 async function disconnect(
@@ -154,7 +168,11 @@ async function disconnect(
 }
 
 /** Returns the name of an overlay's bridge among `networks`. Any other reference stays as it is. */
-function engineNameOf(context: ApiContext, networks: readonly ApiNetwork[], reference: string): string {
+function engineNameOf(
+  context: ApiContext,
+  networks: readonly ApiNetwork[],
+  reference: string,
+): string {
   const overlay = findOverlay(context, reference)
   if (overlay === undefined) return reference
   return networks.find((each) => overlayIdOf(each) === overlay.id)?.Name ?? overlay.name
@@ -196,13 +214,15 @@ async function read(
   const overlayNames = new Map(
     networks.map((each) => [each.Name, findOverlay(context, overlayIdOf(each) ?? '')?.name]),
   )
-  const url = withNetworkFilter(req.url ?? '/', query, (value) => engineNameOf(context, networks, String(value)))
+  const url = withNetworkFilter(req.url ?? '/', query, (value) =>
+    engineNameOf(context, networks, String(value)),
+  )
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
   await sendContainers(engine, url, res, (body) =>
     (isReader ? withoutHealthOutput(body) : body)
       .toString()
       .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
-.replace(networkNames, (name) => overlayNames.get(name) ?? name),
+      .replace(networkNames, (name) => overlayNames.get(name) ?? name),
   )
   return true
 }
@@ -226,7 +246,11 @@ function withoutHealthOutput(body: Buffer): Buffer {
 }
 
 /** Replaces each value of the `network` filter. */
-function withNetworkFilter(url: string, query: URLSearchParams, nameOf: (value: unknown) => string): string {
+function withNetworkFilter(
+  url: string,
+  query: URLSearchParams,
+  nameOf: (value: unknown) => string,
+): string {
   const filters = parseJsonObject(query.get('filters') ?? '')
   const values = filters?.['network']
   if (typeof values !== 'object' || values === null) return url

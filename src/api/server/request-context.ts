@@ -69,13 +69,19 @@ export function minorOf(version: unknown): number | null {
 export const requestedMinor = (url: string): number | null =>
   minorOf(versionPrefix.exec(url)?.slice(1).join('.'))
 
-/** @throws ApiError 400 if the target has an API version that meshd does not implement. */
-export function checkVersion(url: string): void {
+/**
+ * Checks the API version of a request target.
+ *
+ * @param engineMinor - The engine's newest version. A client that is pinned to it must keep working.
+ * @throws ApiError 400 if neither meshd nor the engine has the version.
+ */
+export function checkVersion(url: string, engineMinor = 0): void {
   const [major, minor] = versionPrefix.exec(url)?.slice(1).map(Number) ?? []
   if (major === undefined || minor === undefined) return
-  if (major > 1 || minor > maxApiMinor) {
+  const maxMinor = Math.max(maxApiMinor, engineMinor)
+  if (major > 1 || minor > maxMinor) {
     throw badRequest(
-      `client version ${major}.${minor} is too new. Maximum supported API version is ${apiVersion}`,
+      `client version ${major}.${minor} is too new. Maximum supported API version is 1.${maxMinor}`,
     )
   }
   if (major < 1 || minor < minApiMinor) {

@@ -37,11 +37,14 @@ export function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
   return {
     Timestamp: record.at,
     ...(isRejected ? rejection : reportedStatus(record)),
-    ContainerStatus: {
-      ContainerID: record.containerId,
-      PID: record.pid,
-      ...(record.exitCode !== null && { ExitCode: record.exitCode }),
-    },
+    // As in Swarm, a client can wait for this field and then use the container.
+    ...((record.containerId !== '' || hasEnded(record.state)) && {
+      ContainerStatus: {
+        ContainerID: record.containerId,
+        PID: record.pid,
+        ...(record.exitCode !== null && { ExitCode: record.exitCode }),
+      },
+    }),
     ...(record.hostPorts !== undefined && {
       PortStatus: { Ports: hostPortStatus(record.hostPorts, task) },
     }),

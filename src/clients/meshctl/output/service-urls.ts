@@ -60,6 +60,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
     ({ PublishedPort: port, Protocol, PublishMode }) => {
       if (port === undefined) return []
       const isUdp = Protocol === 'udp'
+      const scheme = isUdp ? 'udp' : port === 443 ? 'https' : 'http'
       const name = isUdp ? `${port}/udp` : String(port)
       const listen = service.Spec.Labels?.[`mesh.ingress.${port}.listen`]?.split(',') ?? []
       return ready.map((node) => ({
@@ -67,7 +68,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
         nodeId: node.ID,
         port: name,
         isHostMode: PublishMode === 'host',
-        urls: hostsOf(node, listen).map((host) => `${isUdp ? 'udp' : 'http'}://${host}:${port}`),
+        urls: hostsOf(node, listen).map((host) => `${scheme}://${host}:${port}`),
         conflict: node.Mesh?.PortConflicts?.[name],
       }))
     },

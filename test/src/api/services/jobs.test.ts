@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { asStored } from '#api/server/lookup.ts'
 import { countServiceTasks } from '#api/server/render.ts'
 import { renderService, renderTask } from '#api/services/render-service.ts'
+import { statusFrom } from '#manager/orchestrator/task-status.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { templateContext } from '#model/container-template.ts'
 import type { ServiceSpec, TaskState } from '#model/docker.ts'
@@ -145,4 +146,18 @@ test('the labels of swarm-cronjob get a hint with the label of meshd', async () 
     await create('off', { ...labels, 'swarm.cronjob.enable': 'false' }),
     /cronjob/,
   )
+})
+
+test('a task has no ContainerStatus before its container exists', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  cluster.addService('web')
+  cluster.converge()
+  const [task = assert.fail()] = cluster.tasks
+  const record =
+    cluster.view.observed.tasks.get(task.node ?? assert.fail())?.get(task.id) ?? assert.fail()
+  const statusWith = (containerId: string) =>
+    statusFrom({ ...record, state: 'preparing', containerId }, task).ContainerStatus
+  assert.equal(statusWith(''), undefined)
+  assert.equal(statusWith('c1')?.ContainerID, 'c1')
 })

@@ -24,10 +24,10 @@ test('service create prints the progress of each task, and then the URLs', async
 
 test('a host-mode port has a URL only on the nodes of its tasks', async () => {
   await using server = await startApi()
-  const args = ['service', 'create', '-p', 'published=8080,target=80,mode=host', 'img']
+  const args = ['service', 'create', '-p', 'published=443,target=80,mode=host', 'img']
   const { code, out, err } = await meshctl(server.socketPath, args)
   assert.equal(code, 0, err)
-  assert.match(out, /running on n1\n[^]*reachable at:\n {2}http:\/\/127\.0\.0\.1:8080\n$/)
+  assert.match(out, /running on n1\n[^]*reachable at:\n {2}https:\/\/127\.0\.0\.1:443\n$/)
 })
 
 test('warns of a port that a node could not bind, and omits its URL', async () => {
