@@ -1,4 +1,4 @@
-// Reads the tables of docs/differences.md with which the comparisons check their results.
+// Reads the tables of docs/reference/compatibility.md with which the comparisons check their results.
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,7 +17,10 @@ const patternsOf = (cell: string): RegExp[] =>
 
 /** The rows below a heading. The fifth column must give a reason. */
 export function documentedDifferences(heading: string): DocumentedDifference[] {
-  const page = readFileSync(join(import.meta.dirname, '../../docs/differences.md'), 'utf8')
+  const page = readFileSync(
+    join(import.meta.dirname, '../../docs/reference/compatibility.md'),
+    'utf8',
+  )
   const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? ''
   const lines = section.split('\n').filter((line) => line.startsWith('|'))
   return lines.slice(2).map((line) => {

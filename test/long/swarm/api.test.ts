@@ -15,7 +15,7 @@ import { compare, Transcript } from './transcript.ts'
 
 /**
  * Sends the same requests to a Swarm on Engine 28 and to meshd, each of one node. Statuses, messages
- * and objects must be the same, except for the rows of the table in docs/differences.md.
+ * and objects must be the same, except for the rows of the table in docs/reference/compatibility.md.
  */
 describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()

@@ -1,4 +1,4 @@
-// The traits from which the comparison generates its requests. docs/differences.md uses their names.
+// The traits from which the comparison generates its requests. docs/reference/compatibility.md uses their names.
 import type { Random } from '#mesh/base/random.ts'
 import type { TextFields } from '#ingress/http/message/message.ts'
 import { pick } from '#test/support/fuzz-mutations.ts'

@@ -1,6 +1,6 @@
 // Puts Traefik 3 and an ingress worker in front of the same real applications, sends both the same
 // generated requests, and compares what the application and the client saw. Only the differences in
-// the table of docs/differences.md pass, and each of those must occur.
+// the table of docs/reference/compatibility.md pass, and each of those must occur.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
