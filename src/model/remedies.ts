@@ -63,8 +63,6 @@ export const dataRemedies = {
     'give it more space, lower mesh.backup.keep, or delete the folders of removed volumes there',
   mountTarget:
     "check that the target's disk is mounted, or, if its address was changed, copy the folders from the former one",
-  readOtherCopy:
-    'install restic 0.18 or later there, which reads another copy of damaged data; or see "A compromised worker" in docs/reference/backup.md',
   keepImageVolume: 'they end with the task, so save them first; then mount a volume at that path',
   revealFiles:
     'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',

@@ -8,7 +8,6 @@ import split from 'split2'
 import * as z from 'zod'
 import { asData, describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
-import { dataRemedies } from '#model/remedies.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
@@ -97,6 +96,8 @@ interface ResticCall {
   readonly maxOutputBytes?: number
   /** Gets the output, which is then not returned. */
   readonly output?: ProgramOptions['output']
+  /** Gets a copy of the error output. */
+  readonly errors?: Writable
   /** Whether a run has failed although its exit code is 0. */
   readonly hasFailed?: (output: Buffer, errors: string) => boolean
 }
@@ -110,6 +111,7 @@ const lineLimits = { maxLength: 65_536, skipOverflow: true }
 const damagedIndex = /; restic: .*(?:index\/[\da-f]{8}|DecodeIndex|ciphertext verification failed)/
 /** A home can add damaged copies of a pack, and the restore of version 0.14 tries only one copy. */
 const damagedData = /^ignoring error for .*(?:ciphertext verification failed|wrong data returned)/m
+const damagedPack = /^(?:pack|Pack ID does not match, want) ([\da-f]{64})(?: contains|,)/
 /** restic finds a backup's parent by host and path, and a volume may change its node. */
 const hostArgs = ['--host', 'meshd']
 
@@ -193,7 +195,31 @@ export class Restic {
   async repairIndex(): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('repair')
     await this.#clearLocks()
+    await this.rebuildIndex()
+  }
+
+  /** Like `repairIndex`, but it neither asks a manager nor removes a lock. */
+  async rebuildIndex(): Promise<void> {
     await this.#run(['rebuild-index'], { movesData: true, output: () => {} })
+  }
+
+  /** Reads all data, and returns the ids of the packs whose content is wrong. */
+  async findDamagedPacks(): Promise<Set<string>> {
+    const packs = new Set<string>()
+    const errors = split(lineLimits).on('data', (line: string) => {
+      const id = damagedPack.exec(line)?.[1]
+      if (id !== undefined) packs.add(id)
+    })
+    const call = { movesData: true, output: () => {}, errors }
+    await this.#run(['check', '--read-data', '--no-lock'], call).catch((error: unknown) => {
+      if (packs.size === 0 || !isFault(error, 'backup/failed')) throw error
+    })
+    return packs
+  }
+
+  /** Returns a driver with the same options for a view of this repository. */
+  through(viewOf: (repository: Repository) => Repository): Restic {
+    return new Restic(viewOf(this.#repository), this.#options)
   }
 
   /**
@@ -465,6 +491,7 @@ export class Restic {
     const onCut = (): void =>
       stuck.abort(interruption(`${explainAction(args[0])} because the connection was cut`))
     const onErrors = (text: string): void => {
+      call.errors?.write(text)
       if (hasLostSftp(text)) onCut()
       if (firstErrors.length > maxWatchedLength || !cannotOpen((firstErrors += text))) return
       const detail = describeErrors({ code: null, errors: firstErrors })
@@ -498,13 +525,13 @@ export class Restic {
     const isKilled = exit.code === null && exit.cause === null
     if (kind === 'failed' && (isKilled || soundsInterrupted(detail))) throw interruption(reason)
     const isDamaged = args[0] === 'restore' && damagedData.test(errors)
-    throw new MeshError({
-      code: `backup/${kind}`,
-      reason,
-      ...(isDamaged && { hint: dataRemedies.readOtherCopy }),
-    })
+    throw new MeshError({ code: `backup/${kind}`, reason, ...(isDamaged && { isDamaged }) })
   }
 }
+
+/** Whether `Restic.restore` has failed at data that it could read, but not decrypt or verify. */
+export const isDamagedData = (error: unknown): boolean =>
+  isFault(error, 'backup/failed') && 'isDamaged' in error.fault
 
 /** restic reads this format in the zone of `TZ`. */
 const formatTime = (timeMs: number): string =>

@@ -2,12 +2,13 @@
 
 import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { MeshError } from '#mesh/base/mesh-error.ts'
+import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { hasEntries } from '../transfer/transfer-files.ts'
+import { withoutDamagedPacks } from './filtered-repository.ts'
 import { outageAsInterruption } from './restic-errors.ts'
-import type { Restic } from './restic.ts'
+import { isDamagedData, type Restic } from './restic.ts'
 
 /** What to restore, and where. */
 export interface RestoreRequest {
@@ -55,7 +56,22 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   }
   onProgress(0, bytes)
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
-  await restic.restore(snapshot.id, folder, isResumed).finally(stopWatching)
+  const restoreOtherCopies = async (): Promise<void> => {
+    const view = await withoutDamagedPacks(restic)
+    await emptyFolder(folder, signal)
+    await view.restore(snapshot.id, folder)
+  }
+  try {
+    await restic.restore(snapshot.id, folder, isResumed)
+  } catch (error) {
+    if (!isDamagedData(error)) throw error
+    // If no intact copy exists, the first error is the better explanation.
+    await restoreOtherCopies().catch((later: unknown) => {
+      throw isFault(later, 'backup/failed') ? error : later
+    })
+  } finally {
+    stopWatching()
+  }
   onProgress(bytes, bytes)
   if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump')
     return chmod(folder, 0o755)

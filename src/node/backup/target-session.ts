@@ -51,7 +51,7 @@ export const serveArguments = (remote: string, isAppendOnly: boolean): string[] 
 export const endOfFolders = '.\n'
 
 /** The media type of a listing. */
-const listingType = 'application/vnd.x.restic.rest.v2'
+export const listingType = 'application/vnd.x.restic.rest.v2'
 
 /** That many packs hold about 30 TB. */
 const maxListedFiles = 2_000_000

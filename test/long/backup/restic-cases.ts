@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { createHash, randomBytes } from 'node:crypto'
+import { createHash, randomBytes, randomFillSync } from 'node:crypto'
 import { once } from 'node:events'
 import { chown, cp, mkdir, mkdtempDisposable, open, readdir, readFile } from 'node:fs/promises'
 import { stat, writeFile } from 'node:fs/promises'
@@ -430,6 +430,38 @@ export function testWorker({ servesSftp = true } = {}): void {
     const { worker, dir } = setup
     await writeFile(join(dir, folder, 'index', 'a'.repeat(64)), randomBytes(100))
     assert.equal(await worker.sizeOf((await worker.snapshots())[0]?.id ?? ''), 20 << 20)
+  })
+
+  test('a restore passes over damaged copies of its data, and fails without an intact copy', async () => {
+    await using setup = await startProxy(null)
+    const { temp, dir, direct, worker } = setup
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    const files = Array.from({ length: 20 }, () => randomBytes(10_000))
+    for (const [at, bytes] of files.entries()) await writeFile(join(temp, `_data/${at}`), bytes)
+    const { id: snapshot } = await restic.backup({ cwd: temp, paths: ['_data'] })
+    const data = join(dir, folder, 'data')
+    const pack = shellIn(data, 'ls -S $PWD/*/* | head -1').trim()
+    const damage = async () => randomFillSync(await readFile(pack), 0, 200_000)
+    for (let copy = 0; copy < 8; copy++) {
+      const bytes = await damage()
+      const name = createHash('sha256')
+        .update(copy % 2 ? bytes : `${copy}`)
+        .digest('hex')
+      await mkdir(join(data, name.slice(0, 2)), { recursive: true })
+      await writeFile(join(data, name.slice(0, 2), name), bytes)
+    }
+    const out = join(temp, 'out')
+    await mkdir(out)
+    const { signal } = new AbortController()
+    const request = { snapshot, folder: out, idRange: '', signal, onProgress: () => {} }
+    await restoreInto(worker, request)
+    for (const [at, bytes] of files.entries())
+      assert.deepEqual(await readFile(join(out, `${at}`)), bytes)
+
+    await writeFile(pack, await damage())
+    await assert.rejects(restoreInto(restic, request), /cannot restore the backup/)
+    assert.equal(shellIn(data, 'ls */* | wc -l').trim(), '10', 'no pack is removed')
   })
 
   test('a prune removes nothing while a second copy of its data is damaged', async () => {

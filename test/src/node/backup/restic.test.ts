@@ -9,7 +9,7 @@ import { test, type TestContext } from 'node:test'
 import { describeFault, type MeshError } from '#mesh/base/mesh-error.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { repositoryPassword, type Repository } from '#node/backup/repository.ts'
-import { Restic, type ResticOptions } from '#node/backup/restic.ts'
+import { isDamagedData, Restic, type ResticOptions } from '#node/backup/restic.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
 const repository = { address: 's3:host/b', name: 'r', password: 'hunter2', secret: 'id:hunter3' }
@@ -243,10 +243,10 @@ test('a snapshot that is skipped during an outage of the server is not reported 
   assert.equal(onUnreadable.mock.callCount(), 0)
 })
 
-test('a restore that meets damaged data names the remedies', async (t) => {
+test('a restore tells damaged data from other failures', async (t) => {
   const errors = 'ignoring error for /a: ciphertext verification failed\nFatal: There were 1 errors'
   fakeRestic(t, `echo "${errors}" >&2; exit 1`)
-  await assert.rejects(resticOf(repository).restore('a', tmpdir()), (error) =>
-    /\(try: install restic 0.18 .*A compromised worker/.test(describeFault(error)),
-  )
+  await assert.rejects(resticOf(repository).restore('a', tmpdir()), isDamagedData)
+  fakeRestic(t, `echo "Fatal: no space left on device" >&2; exit 1`)
+  await assert.rejects(resticOf(repository).restore('a', tmpdir()), (it) => !isDamagedData(it))
 })
