@@ -21,6 +21,8 @@ const timeoutMs = 30_000
 /** Further output is discarded. */
 const maxOutputLength = 16 * 1024 * 1024
 const maxErrorLength = 300
+/** Well below the kernel's `MAX_ARG_STRLEN`. */
+const maxArgumentLength = 16_384
 
 /**
  * Node gives a child a socket as its standard input, which nft before 1.0.2 cannot open and 1.0.9
@@ -35,8 +37,13 @@ const behindPipe = (command: readonly string[]): string[] => [
   ...command,
 ]
 
+/** Each start and stop of a task changes only elements. As an argument, they need three programs less. */
+const fitsArgument = (script: string): boolean =>
+  script.length < maxArgumentLength && /^(?:(?:add|delete) element .*\n)+$/.test(script)
+
 /** The `RunCommand` of this machine. A program is killed after 30 s. */
 export const runCommand: RunCommand = async (program, args, input) => {
+  if (program === 'nft' && input && fitsArgument(input)) return runCommand(program, [input])
   const command = [program, ...args]
   const [file = '', ...rest] = program === 'nft' && input ? behindPipe(command) : command
   let output = ''

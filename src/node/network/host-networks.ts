@@ -473,9 +473,9 @@ export class HostNetworks implements Disposable {
       gateway,
       vips: services.flatMap(({ vip }) => vip ?? []),
       // A task's bridge port needs its settings before the task is behind a VIP.
-      ports: endpoints.flatMap(({ id, node, state }) =>
-        node === self && state === 'ready' ? id : [],
-      ),
+      ports:
+        services.some(({ vip }) => vip) &&
+        endpoints.flatMap(({ id, node, state }) => (node === self && state === 'ready' ? id : [])),
     }))
     const taskBridges = this.#isLeaving
       ? []
