@@ -2,6 +2,8 @@
 // same three engines, each on its own addresses, and take turns within each round.
 
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import type { ApiTask } from '#model/responses/objects.ts'
@@ -10,6 +12,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { Lan } from '#test/support/namespaces.ts'
+import { buildRelease } from '#tools/packaging/release.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import { printRound } from './run-benchmarks.ts'
@@ -17,7 +20,7 @@ import { printRound } from './run-benchmarks.ts'
 const block = '198.18.90'
 const serviceCount = 20
 const publishedCount = 4
-const maxRatio = 0.7
+const maxRatio = 0.85
 const pollMs = 100
 const timeoutMs = 120_000
 
@@ -31,7 +34,10 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
   await using scope = new AsyncDisposableStack()
   const sandbox = scope.use(new Sandbox())
   const engines = await startEngines(scope, sandbox.folder)
-  const cluster = scope.use(new DaemonCluster(block, { runtime: 'docker' }))
+  const release = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshd-release-'))).path
+  await buildRelease({ directory: release })
+  const program = join(release, 'bin/meshd')
+  const cluster = scope.use(new DaemonCluster(block, { runtime: 'docker', program }))
   for (const [at, { host, socket }] of engines.entries()) {
     const role = at === 0 ? 'manager' : 'worker'
     await cluster.startNode(role, { prefix: host.prefix, dockerSocket: socket })

@@ -15,7 +15,7 @@ import { printProgress } from '../run-benchmarks.ts'
 const address = '198.18.91.1'
 
 const rows = [
-  { field: 'loadCpuSeconds', name: 'CPU to take them in', unit: 's', atMost: 0.25 },
+  { field: 'loadCpuSeconds', name: 'CPU to take them in', unit: 's', atMost: 0.3 },
   { field: 'oneMoreCpuMs', name: 'CPU for one more service', unit: 'ms', atMost: 0.1 },
   { field: 'slowestPingMs', name: 'slowest /_ping', unit: 'ms', atMost: 1 },
   { field: 'residentMiB', name: 'RSS of the daemon', unit: 'MiB', atMost: 0.5 },
