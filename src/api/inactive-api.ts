@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import type { AuditLog } from './recorders/audit-log.ts'
 import { serveMountRequest } from './containers/socket-mounts.ts'
@@ -54,6 +55,8 @@ export interface InactiveNode {
   readonly join: (request: JoinSwarmRequest) => Promise<string>
   /** Deletes the state of a node that is locked, or was removed from its cluster. */
   readonly leave: () => Promise<void>
+  /** Checks whether the machine can become a node. */
+  readonly diagnose: () => Promise<DoctorReport>
   readonly audit: Pick<AuditLog, 'record'>
 }
 
@@ -157,6 +160,9 @@ async function handleRequest(
         200,
         await mergedInfo(engine, req.url ?? '/info', infoOf(node)),
       )
+    case 'GET /mesh/doctor':
+      if (node.state() !== 'inactive') throw stateErrors[node.state()]()
+      return writeJson<DoctorReport>({ res }, 200, await node.diagnose())
     case 'POST /swarm/init': {
       if (node.state() !== 'inactive') throw alreadyMemberError()
       return writeJson<string>({ res }, 200, await node.init(parseInitRequest(await readJson(req))))

@@ -2,6 +2,7 @@
 // quotation, and it can at most select one of the remedies in `remedies.ts`.
 import { asData, formatCause, quote, selectRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 import { explainVersion, programNeeds, type ProgramNeed } from './backup/programs.ts'
+import { adaptHint } from './host-traits.ts'
 import { dnsPort } from './network.ts'
 import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
 
@@ -11,13 +12,18 @@ const networkPackages = ['nftables', 'conntrack', 'iproute2'].reduce<string[]>(
   [],
 )
 
+/** A node adapts a remedy to its host. */
+const formsOf = (hint: string): string[] => [
+  ...new Set([hint, adaptHint(hint, ['container', 'dnf'])]),
+]
+
 const knownHostRemedies = [
   ...Object.values(hostRemedies),
   ...Object.values(bindRemedies),
   ...networkPackages.map((packages) => `apt install ${packages}`),
   ...['docker', 'podman', 'snap.docker.dockerd'].map((unit) => `systemctl start ${unit}.service`),
   `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
-]
+].flatMap(formsOf)
 
 /** All remedies for backups, restores and moves that name no volume. */
 export const knownDataRemedies: readonly string[] = [
@@ -29,7 +35,7 @@ export const knownDataRemedies: readonly string[] = [
     `install ${program} again`,
     explainVersion(need as ProgramNeed, '0')?.hint ?? '',
   ]),
-]
+].flatMap(formsOf)
 
 /** These errors end with a task's output, which in a record of 0.7 can imitate any remedy. */
 const endsWithOutput = /^(?:the output of )?mesh\.backup\.(?:dump|verify) (?:exited|is empty)/

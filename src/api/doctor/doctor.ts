@@ -106,6 +106,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   snapshotError: text.optional(),
   pausedMs: figureSchema.optional(),
   unmeasured: z.array(text).max(32).exactOptional(),
+  traits: z.array(text).max(32).exactOptional(),
   failing: z.array(text).max(32).optional(),
   backupProblems: z.array(record).max(16).optional(),
   programProblems: programProblemsSchema.optional(),

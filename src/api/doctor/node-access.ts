@@ -16,6 +16,15 @@ export const slowQueryLimits = { timeoutMs: 30_000, retryWithinMs: 4000 }
 /** Returns the parts of this node that `src/node/doctor` reads. */
 export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
   const { node, view, version, ingressPorts, clock } = deps
+  const readers = engineReadersOf(engine, clock)
+  return { ...deps.diagnostics, node, view, version, ingressPorts, clock, ...readers }
+}
+
+/** Returns the functions through which the probes read an engine. */
+export function engineReadersOf(
+  engine: ApiContext['engine'],
+  clock: ObservedParts['clock'],
+): Pick<ObservedParts, 'readEngine' | 'readDockerd'> {
   const readEngine =
     engine &&
     ((path: string) =>
@@ -25,5 +34,5 @@ export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
         async (signal) => (await json(await engine.get(path, signal))) as JsonFields,
       ))
   const readDockerd = () => engine?.dockerd.read() ?? Promise.resolve(null)
-  return { ...deps.diagnostics, node, view, version, ingressPorts, clock, readEngine, readDockerd }
+  return { readEngine, readDockerd }
 }

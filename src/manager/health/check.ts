@@ -1,4 +1,5 @@
 // What each check of the doctor declares, and how checks group their findings.
+import { adaptHint } from '#model/host-traits.ts'
 import { observedNodes } from '#model/diagnosis/observations.ts'
 import type { ClusterPortKind, Examination, ObservedNode } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
@@ -67,13 +68,17 @@ export function mergeProblems(problems: readonly NodeProblem[]): Finding[] {
   })
 }
 
-/** Applies a rule to each node that responded. */
+/** Applies a rule to each node that responded, and adapts the hints to that node's host. */
 export const ofEachNode = (
   examination: Examination,
   rule: (node: ObservedNode) => Iterable<Finding>,
 ): NodeProblem[] =>
   observedNodes(examination).flatMap((node) =>
-    [...rule(node)].map((problem) => ({ ...problem, node: node.name })),
+    [...rule(node)].map((problem) => ({
+      ...problem,
+      hint: adaptHint(problem.hint, node.observation.traits),
+      node: node.name,
+    })),
   )
 
 /**

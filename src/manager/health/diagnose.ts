@@ -2,10 +2,12 @@
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import { namesOf, toApiFinding, withCause } from '#model/diagnosis/report.ts'
 import type { CheckResult, DoctorReport, Finding } from '#model/diagnosis/report.ts'
-import { gapOf, skippedOnWorker, type DoctorCheck, type Gap, type Reachability } from './check.ts'
+import { gapOf, skippedOnWorker } from './check.ts'
+import type { CheckSummary, DoctorCheck, Gap, Reachability } from './check.ts'
 import { judgeReachability } from './reachability-rules.ts'
 
 type CheckFinding = Finding & { readonly check: string }
+type CheckOutcome = { readonly result: CheckResult; readonly findings: readonly CheckFinding[] }
 
 /** Applies the checks to an examination. The report keeps their order, with errors first. */
 export function diagnose(checks: readonly DoctorCheck[], examination: Examination): DoctorReport {
@@ -16,14 +18,24 @@ export function diagnose(checks: readonly DoctorCheck[], examination: Examinatio
     outagesOf(examination, reachability),
   )
   return {
+    ...reportOf(results, all),
+    Nodes: examination.nodes.map(({ id, name, result }) => {
+      return { ID: id, Name: name, IsChecked: result.kind === 'observed' }
+    }),
+  }
+}
+
+/** Assembles a report from the outcomes of its checks and from `all` its findings. */
+export function reportOf(
+  results: readonly CheckOutcome[],
+  all: readonly CheckFinding[],
+): Omit<DoctorReport, 'Nodes'> {
+  return {
     Status: statusOf(all),
     Checks: results.map(({ result }) => result),
     Findings: [...all.filter(isError), ...all.filter((finding) => !isError(finding))].map(
       (finding) => ({ Check: finding.check, ...toApiFinding(finding) }),
     ),
-    Nodes: examination.nodes.map(({ id, name, result }) => {
-      return { ID: id, Name: name, IsChecked: result.kind === 'observed' }
-    }),
   }
 }
 
@@ -31,21 +43,31 @@ function runCheck(
   check: DoctorCheck,
   examination: Examination,
   reachability: Reachability,
-): { readonly result: CheckResult; readonly findings: readonly CheckFinding[] } {
+): CheckOutcome {
   const isApplicable = check.needsManager !== true || examination.hasQuorum !== null
   const findings = isApplicable ? check.findings(examination, reachability) : []
   const summary = isApplicable ? check.summary(examination) : skippedOnWorker
+  const gaps = typeof summary === 'string' ? gapsOf(check, examination, findings) : []
+  return resultOf(check.name, summary, findings, gaps)
+}
+
+/** Returns the outcome of the check `name`. It is `ok` only without findings and gaps. */
+export function resultOf(
+  name: string,
+  summary: CheckSummary,
+  findings: readonly Finding[],
+  gaps: readonly Gap[],
+): CheckOutcome {
   const isChecked = typeof summary === 'string'
-  const gaps = isChecked ? gapsOf(check, examination, findings) : []
   const unchecked = gaps.map(({ what, why }) => `${what} (${why})`).join('; ')
   const isSkipped = findings.length === 0 && (!isChecked || gaps.length > 0)
   const result: CheckResult = {
-    Name: check.name,
+    Name: name,
     Status: isSkipped ? 'skipped' : statusOf(findings),
     Summary: isChecked ? summary + (unchecked && `; not checked: ${unchecked}`) : summary.skipped,
     ...(isSkipped && isChecked && { IsPartial: true }),
   }
-  return { result, findings: findings.map((finding) => ({ ...finding, check: check.name })) }
+  return { result, findings: findings.map((finding) => ({ ...finding, check: name })) }
 }
 
 function gapsOf(check: DoctorCheck, examination: Examination, findings: readonly Finding[]): Gap[] {

@@ -13,8 +13,10 @@ import {
   type EngineDefect,
   type Examination,
   type ExaminedNode,
+  type MachineObservation,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
+import { adaptHint, type HostTrait } from '#model/host-traits.ts'
 import { handoverNote } from '#model/diagnosis/paths.ts'
 import { listOf, rootlessEngine, type Finding } from '#model/diagnosis/report.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
@@ -22,6 +24,7 @@ import { readHostError } from '#model/node-errors.ts'
 import type { NodeView } from '#model/node.ts'
 import { hostFaults, nodeStoppingMessage } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { gapOf, mergeProblems, ofEachNode, type DoctorCheck, type NodeProblem } from './check.ts'
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
@@ -106,11 +109,23 @@ export const kernelCheck: DoctorCheck = {
     gapOf('forwarding and conntrack on', nodesWithout(examination, 'sysctls'), 'not readable'),
   findings: (examination) =>
     mergeProblems(
-      ofEachNode(examination, (node) => kernelProblems(node, examination.networks.length > 0)),
+      ofEachNode(examination, ({ id, observation }) => {
+        const tasks = tasksOfNode(examination.view.catalog, nodeId(id))
+        return kernelProblems(observation, examination.networks.length > 0, tasks)
+      }),
     ),
   summary: (examination) =>
-    enginesOf(examination).length === 0 ? noEngine : 'TAP devices, nftables, forwarding, conntrack',
+    enginesOf(examination).length === 0
+      ? noEngine
+      : kernelScope(observedNodes(examination).map(({ observation }) => observation)),
 }
+
+/** Names what the check of the kernel covers, and what is lost although no task needs it yet. */
+export const kernelScope = (machines: readonly MachineObservation[]): string =>
+  'TAP devices, nftables, forwarding, conntrack' +
+  (machines.some(({ traits }) => traits?.includes('no-header-rewrite'))
+    ? '; in an unprivileged container, a task cannot route for tasks of other nodes'
+    : '')
 
 /** Checks the disks of every node, and the background work on them. */
 export const diskCheck: DoctorCheck = {
@@ -158,7 +173,8 @@ export const clocksCheck: DoctorCheck = {
 }
 
 const unreadableDisk = 'it is hidden from meshd, or does not respond'
-const noEngine = { skipped: 'the process runtime needs none' }
+/** The summary of a check that needs an engine. */
+export const noEngine = { skipped: 'the process runtime needs none' }
 
 const enginesOf = (examination: Examination) =>
   observedNodes(examination).flatMap(({ observation }) => observation.engine ?? [])
@@ -215,7 +231,7 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<F
 
 const forwardingProblem: Finding = {
   severity: 'error',
-  what: 'IP forwarding is off, so containers cannot use overlay networks',
+  what: 'IP forwarding is off, so containers get no replies from outside the cluster, and host-mode ports do not answer',
   hint: 'run `sysctl -w net.ipv4.ip_forward=1`, and remove what resets it in /etc/sysctl.d',
 }
 
@@ -236,15 +252,21 @@ const defectProblems: Readonly<Record<EngineDefect, Finding>> = {
 function* engineProblems(node: ObservedNode, { view }: Examination): Generator<Finding> {
   const { engine } = node.observation
   if (engine === null) return
-  if (engine.defect !== undefined) yield defectProblems[engine.defect]
+  yield* engineFaults(node.observation)
   yield* standaloneProblems(node)
   if (engine.error === null) {
     // The agent's own health check can fail although the doctor's request has succeeded.
     const { engineReady, message = '' } = view.observed.nodes.get(nodeId(node.id)) ?? {}
     if (engineReady !== false || node.transition || message === nodeStoppingMessage) return
     const hint = 'read `journalctl -u docker -u containerd` there'
-    return yield { severity: 'error', what: `it takes no tasks, because ${asData(message)}`, hint }
+    yield { severity: 'error', what: `it takes no tasks, because ${asData(message)}`, hint }
   }
+}
+
+/** Reports an engine that has a defect, or does not respond. */
+export function* engineFaults({ engine }: MachineObservation): Generator<Finding> {
+  if (engine?.defect !== undefined) yield defectProblems[engine.defect]
+  if (engine === null || engine.error === null) return
   const fallback = 'read `journalctl -u docker` there, and run `systemctl restart docker`'
   const { why, hint } = readHostError(engine.error, fallback)
   yield {
@@ -273,7 +295,57 @@ function* standaloneProblems({ observation }: ObservedNode): Generator<Finding> 
   }
 }
 
-function* kernelProblems({ observation }: ObservedNode, hasOverlays: boolean): Generator<Finding> {
+/** What a task loses on a host with a trait. `what` is completed by the names of the services. */
+const losses: readonly (readonly [
+  HostTrait,
+  (task: TaskView) => unknown,
+  what: string,
+  hint: string,
+])[] = [
+  [
+    'no-memory-limit',
+    ({ spec }) => spec.limits.memoryBytes > 0,
+    'the kernel has no memory controller, so the engine discards the memory limit of',
+    "add `cgroup_enable=memory` to the kernel's command line (/boot/firmware/cmdline.txt on a Raspberry Pi), and reboot",
+  ],
+  [
+    'no-pids-limit',
+    ({ spec }) => spec.limits.pids > 0,
+    'the kernel has no pids controller, so the engine discards the process limit of',
+    'place such services on another node with a constraint',
+  ],
+  [
+    'no-header-rewrite',
+    ({ spec }) => spec.settings.CapabilityAdd?.some((name) => name.endsWith('NET_ADMIN')),
+    'an unprivileged container may not rewrite packets, so routes through a task on another node do not work for',
+    'place a router and its clients on one node, or on virtual machines',
+  ],
+]
+
+/**
+ * Reports what a kernel lacks.
+ *
+ * @param tasks - The tasks of the node. Before a join they are unknown, and are assumed to have memory limits.
+ */
+export function* kernelProblems(
+  observation: MachineObservation,
+  hasOverlays: boolean,
+  tasks?: readonly TaskView[],
+): Generator<Finding> {
+  const has = (trait: HostTrait) => observation.traits?.includes(trait) === true
+  for (const [trait, isAffected, what, hint] of losses.filter(([each]) => has(each))) {
+    const affected = tasks?.filter((task) => task.isRunnable && isAffected(task))
+    const names =
+      affected?.map((it) => it.serviceName) ?? (trait === 'no-memory-limit' ? ['any task'] : [])
+    if (names.length > 0) yield { severity: 'warning', what: `${what} ${listOf(names)}`, hint }
+  }
+  if (has('no-header-rewrite') && has('no-bridge-filter')) {
+    yield {
+      severity: hasOverlays ? 'error' : 'warning',
+      what: 'br_netfilter is off, so a virtual IP does not lead to the tasks of the same node',
+      hint: 'run `modprobe br_netfilter`, and add it to /etc/modules; in the container, net.bridge.bridge-nf-call-iptables must be 1',
+    }
+  }
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   if (overlayError !== null && !hasBrokenEngine(observation)) {
     const cause = readHostError(overlayError, 'read `journalctl -u meshd` there')
@@ -302,7 +374,11 @@ const isDiskFull = ({ freeBytes, freeInodes }: DiskObservation): boolean =>
 export const isOwnDiskFull = (disk: DiskObservation): boolean =>
   disk.use === 'meshd' && isDiskFull(disk)
 
-function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Finding[] {
+/** Reports a disk that is full or low. */
+export function diskProblems(
+  disk: DiskObservation,
+  { diskPressure }: Partial<ObservedNode>,
+): Finding[] {
   const { use, path, freeBytes, totalBytes, freeInodes } = disk
   const isFull = isDiskFull(disk)
   const isLow = freeBytes < Math.min(lowBytes, totalBytes * lowShare)
@@ -328,7 +404,9 @@ function diskProblems(disk: DiskObservation, { diskPressure }: ObservedNode): Fi
 /** Compares each clock with the median, so that a coordinator with a wrong clock names itself. */
 function checkClocks({ nodes, self }: Examination): Finding[] {
   const clocks = nodes.flatMap(({ id, name, result }) =>
-    result.kind === 'observed' ? { id, name, ...result.clock } : [],
+    result.kind === 'observed'
+      ? { id, name, traits: result.observation.traits, ...result.clock }
+      : [],
   )
   const sorted = clocks.toSorted((a, b) => a.aheadMs - b.aheadMs)
   const middle = sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1)
@@ -337,7 +415,7 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
   // A node states its own uncertainty. A large one must not hide the skew between two other nodes.
   const medianUncertaintyMs = Math.min(warnSkewMs, Math.max(0, median.uncertaintyMs))
   return mergeProblems(
-    clocks.flatMap(({ name, aheadMs, uncertaintyMs }): NodeProblem[] => {
+    clocks.flatMap(({ name, traits, aheadMs, uncertaintyMs }): NodeProblem[] => {
       const skewMs = aheadMs - median.aheadMs
       const certainMs = Math.abs(skewMs) - uncertaintyMs - medianUncertaintyMs
       if (certainMs <= warnSkewMs) return []
@@ -347,7 +425,10 @@ function checkClocks({ nodes, self }: Examination): Finding[] {
           node: name,
           severity: certainMs > maxSkewMs ? 'error' : 'warning',
           what: `the clock is ${amount} that of ${median.name}; certificates, schedules and logs depend on it`,
-          hint: 'turn on time synchronisation on every node: `timedatectl set-ntp true`',
+          hint: adaptHint(
+            'turn on time synchronisation: `timedatectl set-ntp true`; do so for every node',
+            traits,
+          ),
         },
       ]
     }),

@@ -248,7 +248,6 @@ function checkNetworks(examination: Examination, reachability: Reachability): Fi
       diskFault === undefined &&
       observation.ports !== null &&
       !hasBrokenEngine(observation) &&
-      !observation.kernel.lacksForwarding &&
       observation.kernel.overlayError === null,
   )
   const names = new Map(examination.nodes.map(({ id, name }) => [id, name]))

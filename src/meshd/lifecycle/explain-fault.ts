@@ -199,7 +199,7 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     error: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
     remedy: field('reason').includes('EADDRNOTAVAIL')
       ? missingAddressRemedy('--listen-addr')
-      : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port or --listen-addr',
+      : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port, --data-path-port or --listen-addr',
   }),
 }
 
@@ -236,7 +236,8 @@ export function explainToClient(cause: unknown): unknown {
   )
 }
 
-function explanationOf(cause: unknown): Required<Explanation> | null {
+/** Returns the three parts of the text for a fault, or null if it has no known code. */
+export function explanationOf(cause: unknown): Required<Explanation> | null {
   if (!(cause instanceof MeshError)) return null
   const { fault } = cause
   const found = explanations[fault.code]?.((name) => asText(fault[name]))

@@ -27,6 +27,7 @@ import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
 import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import type { NewCluster } from '#model/cluster/mesh-policy.ts'
+import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -111,6 +112,8 @@ export class Lifecycle implements AsyncDisposable {
   #left: PromiseWithResolvers<void> | null = null
   /** Ends the current wait or run. */
   #interrupt = Promise.withResolvers<'leave' | 'restart'>()
+  /** Concurrent requests share a check of the machine, because it binds the cluster ports. */
+  #report: Promise<DoctorReport> | null = null
   #isEntering = false
   #wasLocked = false
   #isStopped = false
@@ -132,6 +135,7 @@ export class Lifecycle implements AsyncDisposable {
       init: (request) => this.#exclusive(() => this.#init(request)),
       join: (request) => this.#exclusive(() => this.#join(request)),
       leave: () => (this.#state === 'locked' ? this.#leaveLocked() : this.#leave()),
+      diagnose: () => (this.#report ??= this.#diagnose().finally(() => (this.#report = null))),
       audit: deps.audit,
     }
     const waiting = { request: inactiveApi(node), upgrade: inactiveUpgrade(node) }
@@ -253,6 +257,12 @@ export class Lifecycle implements AsyncDisposable {
       saved,
       config: parseConfig({ ...sources, flags: allFlags, saved: saved?.flags ?? {} }),
     }
+  }
+
+  async #diagnose(): Promise<DoctorReport> {
+    const { checkMachine } = await import('./check-machine.ts')
+    const ports = this.#engine && (await avoidSwarmPorts((await this.#configure({})).config))
+    return checkMachine((await this.#configure({ ...ports })).config, this.#engine)
   }
 
   /** Runs one `init` or `join` at a time. */

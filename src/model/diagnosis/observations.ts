@@ -196,6 +196,8 @@ export interface NodeObservation {
   readonly pausedMs?: number | undefined
   /** Each is a `Measurement`, unless the node is newer. Absent before 0.7. */
   readonly unmeasured?: readonly string[]
+  /** Each is a `HostTrait`, unless the node is newer. Absent before 0.8. */
+  readonly traits?: readonly string[]
   readonly version: string
   /** Null with the `process` runtime. */
   readonly engine: {
@@ -256,6 +258,12 @@ export interface NodeObservation {
   readonly load?: LoadObservation | undefined
   readonly routingFaults?: readonly RoutingFault[]
 }
+
+/** The part of an observation that needs no cluster. */
+export type MachineObservation = Pick<
+  NodeObservation,
+  'engine' | 'kernel' | 'disks' | 'traits' | 'unmeasured'
+>
 
 /** The state of a node's access log file. */
 export interface AccessLogObservation {
@@ -425,5 +433,5 @@ export function nodesOfServices({ view }: Examination, names: readonly string[])
 }
 
 /** Whether a defect of the engine explains why a node's containers cannot be reached. */
-export const hasBrokenEngine = ({ engine }: NodeObservation): boolean =>
+export const hasBrokenEngine = ({ engine }: MachineObservation): boolean =>
   engine?.defect === 'rootless' || engine?.defect === 'rules-flushed'

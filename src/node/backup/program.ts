@@ -3,6 +3,7 @@
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ProgramNeed } from '#model/backup/programs.ts'
 import { findProgram } from '#platform/runtime/run-program.ts'
+import { localHint } from '../host/system-traits.ts'
 import { checkProgram } from '../copy/versions.ts'
 
 const unusable = (reason: string, hint?: string): MeshError =>
@@ -28,6 +29,7 @@ export async function requireProgram(
  */
 export async function requireOpenSsh(name: 'ssh' | 'ssh-keyscan'): Promise<string> {
   const path = await findProgram(name)
-  if (path === null) throw unusable(`${name} is not installed`, 'apt-get install openssh-client')
+  if (path === null)
+    throw unusable(`${name} is not installed`, localHint('apt-get install openssh-client'))
   return path
 }

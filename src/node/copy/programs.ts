@@ -3,6 +3,7 @@ import { lstat, rmdir, statfs, unlink } from 'node:fs/promises'
 import { asData, MeshError } from '#mesh/base/mesh-error.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
+import { localHint } from '../host/system-traits.ts'
 
 interface CopyProgramOptions {
   readonly signal: AbortSignal
@@ -43,7 +44,7 @@ export async function runCopyProgram(
     ...(job && { job }),
   })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return
-  if (cause === 'missing') throw copyFault(errors, `apt install ${packageOf[program]}`)
+  if (cause === 'missing') throw copyFault(errors, localHint(`apt install ${packageOf[program]}`))
   const text = asData(errors).replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
   throw copyFault(text || `${program} ${ending}`)
 }

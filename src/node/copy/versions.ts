@@ -3,6 +3,7 @@ import { formatProblem, type Problem } from '#mesh/base/mesh-error.ts'
 import { explainVersion, programNeeds } from '#model/backup/programs.ts'
 import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
 import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
+import { localHint } from '../host/system-traits.ts'
 
 /** A program that can be used, with a version such as `3.2.7`, or else its problem. */
 export type ProgramFinding =
@@ -17,7 +18,9 @@ const maxDetailLength = 200
 async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramFinding> {
   const path = await findProgram(name)
   if (path === null)
-    return { problem: { what: `${name} is not installed`, hint: `apt-get install ${name}` } }
+    return {
+      problem: { what: `${name} is not installed`, hint: localHint(`apt-get install ${name}`) },
+    }
   // rclone 1.53 creates its home folder, so this is a path that cannot be one.
   const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/dev/null' } }
   const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)

@@ -5,12 +5,15 @@ import { validityOf } from '#mesh/identity/pem.ts'
 import type {
   DiskObservation,
   EngineDefect,
+  MachineObservation,
   Measurement,
   NodeObservation,
 } from '#model/diagnosis/observations.ts'
+import type { HostTrait } from '#model/host-traits.ts'
+import type { NodeRecord } from '#model/observed.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import { probeProtections } from '#platform/runtime/run-program.ts'
-import { findMissingSupport } from '../network/host-support.ts'
+import { canRewriteHeaders, findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
 import { isRootless } from '../containers/dockerd-settings.ts'
 import {
@@ -34,6 +37,7 @@ import {
   probePublishedPorts,
 } from './port-probes.ts'
 import { probeRouting } from './routing-probes.ts'
+import { readSystemTraits } from '../host/system-traits.ts'
 
 const diskTimeoutMs = 2000
 const rulesTimeoutMs = 4000
@@ -47,28 +51,17 @@ const catchUpPollMs = 100
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
   const programs = probeProtections()
-  const unmeasured: Measurement[] = []
-  const [
-    machine,
-    kernel,
-    [peers, ownPorts],
-    ingressPorts,
-    hostPorts,
-    peerPorts,
-    overlays,
-    mtu,
-    firewall,
-  ] = await Promise.all([
-    observeEngineAndDisks(parts, unmeasured),
-    observeKernel(parts, unmeasured),
-    Promise.all([probePeers(parts), probeOwnPorts(parts)]),
-    probePublishedPorts(parts),
-    probeHostPorts(parts),
-    probePeerPorts(parts),
-    probeOverlays(parts),
-    probeMtu(parts),
-    withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
-  ])
+  const [machine, [peers, ownPorts], ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
+    await Promise.all([
+      observeMachine(parts, parts.view().observed.nodes.get(parts.node.self)),
+      Promise.all([probePeers(parts), probeOwnPorts(parts)]),
+      probePublishedPorts(parts),
+      probeHostPorts(parts),
+      probePeerPorts(parts),
+      probeOverlays(parts),
+      probeMtu(parts),
+      withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
+    ])
   const pem = parts.node.identity?.certificatePem
   const certificate = pem === undefined ? { notBeforeMs: 0, notAfterMs: 0 } : validityOf(pem)
   const { version } = parts
@@ -77,12 +70,10 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   const ingress = await observeIngress(parts)
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
   const tcpPorts = ingressPorts?.filter(({ port }) => port.endsWith('/tcp')) ?? []
-  if (tcpPorts.length > maxProbedPorts) unmeasured.push('ports')
+  if (tcpPorts.length > maxProbedPorts) machine.unmeasured.push('ports')
   return {
     version,
-    unmeasured,
     ...machine,
-    kernel,
     certificate,
     peers,
     ownPorts,
@@ -101,9 +92,33 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   }
 }
 
+type MachineParts = Pick<
+  ObservedParts,
+  'dataDir' | 'clock' | 'networks' | 'readEngine' | 'readDockerd'
+>
+
+/**
+ * Reads the engine, the kernel and the disks.
+ *
+ * @param record - The faults that the node has already found.
+ */
+export async function observeMachine(
+  parts: MachineParts,
+  record: Partial<NodeRecord> = {},
+): Promise<MachineObservation & { readonly unmeasured: Measurement[] }> {
+  const unmeasured: Measurement[] = []
+  const traits = readSystemTraits()
+  const [engineAndDisks, kernel] = await Promise.all([
+    observeEngineAndDisks(parts, unmeasured, traits),
+    observeKernel(parts, record, unmeasured, traits),
+  ])
+  return { ...engineAndDisks, kernel, traits, unmeasured }
+}
+
 async function observeEngineAndDisks(
-  parts: ObservedParts,
+  parts: MachineParts,
   unmeasured: Measurement[],
+  traits: HostTrait[],
 ): Promise<Pick<NodeObservation, 'engine' | 'disks'>> {
   const paths: [DiskObservation['use'], string][] = [['meshd', parts.dataDir]]
   let engine: NodeObservation['engine'] = null
@@ -116,6 +131,8 @@ async function observeEngineAndDisks(
       ])
       engine = { version: String(info['ServerVersion']), error, ...(defect && { defect }) }
       paths.push(['engine', dataRootOf(info)])
+      if (info['MemoryLimit'] === false) traits.push('no-memory-limit')
+      if (info['PidsLimit'] === false) traits.push('no-pids-limit')
     }
   } catch (error) {
     engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? describeFault(error) }
@@ -133,7 +150,7 @@ async function observeEngineAndDisks(
 }
 
 async function findContainerdError(
-  { readDockerd, clock }: ObservedParts,
+  { readDockerd, clock }: MachineParts,
   info: Readonly<Record<string, unknown>>,
 ): Promise<string | null> {
   const probe = async () =>
@@ -145,7 +162,7 @@ async function findContainerdError(
 
 /** Adds to `unmeasured` what it cannot see. */
 async function findDefect(
-  { readDockerd, readEngine, networks, clock }: ObservedParts,
+  { readDockerd, readEngine, networks, clock }: MachineParts,
   info: Readonly<Record<string, unknown>>,
   unmeasured: Measurement[],
 ): Promise<EngineDefect | null> {
@@ -180,13 +197,16 @@ const readSysctl = (name: string): Promise<number> =>
   readFile(`/proc/sys/net/${name}`, 'latin1').then(Number, () => Number.NaN)
 
 async function observeKernel(
-  parts: ObservedParts,
+  parts: MachineParts,
+  record: Partial<NodeRecord>,
   unmeasured: Measurement[],
+  traits: HostTrait[],
 ): Promise<NodeObservation['kernel']> {
   if (parts.readEngine === null) {
     return { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 }
   }
-  const record = parts.view().observed.nodes.get(parts.node.self)
+  if (!(await canRewriteHeaders())) traits.push('no-header-rewrite')
+  if ((await readSysctl('bridge/bridge-nf-call-iptables')) !== 1) traits.push('no-bridge-filter')
   const [missing, forwarding, tracked, maxTracked] = await Promise.all([
     findMissingSupport(),
     readSysctl('ipv4/ip_forward'),
@@ -195,9 +215,9 @@ async function observeKernel(
   ])
   if ([forwarding, tracked, maxTracked].some(Number.isNaN)) unmeasured.push('sysctls')
   return {
-    overlayError: missing ?? record?.networkError ?? null,
+    overlayError: missing ?? record.networkError ?? null,
     // The agent can check its directory for secrets only through the engine.
-    secretsError: (record?.engineReady === true && record.secretsError) || null,
+    secretsError: (record.engineReady === true && record.secretsError) || null,
     lacksForwarding: forwarding === 0 && countLocalContainers(parts.networks()) > 0,
     conntrackUsage: maxTracked > 0 ? tracked / maxTracked || 0 : 0,
   }

@@ -1,17 +1,18 @@
 // Whether this daemon can run overlay networks, and which subnets its machine uses otherwise.
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { access, readFile } from 'node:fs/promises'
+import { open, readFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import type { HostRoute } from '#platform/runtime/host-routes.ts'
 import { findProgram, pathWithSbin } from '#platform/runtime/run-program.ts'
-import { hostPrograms } from './host-command.ts'
+import { isInUserNamespace, localHint } from '../host/system-traits.ts'
+import { hostPrograms, runCommand } from './host-command.ts'
 
 /** Bit number in `CapEff` (capabilities(7)). */
 const capNetAdmin = 12n
@@ -26,9 +27,11 @@ export async function findMissingSupport(): Promise<string | null> {
     return withRemedy('meshd does not run as root with CAP_NET_ADMIN', hostRemedies.runAsRoot)
   }
   try {
-    await access('/dev/net/tun')
-  } catch {
-    return withRemedy('/dev/net/tun is missing', hostRemedies.loadTun)
+    await (await open('/dev/net/tun', 'r+')).close()
+  } catch (error) {
+    // A container may have the file without the right to use the device.
+    if (/^E(?:NOENT|NODEV|PERM|ACCES)/.test(errorMessage(error)))
+      return withRemedy('/dev/net/tun is missing or not usable', localHint(hostRemedies.loadTun))
   }
   const missing: [program: string, debianPackage: string][] = []
   for (const entry of Object.entries(hostPrograms)) {
@@ -39,9 +42,28 @@ export async function findMissingSupport(): Promise<string | null> {
   const packages = missing.map(([, name]) => name).join(' ')
   return withRemedy(
     `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed`,
-    `apt install ${packages}`,
+    localHint(`apt install ${packages}`),
   )
 }
+
+/** Lets the kernel check nft commands, which may use the chain `ip mesh_check c`. Returns nft's error or null. */
+async function checkRules(commands: string): Promise<string | null> {
+  const script = `add table ip mesh_check; add chain ip mesh_check c; ${commands}`
+  return (await runCommand('nft', ['--check', script])).error
+}
+
+/** Names a kind of rule that overlay networks need and the kernel refuses, with a remedy. Null if there is none. */
+export async function findRefusedRules(): Promise<string | null> {
+  const error = await checkRules(
+    'add rule ip mesh_check c ct state new dnat to numgen inc mod 1 map { 0 : 192.0.2.1 }; add table bridge mesh_check; add chain bridge mesh_check c { type filter hook prerouting priority 0; }',
+  )
+  return error && withRemedy(error, hostRemedies.checkKernel)
+}
+
+/** Whether nftables may rewrite packet headers. Since commit 968cc2c96390, Linux refuses that in a user namespace. */
+export const canRewriteHeaders = async (): Promise<boolean> =>
+  !isInUserNamespace() ||
+  (await checkRules('add rule ip mesh_check c ip saddr set 192.0.2.1')) === null
 
 /** Whether the engine's bridges, if it has any, are in this process's network namespace. */
 export function isEngineLocal(

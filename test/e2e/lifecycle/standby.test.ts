@@ -1,7 +1,10 @@
 // A daemon that is started with --standby enters and leaves clusters through its socket.
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import { after, before, test } from 'node:test'
 import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
+import { expectFindings } from '#test/support/doctor.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { ok, outputOf } from '#test/support/meshctl.ts'
 
@@ -29,6 +32,21 @@ test('a waiting daemon answers as an engine that is in no swarm', async () => {
   assert.match((await n1.docker('swarm', 'leave')).stderr, /This node is not part of a swarm/)
   const invalid = await n1.docker('swarm', 'init', '--advertise-addr', 'nowhere')
   assert.match(invalid.stderr, /advertise address must be a non-zero IP address/)
+})
+
+test('the doctor checks the machine before a join, and finds a port that is taken', async () => {
+  {
+    await using other = createServer().listen(4789, n1.address)
+    await once(other, 'listening')
+    await expectFindings(
+      n1,
+      [/^cluster-ports error: cannot listen on \S+:4789\/tcp/],
+      ['disk', 'memory'],
+    )
+  }
+  const { Checks, Nodes } = await expectFindings(n1, [], ['disk', 'memory'])
+  assert.equal(Checks.map(({ Name }) => Name).join(' '), 'engine kernel cluster-ports memory disk')
+  assert.deepEqual(Nodes, [])
 })
 
 test("docker swarm init and join apply Swarm's flags, which survive a restart", async () => {

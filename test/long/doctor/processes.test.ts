@@ -61,16 +61,6 @@ test('a single node is clean, and a full disk and a stopped daemon are explained
   }
 })
 
-test('a daemon that is in no cluster is explained, also as JSON', async () => {
-  await using cluster = new DaemonCluster()
-  const daemon = cluster.add({ flags: ['--standby'] })
-  daemon.start()
-  await waitFor('the doctor explains the state', async () => {
-    const { code, stdout } = await daemon.meshctl('doctor', '--format', 'json')
-    return code === 5 && /"Remedy": "use .*swarm init/.test(stdout)
-  })
-})
-
 test('a wrong clock, a frozen follower and a lost quorum are named', withFaketime, async (t) => {
   await using cluster = new DaemonCluster()
   const offset = join(cluster.dir, 'offset')

@@ -13,5 +13,6 @@ export const lockedNode = (unlock: (key: string) => boolean): InactiveNode => ({
   init: unexpected,
   join: unexpected,
   leave: unexpected,
+  diagnose: () => Promise.reject(new Error('locked')),
   audit: { record: (_actor, _req, _res, handle) => handle() },
 })

@@ -5,11 +5,12 @@ import type { DoctorFlags } from './doctor.ts'
 const doctorHelp = `
 Checks engines, kernels, the cluster ports between all nodes, clocks, disks, Raft,
 certificates, published ports, and traffic and DNS on overlay networks. It changes
-nothing, and needs no quorum. On a worker it checks only that node.
+nothing, and needs no quorum. On a worker it checks only that node. Before a
+join it checks the machine: its engine, kernel, ports, memory and disk.
 
 Exit codes:
   0  no errors
-  5  meshd does not respond, is locked, or is in no cluster
+  5  meshd does not respond, is locked, or was removed from its cluster
   8  errors were found, or with --strict warnings`
 
 const bundleHelp = `

@@ -38,7 +38,7 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
   }
 }
 
-/** The daemon is stopped, hung, locked or in no cluster. */
+/** The daemon is stopped, hung, locked or removed from its cluster. */
 function reportOfFailure(error: unknown): DoctorReport {
   const { what, why, hint } = toCommandError(error).text
   const isSilent = error instanceof ClientError && error.fault.kind === 'unreachable'

@@ -1,0 +1,20 @@
+// Reads the traits of this host that its files show.
+import { existsSync } from 'node:fs'
+import { adaptHint, type HostTrait } from '#model/host-traits.ts'
+import { readProcFile } from '#platform/kernel/syscalls.ts'
+
+/** Whether root is not the kernel's own, as in an unprivileged LXC container (user_namespaces(7)). */
+export const isInUserNamespace = (): boolean =>
+  readProcFile('/proc/self/uid_map')?.includes(' 4294967295') === false
+
+/** Lists the traits that decide which hints are possible here. */
+export function readSystemTraits(): HostTrait[] {
+  const traits: HostTrait[] = []
+  if (isInUserNamespace() || existsSync('/run/systemd/container')) traits.push('container')
+  if (existsSync('/usr/bin/dnf') && !existsSync('/usr/bin/apt-get')) traits.push('dnf')
+  if (existsSync('/snap/bin/docker') && !existsSync('/usr/bin/docker')) traits.push('snap')
+  return traits
+}
+
+/** Returns the form of a hint that can be followed on this host. */
+export const localHint = (hint: string): string => adaptHint(hint, readSystemTraits())
