@@ -302,4 +302,23 @@ describe('documents', () => {
     const broken = [...links, ...mentions].filter(({ target }) => !existsSync(join(root, target)))
     assert.deepEqual(broken, [])
   })
+
+  test('a link to a section names a heading of that page', () => {
+    const anchorsOf = (path: string): string[] =>
+      [...read(path).matchAll(/^#+ (.+)/gm)].map(([, heading = '']) =>
+        heading
+          .toLowerCase()
+          .replace(/[^\w -]/g, '')
+          .replaceAll(' ', '-'),
+      )
+    const broken = [...documents, 'SECURITY.md'].flatMap((path) =>
+      [...read(path).matchAll(/\]\((?!https?:)([^)#]*)#([^)]+)/g)]
+        .filter(
+          ([, page, anchor = '']) =>
+            !anchorsOf(page ? join(dirname(path), page) : path).includes(anchor),
+        )
+        .map(([, page, anchor]) => `${path}: ${page}#${anchor}`),
+    )
+    assert.deepEqual(broken, [])
+  })
 })
