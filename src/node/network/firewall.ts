@@ -24,7 +24,7 @@ export class Firewall {
   async apply(ruleset: Ruleset): Promise<boolean> {
     const isUnknown = Object.keys(this.#applied).length === 0
     const script = nftScript(this.#applied, ruleset)
-    const error = script === '' ? null : (await this.#run('nft', ['-f', '-'], script)).error
+    const error = script === '' ? null : await this.#load(script)
     this.#applied = error === null ? ruleset : {}
     if (error === null) return isUnknown
     if (isUnknown) throw new Error(error)
@@ -46,5 +46,21 @@ export class Firewall {
       return false
     }
     return true
+  }
+
+  /**
+   * Runs a script, and returns nft's error or null. In a user namespace nft cannot enlarge its socket's
+   * buffer, which holds about 300 VIPs. A larger script is split: the first transaction has all rules
+   * that isolate networks, and only the chains of VIPs come later.
+   */
+  async #load(script: string): Promise<string | null> {
+    const { error } = await this.#run('nft', ['-f', '-'], script)
+    if (error?.includes('Message too long') !== true) return error
+    const { base = [], vips = [] } = Object.groupBy(script.split(/^/m), (line) =>
+      line.includes(' vip_') ? 'vips' : 'base',
+    )
+    if (vips.length < 2) return error
+    const first = [...base, ...vips.splice(0, vips.length >> 1)]
+    return (await this.#load(first.join(''))) ?? this.#load(vips.join(''))
   }
 }

@@ -30,6 +30,7 @@ import { FirewalldBridges } from './firewalld.ts'
 import { guardRules, type PeerPorts } from './guard-rules.ts'
 import type { RunCommand } from './host-command.ts'
 import {
+  canRewriteHeaders,
   findMissingSupport,
   hostAddresses,
   isDnsPortTaken,
@@ -116,6 +117,7 @@ export class HostNetworks implements Disposable {
   #legacyChecksum: number | null = null
   #isDnsAccessSettled = true
   #hasRemovalFailed = false
+  #canRewrite: boolean | undefined
   #isLeaving = false
   #isClosed = false
 
@@ -513,6 +515,7 @@ export class HostNetworks implements Disposable {
       networks,
       members: this.#members,
       nameServers,
+      canRewrite: (this.#canRewrite ??= await canRewriteHeaders()),
     }
     // A late pass over the engine still lists the task network, which outlives `leave`.
     const guards = guardRules(self, this.#isLeaving ? [] : (this.#existing ?? []), config)

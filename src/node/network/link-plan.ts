@@ -159,7 +159,8 @@ function deviceCommands(
     commands.push(`tuntap add dev ${tap} mode tap user ${tapOwner} multi_queue vnet_hdr`)
   }
   if (link?.master !== bridge || !link.flags.includes('UP')) {
-    commands.push(`link set ${tap} master ${bridge} up`)
+    // Nothing answers ARP for a sleeping VIP; see `copyChain`.
+    commands.push(`link set ${tap} master ${bridge} arp off up`)
   }
   return commands
 }

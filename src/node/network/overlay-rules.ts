@@ -20,6 +20,7 @@ import type { BridgeMember } from '../containers/engine-networks.ts'
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { overlayMark } from './route-plan.ts'
 import {
+  copyChain,
   divertRule,
   recordUseRule,
   untrackedChain,
@@ -34,6 +35,11 @@ export interface OverlayRulesInput {
   readonly members: readonly BridgeMember[]
   /** The IPv4 servers to which the engine forwards the queries of a container without `--dns`. */
   readonly nameServers: readonly string[]
+  /**
+   * False if the kernel refuses rules that rewrite headers. Containers of other nodes then cannot be
+   * routers, and a VIP needs `br_netfilter` for a backend on the client's own bridge. Default: true.
+   */
+  readonly canRewrite?: boolean
 }
 
 /** A virtual IP with the endpoints of its service that are not down. */
@@ -113,7 +119,7 @@ export function arpRules(networks: readonly OverlayNetwork[]): Ruleset {
 }
 
 function ipTable(
-  { self, networks, members, nameServers }: OverlayRulesInput,
+  { self, networks, members, nameServers, canRewrite = true }: OverlayRulesInput,
   vips: readonly VirtualIp[],
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
@@ -160,10 +166,11 @@ function ipTable(
       ...filterChains,
       ...markChains,
       dns_clients: dnsClients(networks),
-      icmp_errors: icmpErrors(networks),
+      icmp_errors: icmpErrors(networks, canRewrite),
       from_gateway: fromGateway(networks),
       ...balancers,
       ...(waiting.length > 0 && untrackedChain(waiting)),
+      ...(waiting.length > 0 && !canRewrite && copyChain(waiting)),
     },
   }
 }
@@ -216,11 +223,11 @@ const dnsClients = (networks: readonly OverlayNetwork[]): NftChain => ({
  * The host routes an ICMP error like its own traffic. One about a packet between two containers
  * must stay on their network. The quoted destination is at byte 24 of the message (RFC 792).
  */
-const icmpErrors = (networks: readonly OverlayNetwork[]): NftChain => ({
+const icmpErrors = (networks: readonly OverlayNetwork[], canRewrite: boolean): NftChain => ({
   rules: networks.flatMap(({ subnet, gateway }) =>
     parseIpv4Blocks([subnet]).map(
       ({ first, size }) =>
-        `ip daddr ${subnet} @th,192,32 & ${2 ** 32 - size} == ${first} ip saddr set ${gateway}`,
+        `ip daddr ${subnet} @th,192,32 & ${2 ** 32 - size} == ${first} ${canRewrite ? `ip saddr set ${gateway}` : setMark}`,
     ),
   ),
 })
@@ -370,7 +377,7 @@ const containerMac = (operator: '==' | '!='): string =>
   `ether daddr & ff:ff:ff:00:00:00 ${operator} ${containerMacPrefix}:00:00:00`
 
 function bridgeTable(
-  { networks, members }: OverlayRulesInput,
+  { networks, members, canRewrite = true }: OverlayRulesInput,
   localBackends: readonly string[],
   waiting: readonly WaitingVip[],
 ): NftTable {
@@ -395,7 +402,7 @@ function bridgeTable(
           // A backend's reply to a client on the same bridge must pass conntrack, which restores
           // the VIP. The bridge alone would deliver it directly.
           `ip saddr @backends ip daddr @subnets meta pkttype other ether daddr != ${remoteMac} ${containerMac('!=')} ${toHost}`,
-        ],
+        ].filter((rule) => canRewrite || !rule.includes('ether daddr set')),
       },
       ...Object.fromEntries(networks.map((network) => [guardOf(network), tapGuard(network)])),
     },

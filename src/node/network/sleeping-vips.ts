@@ -32,6 +32,19 @@ const matchSyn = ({ address, subnet }: WaitingVip): string =>
 export const divertRule = (vip: WaitingVip): string =>
   `${matchSyn(vip)} ether daddr set ${remoteMac} accept`
 
+/**
+ * Takes the place of `divertRule` where headers may not be rewritten. The host routes the SYN to the TAP
+ * device, and sends a copy, because the engine's rules forward nothing out of an internal network.
+ */
+export const copyChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
+  wake: {
+    hook: 'type filter hook forward priority -12',
+    rules: vips.map(
+      (vip) => `oifname "mt-*" ${matchSyn(vip)} dup to ${vip.address} device oif drop`,
+    ),
+  },
+})
+
 /** Conntrack would remember that SYN as untranslated, and the client would never connect. */
 export const untrackedChain = (vips: readonly WaitingVip[]): NftTable['chains'] => ({
   raw_prerouting: {

@@ -75,7 +75,7 @@ test('links are planned from what exists, and foreign devices are left alone', (
       'link delete mt-bbbbbbbbbbbb',
       `link set ${bridge} address ${bridgeMac}`,
       `tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`,
-      `link set ${tap} master ${bridge} up`,
+      `link set ${tap} master ${bridge} arp off up`,
       'link set veth1 type bridge_slave hairpin on',
       `link set veth1 alias ${bridge}`,
     ],
@@ -90,7 +90,7 @@ test('a deleted bridge is restored only for its containers, and removed after th
   assert.equal(commands[0], `link add ${bridge} type bridge`)
   assert.deepEqual(
     commands.filter((command) => command.includes(' master ')),
-    [`link set ${tap} master ${bridge} up`, `link set veth1 master ${bridge}`],
+    [`link set ${tap} master ${bridge} arp off up`, `link set veth1 master ${bridge}`],
   )
   const restored = link(bridge, { ifalias: 'restored-by-meshd' })
   assert.deepEqual(planLinks([], [restored, link('veth1', { master: bridge })]), [])
