@@ -19,6 +19,8 @@ export interface TapAttachmentDeps {
 const attemptsPerStep = 40
 const initialRetryMs = 50
 const maxRetryMs = 1000
+/** The kernel also answers EPERM before `ip tuntap add` has set the owner, and just after a deletion. */
+const minReportedRefusals = 10
 
 /** Keeps one queue of a TAP device open, also if the device appears later or is recreated. */
 export class TapAttachment {
@@ -26,6 +28,7 @@ export class TapAttachment {
   readonly #deps: TapAttachmentDeps
   #open: { readonly queue: TapQueue; readonly reader: TapReader } | null = null
   #attempts = 0
+  #refusals = 0
   #cancelRetry = (): void => {}
 
   constructor(device: string, deps: TapAttachmentDeps) {
@@ -49,10 +52,12 @@ export class TapAttachment {
     const { loop, onFrame, onFailed } = this.#deps
     const queue = TapQueue.open(this.#device)
     if ('code' in queue) {
-      if (queue.code !== 'ENODEV' && queue.code !== 'ENOSYS') onFailed(queue.code)
+      if (queue.code === 'ENODEV' || queue.code === 'ENOSYS') this.#refusals = 0
+      else if (++this.#refusals >= minReportedRefusals) onFailed(queue.code)
       return this.#retryLater()
     }
     this.#attempts = 0
+    this.#refusals = 0
     const onClosed = (): void => {
       this.#open = null
       this.#retryLater()

@@ -435,7 +435,7 @@ export class IngressWorker {
       },
       onTapFailed: (device, code) => {
         if (!this.#warningThrottle.shouldLog(`${device} ${code}`)) return
-        const tip = 'meshd needs root and /dev/net/tun for overlay networks'
+        const tip = 'the ingress tries again; if this recurs, run `meshctl doctor`'
         send({
           kind: 'warning',
           message: 'cannot open a TAP device',
