@@ -24,6 +24,8 @@ export interface MachineCounters {
 const tickMs = 10
 /** How many processes or containers are read between two turns of the event loop. */
 const batchSize = 16
+/** Bounds the time for one container without the memory controller. */
+const maxSummedProcesses = 128
 
 /** Calls `visit` for each item, without holding up the event loop. */
 export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => void) {
@@ -51,7 +53,8 @@ export function readMachine(root = ''): MachineCounters | null {
 
 /**
  * Reads the cgroup (version 1 or 2) of the container whose main process is `pid`. Memory excludes
- * inactive page cache, as in `docker stats`.
+ * inactive page cache, as in `docker stats`. Without the memory controller, it is the sum of the
+ * processes' resident sets.
  *
  * @returns Null if the container has ended, or if the daemon does not see its process or cgroup.
  */
@@ -70,31 +73,36 @@ export function readContainer(pid: number, containerId: string, root = ''): Usag
       : `${root}/sys/fs/cgroup/${controllers}${segments.slice(0, depth + 1).join('/')}`
   }
   const [cpu, memory, unified] = ['cpuacct', 'memory', ''].map(directoryOf)
-  if (cpu && memory) {
+  const memoryOf = (folder: string, usageFile: string, inactiveField: string): number =>
+    parseInt(read(`${folder}/${usageFile}`)) - fieldOf(read(`${folder}/memory.stat`), inactiveField)
+  const residentIn = (folder: string): number =>
+    (read(`${folder}/cgroup.procs`).match(/\d+/g) ?? [])
+      .slice(0, maxSummedProcesses)
+      .reduce((sum, each) => sum + residentBytesOf(each, root), 0)
+  if (cpu) {
     return checked(
       parseInt(read(`${cpu}/cpuacct.usage`)) / 1e6,
-      parseInt(read(`${memory}/memory.usage_in_bytes`)) -
-        fieldOf(read(`${memory}/memory.stat`), 'total_inactive_file'),
+      memoryOf(memory ?? cpu, 'memory.usage_in_bytes', 'total_inactive_file') || residentIn(cpu),
     )
   }
   if (!unified) return null
   return checked(
     fieldOf(read(`${unified}/cpu.stat`), 'usage_usec') / 1000,
-    parseInt(read(`${unified}/memory.current`)) -
-      fieldOf(read(`${unified}/memory.stat`), 'inactive_file'),
+    memoryOf(unified, 'memory.current', 'inactive_file') || residentIn(unified),
   )
 }
 
 const engineStatsSchema = z.object({
   cpu_stats: z.object({ cpu_usage: z.object({ total_usage: z.number() }) }),
-  memory_stats: z.object({ usage: z.number(), stats: z.record(z.string(), z.number()) }),
+  memory_stats: z.object({ usage: z.number(), stats: z.record(z.string(), z.number()) }).partial(),
 })
 
 /** Reads a response of the engine's `GET /containers/{id}/stats`. Null if it has no figures. */
 export function parseEngineStats(response: unknown): UsageCounters | null {
   const { data } = engineStatsSchema.safeParse(response)
-  if (data === undefined) return null
-  const { usage, stats } = data.memory_stats
+  // A container that has ended has neither figure, and one without the memory controller has only CPU time.
+  if (!data?.cpu_stats.cpu_usage.total_usage && data?.memory_stats.usage === undefined) return null
+  const { usage = 0, stats = {} } = data.memory_stats
   const inactive = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
   return checked(data.cpu_stats.cpu_usage.total_usage / 1e6, usage - inactive)
 }
@@ -116,12 +124,15 @@ export async function readSessions(
     const session = Number(fields[3])
     if (!leaders.has(session)) return
     const ticks = fields.slice(11).reduce((sum, each) => sum + Number(each), 0)
-    const residentBytes = fieldOf(read(`/proc/${pid}/status`), 'VmRSS:') * 1024 || 0
+    const residentBytes = residentBytesOf(pid)
     const { cpuMs = 0, memoryBytes = 0 } = sums.get(session) ?? {}
     sums.set(session, { cpuMs: cpuMs + ticks * tickMs, memoryBytes: memoryBytes + residentBytes })
   })
   return sums
 }
+
+const residentBytesOf = (pid: string, root = ''): number =>
+  fieldOf(read(`${root}/proc/${pid}/status`), 'VmRSS:') * 1024 || 0
 
 const checked = (cpuMs: number, memoryBytes: number): UsageCounters | null =>
   Number.isNaN(cpuMs + memoryBytes) ? null : { cpuMs, memoryBytes: Math.max(0, memoryBytes) }

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
-import { readContainer, readMachine } from '#node/usage/usage-counters.ts'
+import { parseEngineStats, readContainer, readMachine } from '#node/usage/usage-counters.ts'
 import { UsageSampler } from '#node/usage/usage-sampler.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
@@ -84,4 +84,21 @@ test('asks the engine about a container that it cannot see, once for all callers
   const late = sampler.read()
   await clock.run(2100)
   assert.deepEqual((await late).tasks.get('t1'), expected)
+})
+
+test('without the memory controller, CPU is measured, and memory is that of the processes', () => {
+  using root = createRoot({
+    'proc/7/cgroup': '0::/abc\n',
+    'proc/7/status': 'VmRSS: 3 kB\n',
+    'proc/8/cgroup': '2:cpuacct:/abc\n',
+    'proc/8/status': 'VmRSS: 1 kB\n',
+    'sys/fs/cgroup/abc/cpu.stat': 'usage_usec 2000\n',
+    'sys/fs/cgroup/abc/cgroup.procs': '7\n8\n',
+    'sys/fs/cgroup/cpuacct/abc/cpuacct.usage': '2000000\n',
+    'sys/fs/cgroup/cpuacct/abc/cgroup.procs': '7\n8\n',
+  })
+  for (const pid of [7, 8])
+    assert.deepEqual(readContainer(pid, 'abc', root.path), { cpuMs: 2, memoryBytes: 4096 })
+  const stats = { cpu_stats: { cpu_usage: { total_usage: 2e6 } }, memory_stats: {} }
+  assert.equal(parseEngineStats(stats)?.cpuMs, 2)
 })
