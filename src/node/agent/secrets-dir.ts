@@ -18,7 +18,6 @@ import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault, isEngineFault } from '../containers/engine-fault.ts'
-import type { Mount } from '#model/container-spec.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
 import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
 
@@ -110,10 +109,11 @@ export class SecretsDir {
     const kept = (request.settings.Mounts ?? []).filter(
       ({ Target }) => !references.has(targetPath('config', Target)),
     )
-    const added = [...references.keys()].map((Target, at): Mount => {
+    const added = [...references.keys()].map((Target, at) => {
       return { ...readOnlyBind, Source: join(folder, String(at)), Target }
     })
-    return { ...request, settings: { ...request.settings, Mounts: [...kept, ...added] } }
+    const ownFiles = added.map(({ Source }) => Source)
+    return { ...request, ownFiles, settings: { ...request.settings, Mounts: [...kept, ...added] } }
   }
 
   /**

@@ -145,6 +145,8 @@ export interface ContainerRequest {
   readonly swappiness: number | null
   /** The rest of the container spec, with its templates expanded. */
   readonly settings: ContainerSettings
+  /** The sources of the mounts that meshd has written for this task alone, such as its secrets. */
+  readonly ownFiles?: readonly string[]
   /** What the `mesh.container.*` labels add. */
   readonly options?: ContainerOptions
   readonly stopSignal: string | null

@@ -17,15 +17,18 @@ export interface CreateContext {
   readonly attachment: NetworkAttachment
   /** The engine's API version is `1.<apiMinor>`. The default is the latest. */
   readonly apiMinor?: number
+  /** The engine confines containers with SELinux, so a task's own files need its label. */
+  readonly hasSelinux?: boolean
 }
 
 /** Translates a container request into the body of Docker's `POST /containers/create`. */
 export function createOptions(
   request: ContainerRequest,
-  { labels, hostAddress, attachment, apiMinor = Infinity }: CreateContext,
+  { labels, hostAddress, attachment, apiMinor = Infinity, hasSelinux }: CreateContext,
 ): ContainerCreateOptions {
   const { settings } = request
   const identity = Object.entries(identityEnv(request)).map(([name, value]) => `${name}=${value}`)
+  const relabelled = hasSelinux ? request.ownFiles : []
   const ports = request.hostPorts.map(portKey)
   return {
     name: request.name,
@@ -44,7 +47,7 @@ export function createOptions(
     ...(ports.length > 0 && { ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) }),
     HostConfig: {
       ...hostConfig(request, hostAddress),
-      ...(settings.Mounts !== undefined && mountSettings(settings.Mounts, apiMinor)),
+      ...(settings.Mounts !== undefined && mountSettings(settings.Mounts, apiMinor, relabelled)),
       NetworkMode: attachment.network,
     },
     NetworkingConfig: {

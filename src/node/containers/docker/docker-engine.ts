@@ -138,6 +138,7 @@ export class DockerEngine implements ContainerEngine {
   /** Null until the first `ping` after a `describe`. */
   #containerdSockets: readonly string[] | null = null
   #hasLiveRestore = false
+  #hasSelinux = false
   #idOffsets: EngineDescription['idOffsets']
 
   constructor(
@@ -225,6 +226,7 @@ export class DockerEngine implements ContainerEngine {
     this.#containerdSockets = null
     await this.#requireContainerd(info)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
+    this.#hasSelinux = info.SecurityOptions?.includes('name=selinux') === true
     if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
     this.#idOffsets = idOffsetsOf(info).idOffsets
@@ -417,8 +419,11 @@ export class DockerEngine implements ContainerEngine {
     }
     const { minor: apiMinor } = await this.#calls.run((signal) => this.#client.api(signal))
     const [attachment] = plan.attachments
-    const context = { labels, hostAddress: this.#hostAddress, attachment, apiMinor }
+    const hasSelinux = this.#hasSelinux
+    const context = { labels, hostAddress: this.#hostAddress, attachment, apiMinor, hasSelinux }
     const create = async (resolvConf: string | null): Promise<ContainerHandle> => {
+      // For an entry of `Binds` that the engine does not see, it would mount a new folder.
+      if (hasSelinux && resolvConf !== null && !(await this.canMount(resolvConf))) resolvConf = null
       const options = createOptions(withOverlayDns(request, resolvConf), context)
       const { id } = await this.#calls.run(
         (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),

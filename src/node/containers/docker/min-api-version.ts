@@ -42,15 +42,23 @@ function mountRequirements(mount: Mount): ApiRequirement[] {
 /**
  * Returns the fields of `HostConfig` for `mounts`. A mount with an option that `Mounts` lacks in API
  * `1.<apiMinor>` goes into the older `Binds` or `Tmpfs`, which have the same effect.
+ *
+ * @param relabelled - The sources that get the container's SELinux label. Only `Binds` can ask for that.
  */
-export function mountSettings(mounts: readonly Mount[], apiMinor: number): object {
+export function mountSettings(
+  mounts: readonly Mount[],
+  apiMinor: number,
+  relabelled: readonly string[] = [],
+): object {
   const Mounts: object[] = []
   const Binds: string[] = []
   const Tmpfs: Record<string, string> = {}
   for (const mount of mounts) {
     const bind = apiMinor < createMountpointMinor ? legacyBind(mount) : null
     const tmpfs = apiMinor < tmpfsOptionsMinor ? legacyTmpfs(mount) : null
-    if (bind !== null) Binds.push(bind)
+    const labelled = relabelled.includes(mount.Source ?? '') ? bindEntry(mount, 'Z') : null
+    if (labelled !== null) Binds.push(labelled)
+    else if (bind !== null) Binds.push(bind)
     else if (tmpfs !== null) Tmpfs[mount.Target] = tmpfs
     else Mounts.push(toMount(mount))
   }
@@ -87,12 +95,15 @@ function toBindOptions(options: NonNullable<Mount['BindOptions']>): object {
 }
 
 /** The entry of `Binds` for a mount that creates its source, or null if none can express it. */
-function legacyBind({ Source = '', Target, ReadOnly, BindOptions = {} }: Mount): string | null {
-  const { CreateMountpoint, NonRecursive, Propagation } = BindOptions
-  if (CreateMountpoint !== true || NonRecursive === true) return null
+function legacyBind(mount: Mount): string | null {
+  const { CreateMountpoint, NonRecursive, Propagation } = mount.BindOptions ?? {}
+  return CreateMountpoint === true && NonRecursive !== true ? bindEntry(mount, Propagation) : null
+}
+
+function bindEntry({ Source = '', Target, ReadOnly }: Mount, option = ''): string | null {
   // A colon separates the fields, and a relative source would name a volume.
   if (!Source.startsWith('/') || `${Source}${Target}`.includes(':')) return null
-  return `${Source}:${Target}:${ReadOnly === true ? 'ro' : 'rw'}${Propagation ? `,${Propagation}` : ''}`
+  return `${Source}:${Target}:${ReadOnly === true ? 'ro' : 'rw'}${option && `,${option}`}`
 }
 
 const tmpfsFlags = ({ TmpfsOptions }: Mount): string[] =>

@@ -59,7 +59,7 @@ export function withOverlayDns(request: ContainerRequest, path: string | null): 
       Mounts: [...mounts, { Type: 'bind', Source: path, Target: target, ReadOnly }],
     }),
   }
-  return { ...request, settings }
+  return { ...request, settings, ...(path && { ownFiles: [...(request.ownFiles ?? []), path] }) }
 }
 
 /**
