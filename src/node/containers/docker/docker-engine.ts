@@ -264,7 +264,7 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireApiSupport(request)
     request = { ...request, image: await this.#images.ensure(request, observer) }
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
-    request = (await this.#relay?.redirect(request)) ?? request
+    request = (await this.#relay?.redirect(request, this)) ?? request
     const dockerd = request.overlays?.length ? await this.#dockerd?.read() : null
     if (dockerd) request = withEngineDns(request, dockerd.dns)
     await this.#scoped.ensure(request.scopedNetworks ?? [])

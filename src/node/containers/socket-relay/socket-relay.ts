@@ -1,7 +1,8 @@
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { once } from 'node:events'
-import { closeSync } from 'node:fs'
-import { chmod, chown, readlink, rm, stat, symlink } from 'node:fs/promises'
+import { closeSync, existsSync } from 'node:fs'
+import { chmod, chown, mkdir, readlink, rm, stat, symlink } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { resolve } from 'node:path'
 import type { Readable } from 'node:stream'
@@ -12,7 +13,7 @@ import type { Mount } from '#model/container-spec.ts'
 import { listeningProcessOf, nativeSockets } from '#platform/io/node/node-socket.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
-import type { ContainerRequest } from '../container-engine.ts'
+import type { ContainerEngine, ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
 import { findListener, predecessorVariable } from './handover.ts'
 
@@ -37,15 +38,21 @@ const startTimeoutMs = 15_000
 /** An unused relay stays this long, since a listing does not show a container that is being created. */
 const lingerMs = 60_000
 
+/** Holds the socket if the engine does not see `dataDir`. Ubuntu's snap has its own `/var/lib`, but shares `/run`. */
+const runFolderOf = (dataDir: string): string =>
+  `/run/meshd-relay-${hash('sha256', resolve(dataDir)).slice(0, 12)}`
+
+const socketOf = (dataDir: string): string =>
+  resolve(existsSync(runFolderOf(dataDir)) ? runFolderOf(dataDir) : dataDir, socketName)
+
 /** Returns the pid of the relay of a folder, or null if none runs. */
 export const relayPidOf = (dataDir: string): Promise<number | null> =>
-  listeningProcessOf(resolve(dataDir, socketName))
+  listeningProcessOf(socketOf(dataDir))
 
 /** The daemon's side of the relay through which tasks reach the API; see the README. */
 export class SocketRelay {
   readonly #options: SocketRelayOptions
   readonly #clock: Clock
-  readonly #path: string
   /** A symbolic link to the daemon's socket, whose path may change while the relay runs. */
   readonly #daemonLink: string
   #lastUsedMs = -lingerMs
@@ -58,8 +65,11 @@ export class SocketRelay {
   constructor(options: SocketRelayOptions, clock: Clock) {
     this.#options = options
     this.#clock = clock
-    this.#path = resolve(options.dataDir, socketName)
     this.#daemonLink = resolve(options.dataDir, 'api.sock')
+  }
+
+  get #path(): string {
+    return socketOf(this.#options.dataDir)
   }
 
   /**
@@ -68,13 +78,17 @@ export class SocketRelay {
    *
    * @throws MeshError `engine/refused` if the relay does not start.
    */
-  async redirect(request: ContainerRequest): Promise<ContainerRequest> {
+  async redirect(
+    request: ContainerRequest,
+    engine: Pick<ContainerEngine, 'canMount'> = {},
+  ): Promise<ContainerRequest> {
     request = await this.#markEngineSocket(request)
     const { settings, labels } = request
     const isApiSocket = ({ Type = 'bind', Source = '' }: Mount): boolean =>
       Type === 'bind' && this.replaces(Source, request.options?.keepsEngineSocket === true)
     if (settings.Mounts?.some(isApiSocket) !== true) return request
-    const identity = await this.ensure().catch((error: unknown) => {
+    const isHidden = (await engine.canMount?.(resolve(this.#options.dataDir))) === false
+    const identity = await this.ensure(isHidden).catch((error: unknown) => {
       const reason = `cannot provide the mounted Docker socket: ${describeFault(error)}`
       throw engineFault('engine/refused', reason, error)
     })
@@ -98,10 +112,11 @@ export class SocketRelay {
   /**
    * Starts the relay unless it runs, and returns the identity of its socket.
    *
+   * @param isHidden - The engine does not see the data directory.
    * @throws Error if it does not start.
    */
-  ensure(): Promise<string> {
-    return this.#queue.run(() => this.#ensure())
+  ensure(isHidden = false): Promise<string> {
+    return this.#queue.run(() => this.#ensure(isHidden))
   }
 
   /** Whether a container with these labels has a socket that no longer listens. */
@@ -168,7 +183,8 @@ export class SocketRelay {
     return mounted !== ((await identityOf(this.#options.dockerSocket)) ?? mounted)
   }
 
-  async #ensure(): Promise<string> {
+  async #ensure(isHidden: boolean): Promise<string> {
+    if (isHidden) await mkdir(runFolderOf(this.#options.dataDir), { recursive: true, mode: 0o700 })
     this.#lastUsedMs = this.#clock.monotonicMs()
     await this.#linkDaemon()
     await this.#adopt()
@@ -236,6 +252,7 @@ export class SocketRelay {
 
   async #removeFiles(): Promise<void> {
     for (const path of [this.#path, this.#daemonLink]) await rm(path, { force: true })
+    await rm(runFolderOf(this.#options.dataDir), { force: true, recursive: true })
   }
 }
 
