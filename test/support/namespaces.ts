@@ -42,6 +42,8 @@ export interface LanHost {
   readonly name: string
   /** The command that runs a program in the namespace. */
   readonly prefix: readonly string[]
+  /** `prefix` also enters a user namespace. */
+  readonly hasUserNamespace?: boolean
 }
 
 /**

@@ -72,7 +72,8 @@ export class LanEngine {
 
   /** The command that runs a program in the engine's namespaces. */
   get prefix(): readonly string[] {
-    return ['nsenter', '--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
+    const user = this.host.hasUserNamespace ? ['--user'] : []
+    return ['nsenter', '--target', String(this.#holder?.pid), '--mount', '--uts', '--net', ...user]
   }
 
   /** The engine's directory of the volume `name`. */
