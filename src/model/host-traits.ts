@@ -20,7 +20,7 @@ export type HostTrait =
 const replacements: readonly (readonly [HostTrait, RegExp, string])[] = [
   [
     'container',
-    /^modprobe tun$/,
+    /^modprobe tun$|^chmod 666 \/dev\/net\/tun.*?does/,
     'pass the device into this container; on a Proxmox host, run `pct set ID --dev0 /dev/net/tun,mode=0666` and restart the container',
   ],
   [

@@ -116,7 +116,15 @@ export function exposeOnly(folder: string, paths: readonly string[]): void {
  * @throws KernelError
  */
 export function exposeDevice(path: string, deviceNumber: number): void {
+  const fd = openSync(path, O_PATH)
   cover(dirname(path))
-  rawSyscall('mknodat', AT_FDCWD, path, S_IFCHR, deviceNumber)
-  chmodSync(path, 0o666)
+  try {
+    rawSyscall('mknodat', AT_FDCWD, path, S_IFCHR, deviceNumber)
+    chmodSync(path, 0o666)
+  } catch {
+    // An unprivileged container may create no device, and root still needs the original.
+    writeFileSync(path, '')
+    rawSyscall('mount', `/proc/self/fd/${fd}`, path, 0, MS_BIND, 0)
+  }
+  closeSync(fd)
 }
