@@ -53,6 +53,11 @@ const sharedFlags: Readonly<Record<CopyPass, readonly string[]>> = {
   rest: ['--sparse'],
 }
 const fidelityFlags = ['-rlptgoDHAX', '--numeric-ids']
+/**
+ * SELinux refuses to remove a label, which a copy from a host without labels would do. The engine labels
+ * the volume anyway. Any such filter replaces rsync's own, which leaves out `system.*`.
+ */
+const labelFilters = ['--filter=-x security.selinux', '--filter=-x system.*']
 
 const hasList = (pass: CopyPass): boolean => pass === 'changed' || pass === 'changed-sparse'
 
@@ -96,6 +101,7 @@ export async function runPass(
     ...(isResumed ? ['--ignore-times'] : []),
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) && isRemote ? [blockFlag] : []),
+    ...(isRemote ? labelFilters : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
     ...(isRemote ? [timeoutFlag, '--rsh', source.pipe.command, 'home:./'] : [`${source.folder}/`]),
     `${to}/`,
