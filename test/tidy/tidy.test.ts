@@ -265,6 +265,15 @@ describe('names and text', () => {
   })
 })
 
+/** Returns the anchors that GitHub gives the headings of a Markdown page. */
+const anchorsOf = (path: string): string[] =>
+  [...read(path).matchAll(/^#+ (.+)/gm)].map(([, heading = '']) =>
+    heading
+      .toLowerCase()
+      .replace(/[^\w -]/g, '')
+      .replaceAll(' ', '-'),
+  )
+
 describe('documents', () => {
   const documents = globSync(['README.md', '{docs,mesh,src,tools}/**/*.md'], { cwd: root })
 
@@ -304,13 +313,6 @@ describe('documents', () => {
   })
 
   test('a link to a section names a heading of that page', () => {
-    const anchorsOf = (path: string): string[] =>
-      [...read(path).matchAll(/^#+ (.+)/gm)].map(([, heading = '']) =>
-        heading
-          .toLowerCase()
-          .replace(/[^\w -]/g, '')
-          .replaceAll(' ', '-'),
-      )
     const broken = [...documents, 'SECURITY.md'].flatMap((path) =>
       [...read(path).matchAll(/\]\((?!https?:)([^)#]*)#([^)]+)/g)]
         .filter(
