@@ -152,6 +152,9 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
     ...[...limitRows].map(([name, { defaultValue }]) =>
       edgeRow(name, Limits[name] ?? defaultValue, name in Limits, 'update --limit'),
     ),
+    ...(edge.Fallback
+      ? [edgeRow('fallback', "the Swarm's Traefik", true, 'update --fallback-rm')]
+      : []),
     ...(edge.RuleSyntax ? [edgeRow('rule-syntax', edge.RuleSyntax, true, 'import')] : []),
     ...(edge.ServiceConstraints
       ? [edgeRow('service-constraints', edge.ServiceConstraints, true, 'import')]

@@ -89,6 +89,17 @@ const changeSchema = z.strictObject({
     .exactOptional(),
   RuleSyntax: z.enum(['v3', '']).exactOptional(),
   TraefikLabels: z.record(z.string(), z.string()).exactOptional(),
+  Fallback: z
+    .strictObject({
+      Servers: z
+        .array(z.strictObject({ Node: z.string().max(64), Address: z.union([z.ipv4(), z.ipv6()]) }))
+        .max(1000),
+      Ports: z.record(entryPointName, z.int().min(1).max(65_535)),
+      Nodes: z.array(z.string().max(64)).max(1000),
+      Services: z.array(z.string().max(255)).max(10_000),
+    })
+    .nullable()
+    .exactOptional(),
 })
 
 type SettingsChange = z.infer<typeof changeSchema>
@@ -140,6 +151,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     // A node of 0.7 that has joined since must not keep an admin from changing other settings.
     const isSet =
       change.EntryPointDefaults ??
+      change.Fallback ??
       change.DefaultRule ??
       change.ServiceConstraints ??
       change.RuleSyntax ??

@@ -28,8 +28,13 @@ export class ConnectionRoutes {
   readonly #catchAll: CompiledTcpRoute[] = []
   /** It holds `*` if an HTTPS route names no host. */
   readonly #httpsNames = new Set<string>()
+  readonly #fallback: CompiledTcpRoute | undefined
+  readonly #ownHosts: ReadonlySet<string>
 
   constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+    const fallback = edge?.entryPoints.find(({ name }) => name === entryPoint)?.fallback
+    this.#fallback = fallback && compileRoute(fallback.tls)
+    this.#ownHosts = new Set(edge?.ownHosts)
     this.requirements = new TlsRequirements(edge, entryPoint)
     for (const route of edge?.tcp ?? []) {
       if (route.entryPoints.includes(entryPoint)) this.#listOf(route).push(compileRoute(route))
@@ -48,6 +53,11 @@ export class ConnectionRoutes {
 
   get hasTcpTlsRoutes(): boolean {
     return this.#named.length + this.#catchAll.length > 0
+  }
+
+  /** Returns the route to a Swarm's Traefik. Its certificates may also name hosts that have moved. */
+  matchFallback(serverName: string, isChallenge: boolean): CompiledTcpRoute | undefined {
+    return isChallenge || !this.#ownHosts.has(serverName) ? this.#fallback : undefined
   }
 
   /** Returns the route of a TLS connection that is known not to carry HTTP. */

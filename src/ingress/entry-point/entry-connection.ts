@@ -193,9 +193,12 @@ export class EntryConnection implements StreamHandler {
     if (challenge !== null) return this.#respondToChallenge(challenge)
     const facts = { serverName, protocols, clientHost: this.clientHost }
     const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
+    const isPassthrough = tcp?.route.tls === 'passthrough'
+    const fallback = this.#routes.matchFallback(serverName, isChallenge && !isPassthrough)
+    if (fallback !== undefined) return this.#relay(fallback)
     if (this.#isPostgres && tcp === undefined) return this.#refuse(alerts.unrecognizedName)
     // A task behind a passthrough route may order its own certificates.
-    if (tcp?.route.tls === 'passthrough') return this.#relay(tcp)
+    if (isPassthrough) return this.#relay(tcp)
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
     if (isChallenge) return this.#refuse(alerts.unrecognizedName)
     if (tcp?.admits(this.clientHost) === false) return this.reset()

@@ -134,6 +134,9 @@ export class HttpConnectionManager {
   #sweep(): void {
     const nowMs = this.context.nowMs()
     for (const connection of this.#connections) {
+      const { tls } = connection.peer
+      if (tls !== null && this.context.edge.isPassed(connection.listener.port, tls.serverName))
+        connection.announceShutdown()
       if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }
     const silent = new Set<string>()

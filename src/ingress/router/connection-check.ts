@@ -9,7 +9,7 @@ import type { DirectResponse } from '../http/message/local-reply.ts'
 import { covers, hasTlsOptions, type TlsRequirement } from '../tls/tls-requirements.ts'
 
 /** RFC 9110 §15.5.20. A browser repeats the request on a new connection. */
-const misdirected: DirectResponse = {
+export const misdirected: DirectResponse = {
   status: 421,
   reason: 'this host needs a TLS connection with its own name',
 }

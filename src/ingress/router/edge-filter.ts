@@ -256,7 +256,7 @@ export class EdgeFilter {
     const { stickyCookie } = action
     this.#action = action
     this.#stickyTask = stickyCookie ? stickyTaskOf(request.fields, stickyCookie, endpoints) : null
-    request.addPeer(this.#downstream.peer)
+    if (action.omitsPeer !== true) request.addPeer(this.#downstream.peer)
     // Only the task's own node knows its address, and a retry sends the same head to another task.
     if (!action.passesHostHeader) request.hideHost(ascii(`127.0.0.1:${port}`))
     handler.onFiltered(request, route, this.#stickyTask)

@@ -21,7 +21,7 @@ import { HttpCounters } from '../stats/counters.ts'
 import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requirements.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
 import type { SocketSender } from '../upstream/server-sockets.ts'
-import { ConnectionCheck } from './connection-check.ts'
+import { ConnectionCheck, misdirected } from './connection-check.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { PathGuards } from './path-guards.ts'
@@ -167,6 +167,9 @@ export class EdgeRouter {
   #requiresCertificates = false
   /** By the name of the entry point. */
   #indexes = new Map<string, RouteIndexes>()
+  /** By port: the route of the hosts that a Swarm's Traefik still serves. */
+  readonly #fallbacks = new Map<number, CompiledRoute>()
+  #ownHosts: ReadonlySet<string> = new Set()
   readonly #checks = new Map<string, ConnectionCheck | null>()
   readonly #createCheck = (name: string) => ConnectionCheck.of(this.#edge, name)
 
@@ -194,7 +197,19 @@ export class EdgeRouter {
       }
     }
     const names = new Set([unroutedId, ...routes.map(({ name }) => name)])
+    this.#ownHosts = new Set(edge?.ownHosts)
+    this.#fallbacks.clear()
+    for (const { port, fallback } of edge?.entryPoints ?? []) {
+      if (fallback === undefined) continue
+      this.#fallbacks.set(port, new CompiledRoute(fallback.cleartext, routes.length, this))
+      names.add(fallback.cleartext.name)
+    }
     for (const name of this.counters.keys()) if (!names.has(name)) this.counters.delete(name)
+  }
+
+  /** Whether the entry point on this port passes a host to its fallback. */
+  isPassed(port: number, host: string): boolean {
+    return this.#fallbacks.has(port) && !this.#ownHosts.has(host)
   }
 
   /**
@@ -216,6 +231,14 @@ export class EdgeRouter {
     const proof = isChallenge ? this.#respondToChallenge(request) : null
     if (proof !== null) return proof
     if (entryPoint.ownsPing === true && isPing(request)) return this.pingReply
+    const fallback = entryPoint.fallback && this.#fallbacks.get(entryPoint.port)
+    if (fallback !== undefined) {
+      const host = request.fields.text(request.hostFrom, request.domainTo).toLowerCase()
+      const isPassed = this.isPassed(entryPoint.port, host)
+      if (!request.isTls && (isPassed || isChallenge)) return fallback
+      // A connection for this very host is older than the host's return, and is being drained.
+      if (isPassed && host !== request.tls?.serverName) return misdirected
+    }
     const indexes = this.#indexes.get(entryPoint.name)
     const routes = request.isTls ? indexes?.tls : indexes?.cleartext
     const port = entryPoint.redirectToHttpsPort

@@ -1,3 +1,4 @@
+import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
@@ -46,7 +47,10 @@ function checkRoutes({ routes }: Examination): Finding[] {
   }
   if (failingServers.length > 0) {
     const problem = `the health check fails for ${listOf(failingServers)}`
-    findings.push(finding(problem, 'start the server, or correct it with `meshctl edge apply`'))
+    const remedy = failingServers.some((server) => server.includes(fallbackSuffix))
+      ? "the hosts that have not moved need the Swarm's Traefik; repeat the last `meshctl import`, or if the Swarm is gone, run `meshctl edge update --fallback-rm`"
+      : 'start the server, or correct it with `meshctl edge apply`'
+    findings.push(finding(problem, remedy))
   }
   for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes))
     findings.push(finding(`${subject}: ${problem}`, hint))

@@ -12,6 +12,7 @@ import {
   type FileDeclarations,
   type RouterDeclaration,
 } from './declarations.ts'
+import { compileFallback } from './fallback.ts'
 import { parseHttpUrl } from './http-url.ts'
 import { MiddlewareRegistry } from './middleware-registry.ts'
 import { isGuard, type Middleware } from './middleware.ts'
@@ -130,9 +131,12 @@ export function compileEdge(
     exposures.push(`${describeOwner(service)}: ${problem}`)
   }
   const { routes, certificateNames } = buildRoutes(settings, served.routers)
+  const fallback =
+    settings.Fallback && compileFallback(settings.Fallback, routes.entryPoints, served.routers)
   return {
     routes: {
       ...routes,
+      ...fallback?.routes,
       ...(file.tlsOptions.size > 0 && { tlsOptions: [...file.tlsOptions.values()] }),
       ...(settings.AccessLogFormat && { accessLog: settings.AccessLogFormat }),
     },
@@ -140,6 +144,7 @@ export function compileEdge(
     file,
     services,
     ...served,
+    ...(fallback && { upstreams: [...served.upstreams, ...fallback.upstreams] }),
     problems,
     exposures,
   }

@@ -13,6 +13,8 @@ export interface EdgeRoutes {
   readonly tlsOptions?: readonly NamedTlsOptions[]
   /** The format of each node's access log file. Absent: there is none. */
   readonly accessLog?: AccessLogFormat
+  /** Present if an entry point has a `fallback`: the hosts that do not go there. */
+  readonly ownHosts?: readonly string[]
 }
 
 /** Traefik's `accessLog.format`. */
@@ -52,6 +54,8 @@ export interface EntryPoint {
   readonly redirectToHttpsPort?: number
   /** Answers `/ping` ahead of all routes. Otherwise it does so only if no route matches. */
   readonly ownsPing?: boolean
+  /** The routes of all hosts but `EdgeRoutes.ownHosts`, and of the ACME challenges of others. */
+  readonly fallback?: { readonly cleartext: HttpRoute; readonly tls: TcpRoute }
 }
 
 interface RouteBase {
@@ -89,6 +93,8 @@ export interface ForwardAction {
   readonly stickyCookie?: StickyCookie
   /** How long a request goes on looking for a task that accepts it. Default: three tasks or a second. */
   readonly waitMs?: number
+  /** The upstream is a proxy that learns the peer from a PROXY header, and adds it to X-Forwarded-For. */
+  readonly omitsPeer?: true
 }
 
 /** Answers after the middlewares, without a task: 503 for a route that could not be built, 403 for lack of TLS. */

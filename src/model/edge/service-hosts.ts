@@ -17,7 +17,7 @@ export interface LinkedEdge {
 }
 
 /** Whether a service declares the router, or the dynamic file does for the tasks of a service. */
-function belongsToService({ service, target }: LinkedRouter): boolean {
+export function belongsToService({ service, target }: LinkedRouter): boolean {
   if (service !== fileOwner) return service.container === undefined
   return target.kind === 'forward' && target.upstream.members.some((one) => !one.container)
 }

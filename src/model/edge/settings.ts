@@ -48,6 +48,20 @@ export interface EdgeSettings {
   readonly RuleSyntax?: 'v3' | ''
   /** The labels of an imported Traefik itself. Its routers and middlewares stay after it is removed. */
   readonly TraefikLabels?: Readonly<Record<string, string>>
+  /** Set by `meshctl import` while the edge stands in front of a Swarm's Traefik. */
+  readonly Fallback?: EdgeFallback | null
+}
+
+/** The Traefik that gets every host which no service of the cluster has. */
+export interface EdgeFallback {
+  /** The nodes on which it runs, by id and IP address. */
+  readonly Servers: readonly { readonly Node: string; readonly Address: string }[]
+  /** Its port there, by the name of the edge's entry point. */
+  readonly Ports: Readonly<Record<string, number>>
+  /** The ids of the nodes whose PROXY header it trusts. Its guards would take another node for the client. */
+  readonly Nodes: readonly string[]
+  /** The names of the services that are changing sides. Their hosts go to Traefik too. */
+  readonly Services: readonly string[]
 }
 
 /** What the HTTP routers of an entry point get from it. A stored field is never empty or false. */
@@ -104,6 +118,7 @@ export function mergeDefaults(
 /** Names a setting that a node of 0.7 would ignore, or returns null. */
 export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
+  if (settings.Fallback) return "passing hosts to a Swarm's Traefik"
   if (settings.ServiceConstraints) return 'a constraint on services'
   if (settings.RuleSyntax) return "Traefik 3's rule syntax"
   if (settings.DefaultRule) return 'a default rule'

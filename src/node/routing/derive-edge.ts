@@ -6,7 +6,8 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
 import { formatServer, hasSameItems, type ServerAddress } from '#model/edge/declarations.ts'
-import type { EdgeSettings } from '#model/edge/settings.ts'
+import { fallbackSuffix } from '#model/edge/fallback.ts'
+import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { selectedNodes, servesEdge } from '#model/cluster/edge-nodes.ts'
@@ -68,7 +69,9 @@ const optionsFor = memoize(({ Limits }: EdgeSettings) => {
 const listenersOf = memoize((settings: EdgeSettings) => {
   const { EntryPoints, Trust, AccessLogEvery } = settings
   const { limited, http } = optionsFor(settings)
-  return EntryPoints.map(({ Name, Protocol, Port }): ListenerConfig => ({
+  // The Swarm's Traefik keeps its other ports, and could not restart if the edge took one meanwhile.
+  const opened = EntryPoints.filter(({ Name }) => !settings.Fallback || isBuiltInEntryPoint(Name))
+  return opened.map(({ Name, Protocol, Port }): ListenerConfig => ({
     protocol: Protocol,
     port: Port,
     serviceId: '',
@@ -217,7 +220,7 @@ function configOf(
     ...(skipsVerification && serverName && { serverName }),
     ...(healthCheck && { healthCheck }),
     options: optionsOf(upstream, settings, prefersLocal),
-    endpoints: [...(open.length > 0 ? open : closed), ...serverEndpoints(upstream, self)],
+    endpoints: [...(open.length > 0 ? open : closed), ...serverEndpoints(upstream, settings, self)],
   }
 }
 
@@ -225,15 +228,18 @@ function configOf(
 export const serverId = ({ key }: EdgeUpstream, server: ServerAddress): string =>
   `${formatServer(server)} of ${key}`
 
-function serverEndpoints(upstream: EdgeUpstream, self: NodeId): Endpoint[] {
+function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: NodeId): Endpoint[] {
   const { servers = [], backend } = upstream
+  const fallback = backend.name.endsWith(fallbackSuffix) ? settings.Fallback : null
+  if (fallback?.Nodes.includes(self) === false) return []
+  const local = fallback?.Servers.find(({ Node }) => Node === self)?.Address
   const defaultPort = backend.scheme === 'https' ? /:443$/ : /:80$/
   return servers.map((server) => ({
     task: serverId(upstream, server),
     node: self,
     generation: 0,
     targetPort: server.port,
-    preferred: true,
+    preferred: local === undefined || local === server.host,
     server: {
       host: server.host,
       ...(!backend.passesHostHeader && {

@@ -82,9 +82,10 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   #headPermit: Permit | null = null
   #upgradeCopy: BidirectionalCopy | null = null
   /** As of the last request. It stays in use if the port leaves the route table. */
-  #listener: Listener
+  listener: Listener
   #state: State = 'idle'
   #hasHadRequest = false
+  #isShuttingDown = false
   #isHttp11 = true
   #isHeadRequest = false
   #expectsContinue = false
@@ -100,7 +101,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   constructor(client: AcceptedHttpConnection, context: HttpContext, onClosed: () => void) {
     this.connection = client.stream
     this.peer = describePeer(client.stream, client.trustedProxies)
-    this.#listener = client.listener
+    this.listener = client.listener
     this.#context = context
     this.#loop = context.deps.loop
     this.#onClosed = onClosed
@@ -200,7 +201,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     // A client that gets a final response instead of 100 Continue may or may not send its body, so
     // the start of its next request is unknown.
     const isBodyUncertain = this.#expectsContinue && dataBytes === 0 && !isDone
-    if (isCloseDelimited || isBodyUncertain || this.#context.isDraining) this.#isKeepAlive = false
+    if (isCloseDelimited || isBodyUncertain || this.#isDraining) this.#isKeepAlive = false
     this.#output.queueHead(encodeResponse(head, this.#responseFormat, this.#keepAliveTimeoutMs))
     return this.#responseFormat
   }
@@ -218,7 +219,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   }
 
   sendLocalReply(reply: DirectResponse, requestId: string): void {
-    if (!this.requestBody.isDone || this.isHalfClosed || this.#context.isDraining) {
+    if (!this.requestBody.isDone || this.isHalfClosed || this.#isDraining) {
       this.#isKeepAlive = false
     }
     if (reply.endsConnection === true) this.#isKeepAlive = false
@@ -264,7 +265,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   restartTimeout(): void {
     if (this.#state === 'closed') return
     this.#exchange.markActive()
-    const { options } = this.#listener
+    const { options } = this.listener
     const nowMs = this.#context.nowMs()
     switch (this.#state) {
       case 'idle':
@@ -302,14 +303,24 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#finish()
   }
 
+  announceShutdown(): void {
+    if (this.#isShuttingDown) return
+    this.#isShuttingDown = true
+    this.restartTimeout()
+  }
+
+  get #isDraining(): boolean {
+    return this.#isShuttingDown || this.#context.isDraining
+  }
+
   /** The timeout to announce in a response. Null if the connection closes after the response. */
   get #keepAliveTimeoutMs(): number | null {
-    return this.#isKeepAlive ? this.#listener.options.keepAliveTimeoutMs : null
+    return this.#isKeepAlive ? this.listener.options.keepAliveTimeoutMs : null
   }
 
   get #idleTimeoutMs(): number {
-    if (this.#context.isDraining && !this.#context.keepsIdle) return drainIdleMs
-    const { keepAliveTimeoutMs, headTimeoutMs } = this.#listener.options
+    if (this.#isDraining && !this.#context.keepsIdle) return drainIdleMs
+    const { keepAliveTimeoutMs, headTimeoutMs } = this.listener.options
     return this.#hasHadRequest ? keepAliveTimeoutMs + keepAliveGraceMs : headTimeoutMs
   }
 
@@ -352,7 +363,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   #readHead({ slab, offset, length }: BufferSlice): void {
     const parser = (this.#parser ??= parsers.acquire())
     if (this.#state === 'idle') {
-      const { maxHeadBytes } = this.#listener.options
+      const { maxHeadBytes } = this.listener.options
       this.#state = 'head'
       this.#stateSinceMs = this.#context.nowMs()
       parser.begin(maxHeadBytes, this.connection.scheme)
@@ -378,7 +389,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
   #reserveHead(): void {
     const { address, isTrusted } = this.peer
     this.#headPermit ??= new Permit(this.#context.deps.load).begin(address, isTrusted)
-    const { maxHeadMemoryBytes } = this.#listener.options
+    const { maxHeadMemoryBytes } = this.listener.options
     const reply = refusalReplyOf(
       this.#headPermit.takeHead(this.#headBuffer.length, maxHeadMemoryBytes),
     )
@@ -387,7 +398,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   #beginRequest(head: RequestParser): void {
     this.#state = 'exchange'
-    this.#listener = this.#context.deps.routes.listener(this.#listener.port) ?? this.#listener
+    this.listener = this.#context.deps.routes.listener(this.listener.port) ?? this.listener
     this.#hasHadRequest = true
     this.#isHttp11 = head.minorVersion === 1
     this.#isHeadRequest = head.isHead
@@ -397,9 +408,9 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#discardedBytes = 0
     this.#responseFormat.keepsChunks = this.#isHttp11
     this.#responseFormat.keepsTrailers = this.#isHttp11
-    this.#responseFormat.capitalisesNames = this.#listener.entryPoint !== null
+    this.#responseFormat.capitalisesNames = this.listener.entryPoint !== null
     this.requestBody.begin(head.framing)
-    this.#exchange.onRequestHead(head, this.#listener)
+    this.#exchange.onRequestHead(head, this.listener)
   }
 
   #rejectHead(reply: LocalReply, startLine = ''): void {
@@ -407,7 +418,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
     this.#isKeepAlive = false
     this.requestBody.begin('none')
     this.#releaseParser()
-    this.#exchange.onInvalidRequest(reply, this.#listener, startLine)
+    this.#exchange.onInvalidRequest(reply, this.listener, startLine)
   }
 
   #readBody({ slab, offset, length }: BufferSlice): void {

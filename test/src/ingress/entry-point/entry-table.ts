@@ -1,12 +1,19 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { EdgeRoutes, HttpRoute, TcpRoute, UdpRoute } from '#model/edge/route-model.ts'
+import type {
+  EdgeRoutes,
+  EntryPoint,
+  HttpRoute,
+  TcpRoute,
+  UdpRoute,
+} from '#model/edge/route-model.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { Peer, RouteTable } from '#wire/tables/route-table.ts'
 import { buildEdgeTable, httpRoute, type UpstreamSpec } from '../router/edge-table.ts'
 import { endpointOf } from '../test-routes.ts'
 
 /** The parts of a table with one entry point that a test sets. */
-export interface EntryTableSpec extends Pick<EdgeRoutes, 'tlsOptions' | 'accessLog'> {
+export interface EntryTableSpec
+  extends Pick<EdgeRoutes, 'tlsOptions' | 'accessLog' | 'ownHosts'>, Pick<EntryPoint, 'fallback'> {
   readonly port: number
   readonly http?: readonly HttpRoute[]
   readonly tcp?: readonly TcpRoute[]
@@ -41,7 +48,9 @@ export function entryTable(self: NodeId, spec: EntryTableSpec): RouteTable {
   const table = buildEdgeTable(self, {
     ...rest,
     options: { ...options, ...spec.options },
-    entryPoints: [{ name: entryPoint, protocol, port }],
+    entryPoints: [
+      { name: entryPoint, protocol, port, ...(spec.fallback && { fallback: spec.fallback }) },
+    ],
     upstreams: Object.fromEntries(upstreams),
   })
   return { ...table, peers, localTasks: taskNode === self ? table.localTasks : [] }

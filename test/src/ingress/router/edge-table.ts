@@ -51,6 +51,7 @@ export function buildEdgeTable(self: NodeId, spec: EdgeTableSpec): RouteTable {
       udp,
       ...(tlsOptions && { tlsOptions }),
       ...(accessLog && { accessLog }),
+      ...(spec.ownHosts && { ownHosts: spec.ownHosts }),
     },
     edgeUpstreams: Object.entries(upstreams).map(([key, { tasks: addresses, ...upstream }]) => ({
       key,

@@ -47,6 +47,24 @@ function change(cluster: FakeCluster, settings: Partial<EdgeSettings>): void {
   cluster.apply([{ kind: 'update', object, ifVersion }])
 }
 
+test("a Swarm's Traefik keeps the hosts of moving services and its other ports, for the nodes that it trusts", () => {
+  const cluster = enable(createCluster(site))
+  const Servers = ['n1', 'n2'].map((name, at) => ({ Node: idOf(name), Address: `192.0.2.${at}` }))
+  const Fallback = { Servers, Ports: { web: 18_080 }, Nodes: [idOf('n1')], Services: ['web'] }
+  const ssh = { Name: 'ssh', Protocol: 'tcp', Port: 2222 } as const
+  const summary = () => {
+    const { edge, edgeUpstreams, listeners } = tableOf(cluster)
+    const { endpoints = [] } = edgeUpstreams?.find(({ key }) => key === 'http/web@fallback') ?? {}
+    return [edge?.ownHosts, endpoints.map((it) => it.preferred), listeners.map((it) => it.port)]
+  }
+  change(cluster, { Fallback, EntryPoints: [...defaultEdgeSettings.EntryPoints, ssh] })
+  assert.deepEqual(summary(), [[], [true, false], [80, 443]])
+  change(cluster, { Fallback: { ...Fallback, Nodes: [], Services: [] } })
+  assert.deepEqual(summary(), [['a.test'], [], [80, 443]])
+  change(cluster, { Fallback: null })
+  assert.deepEqual(summary(), [undefined, [], [80, 443, 2222]])
+})
+
 test('the trusted proxies of a listener follow the networks and bridges of containers', () => {
   const cluster = enable(createCluster(site))
   const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
