@@ -184,7 +184,7 @@ export const slowTests: readonly string[] = Object.entries({
     'task-sessions/',
     'volumes/volumes',
   ],
-  'src/clients/meshctl': ['access', 'image', 'import', 'stack'],
+  'src/clients/meshctl': ['access', 'image', 'stack'],
   'src/ingress': [
     'dead-task',
     'detour/detours',
@@ -281,6 +281,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/scale/active-view.test.ts': 'it needs a cluster of twelve nodes',
   'test/long/hosts/example-stack.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/guides/home-and-cloud.test.ts': 'it needs a cluster of its own, and takes minutes',
+  'test/long/guides/migration.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/guides/tutorial.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/hosts/confinement.test.ts': 'it needs an emulator, and takes minutes',
   'test/long/hosts/host-services.test.ts': 'it builds Debian systems, and takes minutes',

@@ -57,6 +57,7 @@ export function renderNode(
       PortConflicts: record?.portConflicts ?? {},
       NetworkError: record?.networkError,
       SecretsError: record?.secretsError || undefined,
+      BridgeSubnets: record?.bridgeSubnets,
       PublishAddr: record?.publishAddr,
       Paths: describePathsTo(view, nodeId(stored.id)) || undefined,
       UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,

@@ -46,7 +46,9 @@ export function nullIfNotFound(error: unknown): null {
 
 /** Whether an update failed because the object changed after it was read. */
 export const isOutOfSequence = (error: unknown): boolean =>
-  refusalOf(error)?.code === 'api/out-of-sequence'
+  refusalOf(error)?.code === 'api/out-of-sequence' ||
+  // A real Swarm sends no code.
+  refusalOf(error)?.what.endsWith('update out of sequence') === true
 
 /** Whether the cluster is unavailable, which a later attempt may find resolved. */
 export const isTransient = (error: unknown): boolean =>

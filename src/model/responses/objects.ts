@@ -23,6 +23,8 @@ export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
     readonly NetworkError: string | undefined
     /** Why the node takes no tasks with secrets or configs. */
     readonly SecretsError: string | undefined
+    /** The IPv4 CIDRs of its engine's own bridge networks. */
+    readonly BridgeSubnets?: readonly string[] | undefined
     /** The address of its published ports; absent if they listen on all addresses. */
     readonly PublishAddr: string | undefined
     /** How the other nodes reach it, for operators. Absent if all dial it directly. */

@@ -51,11 +51,12 @@ export interface Pebble extends Program {
   readonly rootPem: string
 }
 
-/** Starts Pebble. It rejects half of all nonces, and resolves names through `dnsServer`. */
+/** Starts Pebble. It rejects a share of all nonces, and resolves names through `dnsServer`. */
 export async function startPebble(
   host: string,
   dnsServer: string,
   ports = validationPorts,
+  rejectedPercent = 50,
 ): Promise<Pebble> {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-pebble-'))
   const certificate = join(dir, 'cert.pem')
@@ -77,7 +78,11 @@ export async function startPebble(
   writeFileSync(join(dir, 'config.json'), JSON.stringify({ pebble }))
   const command = ['pebble', '-config', join(dir, 'config.json'), '-dnsserver', dnsServer]
   // Without reuse of authorizations, every order has a challenge.
-  const env = { PEBBLE_VA_NOSLEEP: '1', PEBBLE_WFE_NONCEREJECT: '50', PEBBLE_AUTHZREUSE: '0' }
+  const env = {
+    PEBBLE_VA_NOSLEEP: '1',
+    PEBBLE_WFE_NONCEREJECT: `${rejectedPercent}`,
+    PEBBLE_AUTHZREUSE: '0',
+  }
   const program = await startProgram(command, { host, port: 14000 }, dir, env)
   const url = `https://${host}:15000/roots/0`
   const signal = new AbortController().signal

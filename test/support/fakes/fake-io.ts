@@ -18,6 +18,8 @@ export interface FakeIoOptions {
   readonly secret?: string
   /** The factor by which time runs faster than real time. */
   readonly speedup?: number
+  /** Time passes only in `sleep`, which returns at once. */
+  readonly hasVirtualTime?: boolean
   /** What the user types at a confirmation prompt. */
   readonly line?: string
   /** The content of standard input. */
@@ -37,6 +39,7 @@ export async function meshctl(
 ): Promise<MeshctlResult> {
   const { speedup = 20, isTerminal = false, env = {} } = options
   const startedMs = Date.now()
+  let virtualMs = startedMs
   let out = ''
   let err = ''
   const io: CliIo = {
@@ -63,6 +66,10 @@ export async function meshctl(
     columns: 80,
     nowMs: () => startedMs + (Date.now() - startedMs) * speedup,
     sleep: (ms) => sleep(ms / speedup),
+    ...(options.hasVirtualTime && {
+      nowMs: () => virtualMs,
+      sleep: async (ms) => void (virtualMs += ms),
+    }),
     watchInterrupt: () => options.interrupt ?? new AbortController().signal,
   }
   const code = await runMeshctl(args, io)

@@ -27,10 +27,13 @@ const names = [directory.hostname, 'ntfy.sh']
 export async function startPublicServices(
   lan: DebianLan,
   site: { readonly name: string; readonly host: DebianHost },
+  rejectedNoncePercent?: number,
 ): Promise<AsyncDisposable> {
   await using scope = new AsyncDisposableStack()
   const dns = scope.use(await startChallengeServer('127.0.0.1', site.host.address))
-  const pebble = scope.use(await startPebble('127.0.0.1', dns.dnsServer, { http: 80, tls: 443 }))
+  const pebble = scope.use(
+    await startPebble('127.0.0.1', dns.dnsServer, { http: 80, tls: 443 }, rejectedNoncePercent),
+  )
   const listen = ['--listen-http', `127.0.0.1:${ntfyPort}`]
   const ntfy = spawn(await condaProgram('ntfy'), ['serve', ...listen], { stdio: 'ignore' })
   scope.defer(() => void ntfy.kill())

@@ -15,7 +15,7 @@ import { postgresDataDir, postgresImage } from './postgres-image.ts'
  * inherit, shows every overlap of two servers, however short. Like the public image, it creates a new
  * database in an empty volume.
  */
-const entrypoint = `#!/bin/sh -e
+export const observedEntrypoint = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
   exec 9</observer/lock
   if flock -n 9; then echo start; else echo overlap; fi >/observer/events
@@ -66,7 +66,7 @@ export class Database implements Disposable {
 
   /** Imports the image into all engines, and creates the service. */
   static async start(fixture: EngineFixture, name: string, port: number): Promise<Database> {
-    await importImage(fixture, name, postgresImage(entrypoint, { programs: ['flock'] }))
+    await importImage(fixture, name, postgresImage(observedEntrypoint, { programs: ['flock'] }))
     const database = new Database(fixture, name, port)
     await database.createService()
     return database

@@ -10,6 +10,7 @@ import { loadProject } from '../../compose/load.ts'
 import type { ComposeProject } from '../../compose/project.ts'
 import type { ComposeService } from '../../compose/schema/compose-file.ts'
 import { Diagnostics, formatDiagnostic, type Diagnostic } from '../../compose/syntax/diagnostics.ts'
+import { unmarked } from '../swarm/import-mark.ts'
 import {
   CommandError,
   exitCodes,
@@ -32,6 +33,8 @@ import {
 export interface FoundTraefik extends TraefikDeployment {
   /** Such as `container traefik`. */
   readonly name: string
+  /** It is a service of a real Swarm, whose other services the edge cannot serve yet. */
+  readonly isInSwarm?: boolean
   readonly workingDirectory: string
   readonly files: ConfigFiles
   /** Returns the container of this Traefik on the engine, running or not. */
@@ -81,7 +84,12 @@ export async function findTraefik(
   const container = await get<InspectedContainer>(engine, `/containers/${id}/json`).catch(orNull)
   if (container !== null) return fromContainer(engine, container)
   const inSwarm = await get<ApiService>(engine, `/services/${id}`).catch(orNull)
-  if (inSwarm !== null) return fromService(engine, inSwarm, (path) => get(engine, path))
+  if (inSwarm !== null) {
+    const found = await fromService(engine, unmarked(inSwarm), (path) => get(engine, path))
+    // The Docker host may be meshd itself.
+    const own = await client.call('GET /services/{}', inSwarm.ID).catch(orNull)
+    return { ...found, isInSwarm: own === null }
+  }
   const service = await client.call('GET /services/{}', name ?? '').catch(orNull)
   if (service !== null) {
     return fromService(engine, service, (path) =>
@@ -120,7 +128,8 @@ const variablesOf = (list: readonly string[] | null | undefined): Record<string,
 /** Clients reach every port of a container on such a network. */
 const isOpenNetwork = (driver: string | undefined): boolean =>
   /^(?:host|macvlan|ipvlan)$/.test(driver ?? '')
-const isTraefikImage = (image: string): boolean => /(?:^|\/)traefik(?:[:@]|$)/.test(image)
+/** Whether an image is Traefik's official one, from any registry. */
+export const isTraefikImage = (image: string): boolean => /(?:^|\/)traefik(?:[:@]|$)/.test(image)
 /** Another image may hold a configuration. */
 const imageMount = (image: string): ConfigMount[] =>
   isTraefikImage(image) ? [] : [{ target: '/', name: 'its image' }]

@@ -44,7 +44,10 @@ const reasonOf = (error: unknown): string => {
 }
 
 /** As in Traefik, only one source counts: the file, else the flags, else the variables. */
-async function readStatic(traefik: FoundTraefik, notes: string[]) {
+export async function readStatic(
+  traefik: FoundTraefik,
+  notes: string[],
+): Promise<{ source: string; entries: OptionEntry[] }> {
   const flags = flagEntriesOf(traefik.args)
   const named = flags.find(([path]) => /^configfile$/i.test(path))
   const sources: [string, OptionEntry[]][] = [

@@ -48,7 +48,9 @@ export async function importTraefik(
   }
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
   const whole = isDryRun || !plan.containers ? plan : await withNode(session, engine, traefik, plan)
-  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole))]
+  // An edge that waits for Traefik's ports would take them at Traefik's next restart, without its sites.
+  const opens = traefik.isInSwarm !== true || chosen.length > 0
+  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole, opens))]
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
@@ -179,12 +181,18 @@ async function saveSettings(
 }
 
 /** The certificates come before the edge opens, so that it orders none of them again. Returns the failures. */
-async function apply(session: Session, plan: ImportPlan): Promise<string[]> {
+async function apply(session: Session, plan: ImportPlan, opens: boolean): Promise<string[]> {
   const { client, io } = session
   const warnings = await saveSettings(session, plan)
   // Enabling repeats the warnings about routes, proxies and nodes, and the plan has those of the files.
   for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
   await addCertificates(session, plan.certificates)
+  if (!opens) {
+    io.out(
+      'The settings are saved. Leave Traefik running, and continue with `meshctl import STACK`.\n',
+    )
+    return []
+  }
   const exposed = await findNewlyExposed(session, plan)
   if (exposed.length > 0) {
     return [

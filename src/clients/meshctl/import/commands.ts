@@ -2,38 +2,42 @@ import type { Command } from 'commander'
 import type { WithSession } from '../session/session.ts'
 import type { ImportFlags } from './import.ts'
 
+const help = `
+meshd must run beside the Swarm, on the same machines. Without a name, all stacks
+move. The command first prints its plan, and can be repeated if it is interrupted.
+
+Examples:
+  meshctl import shop --read-secrets busybox --dry-run
+  meshctl import shop --back`
+
 /** Declares `import`. Its code is loaded only when it runs. */
 export function addImportCommand(program: Command, withSession: WithSession): void {
   program
-    .command('import')
-    .description('Recreate the networks, configs, services and node labels of a Docker Swarm')
-    .requiredOption(
-      '--from <host|file>',
-      "A Swarm manager's Docker host (unix://, tcp://, ssh://), or a file from --save",
-    )
+    .command('import [stack...]')
+    .description('Move stacks from a running Docker Swarm to meshd, or back')
+    .option('--back', 'Give the stacks back to the Swarm, with all that was written since')
+    .option('--dry-run', 'Report what would be done and what would differ, and change nothing')
+    .option('--from <host>', "A Swarm manager's Docker host (default: DOCKER_HOST, or this engine)")
     .option(
       '--from-tls-dir <folder>',
       'Folder with ca.pem, cert.pem and key.pem, for a tcp:// Docker host',
     )
-    .option('--save <file>', 'Only write the state of the Swarm to a file; needs no meshd cluster')
     .option('--secrets <folder>', 'Folder with one file for each secret, named like it')
-    .option('--dry-run', 'Report what would be imported and what would differ, and change nothing')
     .option(
-      '--no-pin',
-      'Record no homes for volumes, so that the nodes are searched for data when a service starts',
+      '--read-secrets <image>',
+      'Read secrets from the Swarm, with a temporary task of this image, such as busybox',
     )
     .option(
       '--with-registry-auth',
       'Pass your registry credentials to the nodes that pull the images',
     )
-    .addHelpText(
-      'after',
-      '\nServices are created stopped. Start them with `meshctl stack start` or `meshctl service start`.\n\n' +
-        'Example:\n  meshctl import --from ssh://me@swarm1 --secrets ./secrets --dry-run',
-    )
+    .option('--timeout <duration>', 'Maximum time to stop, and to become healthy (default 2m)')
+    .option('--force', 'Accept the risks that the plan names')
+    .option('-y, --yes', 'Do not ask for confirmation')
+    .addHelpText('after', help)
     .action(
-      withSession(async (session, flags: ImportFlags) =>
-        (await import('./import.ts')).importSwarm(session, flags),
+      withSession(async (session, names: string[], flags: ImportFlags) =>
+        (await import('./import.ts')).importStacks(session, names, flags),
       ),
     )
 }

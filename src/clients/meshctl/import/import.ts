@@ -1,298 +1,281 @@
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
-import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'
-import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
-import { namespaceLabel } from '#model/service.ts'
+// `meshctl import`: plans a move in either direction, asks, and performs it.
 import type { ServiceSpec } from '#model/docker.ts'
-import { jsonEqual } from '#model/json-equal.ts'
-import { isStopped } from '#model/labels/service-labels.ts'
-import type { DataKind } from '#model/secrets/data-object.ts'
-import { referencesOf } from '#model/secrets/data-reference.ts'
-import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
-import { registryLogin } from '../rollout/image-pin.ts'
-import { type Session } from '../session/session.ts'
+import { parseDurationNs } from '../flags/value-parsers.ts'
+import { showLogs } from '../service/logs.ts'
 import {
-  readSwarmState,
-  saveSwarmState,
-  type SwarmNetwork,
-  type SwarmState,
-} from './swarm-state.ts'
-import { isImported, translateNetwork, translateService } from './translate.ts'
+  CommandError,
+  exitCodes,
+  formatError,
+  toCommandError,
+  usageError,
+} from '../session/command-error.ts'
+import { confirm, type Session } from '../session/session.ts'
+import { Handover, type HandoverDeps } from './handover.ts'
+import { routedHostsOf, stackOf } from './links.ts'
+import { ObjectImporter, type CredentialFlags } from './objects.ts'
+import {
+  checkImport,
+  checkLinks,
+  checkNodes,
+  checkReturn,
+  describeService,
+  hasMoved,
+  type BothSides,
+  type MoveReport,
+  type MovingService,
+} from './plan.ts'
+import { markOf, unmarked } from '../swarm/import-mark.ts'
+import { isTraefik, SwarmTraefik } from './swarm-traefik.ts'
+import { networksOf, SwarmClient } from './swarm.ts'
 
-export interface ImportFlags {
-  readonly from: string
+/** The flags of `import`. */
+export interface ImportFlags extends CredentialFlags {
+  readonly from?: string
   readonly fromTlsDir?: string
-  readonly save?: string
-  readonly secrets?: string
+  readonly back?: boolean
   readonly dryRun?: boolean
-  readonly pin: boolean
-  readonly withRegistryAuth?: boolean
+  readonly yes?: boolean
+  readonly force?: boolean
+  readonly timeout?: string
+}
+
+/** A move that is being planned. */
+interface StackMove extends HandoverDeps {
+  readonly stacks: ReadonlySet<string>
+  /** Those of `stacks` that have yet to change sides. */
+  readonly services: readonly MovingService[]
+  /** Traefik's own stack is among them, so the move ends with only one of the edge and Traefik. */
+  readonly includesTraefik: boolean
+  readonly report: MoveReport
 }
 
 /**
- * `import`: prints one line for each object, and its differences below it.
- *
- * @throws CommandError at the end if an object could not be imported.
+ * @param names - Stacks, or services without a stack. Empty: all.
+ * @throws CommandError before any change if the plan has obstacles, and with the code `rolledBack` if the
+ *   Swarm has got the stacks back.
  */
-export async function importSwarm(session: Session, flags: ImportFlags): Promise<void> {
-  const state = await readSwarmState(flags.from, flags.fromTlsDir)
-  if (flags.save === undefined) return new Importer(session, state, flags).run()
-  saveSwarmState(flags.save, state)
-  const { nodes, services, secrets } = state
-  session.io.out(`saved ${nodes.length} nodes and ${services.length} services to ${flags.save}\n`)
-  if (secrets.length > 0)
-    session.io.out('Swarm does not reveal secrets. The import needs a file for each of these:\n')
-  for (const { Spec } of secrets) session.io.out(`  ${Spec.Name}\n`)
-  for (const service of services) {
-    if (!hasContainer(service)) continue
-    for (const note of translateService(service, state, flags.pin).notes)
-      session.io.out(`service ${service.Spec.Name}: ${note}\n`)
+export async function importStacks(
+  session: Session,
+  names: readonly string[],
+  flags: ImportFlags,
+): Promise<void> {
+  const { io } = session
+  const timeoutMs = parseDurationNs('--timeout', flags.timeout ?? '2m') / 1e6
+  using swarm = new SwarmClient(io, timeoutMs, flags.from, flags.fromTlsDir)
+  const move = await select(session, swarm, names, flags)
+  const perform = flags.back
+    ? planReturn(move)
+    : await planTakeOver(move, flags, names.length === 0)
+  const { steps, notes, risks, obstacles } = move.report
+  const print = (title: string, lines: readonly string[]): void =>
+    io.out(lines.length === 0 ? '' : [title, ...new Set(lines)].join('\n  ') + '\n')
+  const stacks = [...move.stacks].join(', ')
+  const side = flags.back ? 'the Swarm' : 'meshd'
+  print(`To move ${stacks} to ${side}, this will:`, steps)
+  print('What will differ:', flags.force ? [...notes, ...risks] : notes)
+  const errors = [
+    ...obstacles,
+    ...(flags.force ? [] : risks.map((it) => `${it} (--force accepts this)`)),
+  ]
+  if (errors.length > 0)
+    throw new CommandError(exitCodes.conflict, {
+      what: [...new Set(errors), 'nothing was changed'].join('\nerror: '),
+    })
+  if (flags.dryRun) return io.out('This was a dry run, so nothing was changed.\n')
+  if (steps.length > 0 && !flags.yes) await confirm(session, 'Continue?')
+  await perform().catch((error: unknown) => {
+    const { exitCode, text } = toCommandError(error)
+    if (exitCode === exitCodes.rolledBack) throw error
+    const command = ['meshctl import', ...names].join(' ')
+    const hint = `a service may be stopped on both sides; \`${command}\` moves it to meshd, and \`${command} --back\` to the Swarm`
+    throw new CommandError(exitCode, { ...text, hint })
+  })
+  io.out(`Now in ${side}: ${stacks}. From now on, deploy only there.\n`)
+}
+
+async function readSides({ client }: Session, swarm: SwarmClient): Promise<BothSides> {
+  const there = await swarm.read()
+  const [nodes, networks, services, tasks, volumes, edge] = await Promise.all([
+    client.call('GET /nodes'),
+    client.call('GET /networks'),
+    client.services(),
+    client.call('GET /tasks'),
+    client.call('GET /mesh/volumes'),
+    client.call('GET /mesh/edge', { query: { brief: true } }),
+  ])
+  if (there.nodes.some((node) => 'Mesh' in node))
+    throw usageError(
+      'the Docker host is meshd, and not the Swarm',
+      'add --from unix:///var/run/docker.sock',
+    )
+  return { there, here: { nodes, networks, services, tasks, volumes, edge } }
+}
+
+/** Finds the services that move, Traefik's part in that, and the stacks that are missing from `names`. */
+async function select(
+  session: Session,
+  swarm: SwarmClient,
+  names: readonly string[],
+  flags: ImportFlags,
+): Promise<StackMove> {
+  const sides = await readSides(session, swarm)
+  const { there, here } = sides
+  const known = there.services.map(({ Spec }) => stackOf(Spec))
+  const unknown = names.find((name) => !known.includes(name))
+  if (unknown !== undefined) {
+    const hint = `name one of: ${[...new Set(known)].join(', ')}`
+    throw new CommandError(exitCodes.notFound, { what: `the Swarm has no stack ${unknown}`, hint })
+  }
+  const stacks = new Set(names.length > 0 ? names : known)
+  const report: MoveReport = { steps: [], notes: [], risks: [], obstacles: [] }
+  // A Traefik that has moved as an ordinary service has no part in it.
+  const proxies = there.services.filter(
+    (it) => isTraefik(it) && !here.services.some(({ Spec }) => Spec.Name === it.Spec.Name),
+  )
+  const proxy =
+    proxies.find((it) =>
+      unmarked(it).Spec.EndpointSpec?.Ports?.some((port) =>
+        here.edge.EntryPoints.some(({ Port }) => Port === port.PublishedPort),
+      ),
+    ) ?? proxies[0]
+  const phase = proxy && markOf(proxy)?.phase
+  const isNamed = proxy !== undefined && stacks.has(stackOf(proxy.Spec))
+  // Only `edge import` sets it. Without that command, the edge lacks the guards of Traefik's entry points.
+  const hasSettings = here.edge.RuleSyntax !== undefined
+  const isReplaced = proxy !== undefined && (hasSettings || !isNamed)
+  const traefik = isReplaced ? new SwarmTraefik(proxy, session, swarm, sides) : null
+  const all = there.services
+    .filter((it) => !isReplaced || it !== proxy)
+    .map((it) => describeService(it, sides, isReplaced))
+  const services = all.filter(
+    (it) =>
+      stacks.has(stackOf(it.Spec)) && (flags.back ? (it.phase ?? it.counterpart) : !hasMoved(it)),
+  )
+  const isRouted = (spec: ServiceSpec): boolean => routedHostsOf(spec, here.edge).length > 0
+  const isBehindProxy = services.some(
+    ({ Spec }) =>
+      isRouted(Spec) ||
+      networksOf(Spec).some((id) => traefik && networksOf(traefik.spec).includes(id)),
+  )
+  const includesTraefik =
+    isReplaced && isNamed && (isBehindProxy || phase !== (flags.back ? undefined : 'moved'))
+  // With nothing left to move, an import still repairs the way to Traefik.
+  const isRepair = !flags.back && services.length === 0 && Boolean(here.edge.Fallback)
+  const usesEdge = isBehindProxy || includesTraefik || isRepair
+  if (traefik && usesEdge && (services.length > 0 || !flags.back)) await traefik.plan(report)
+  if (traefik && usesEdge && !hasSettings)
+    report.obstacles.push(
+      `the edge must first get Traefik's settings: \`meshctl edge import ${traefik.spec.Name}\``,
+    )
+  if (!flags.back && proxies.length !== 1 && !here.services.some(isTraefik) && isBehindProxy)
+    report.risks.push(`routes may fail, because the Swarm has ${proxies.length} Traefiks, not one`)
+  const leaving = flags.back ? here.services : all.filter((it) => !hasMoved(it))
+  const specs = leaving.map(({ Spec }) => Spec)
+  checkLinks(sides, stacks, specs, traefik, report)
+  const deps = { session, swarm, sides, isForced: flags.force === true }
+  return { ...deps, traefik: usesEdge ? traefik : null, stacks, services, includesTraefik, report }
+}
+
+function describeSteps({ services, sides, report }: StackMove, from: string, to: string): void {
+  for (const { Spec, order } of services) {
+    const hosts = routedHostsOf(Spec, sides.here.edge).join(', ')
+    report.steps.push(
+      {
+        'stop-first': `stop ${Spec.Name} ${from}, and then start it ${to}`,
+        'start-first': `start ${Spec.Name} ${to}, switch ${hosts}, and then stop it ${from}`,
+        idle: `leave ${Spec.Name} stopped ${to}, because it has completed`,
+      }[order],
+    )
   }
 }
 
-/** A plugin service has no container spec. */
-const hasContainer = ({ Spec }: ApiService): boolean => 'ContainerSpec' in Spec.TaskTemplate
-
-class Importer {
-  readonly #session: Session
-  readonly #state: SwarmState
-  readonly #flags: ImportFlags
-  readonly #isDryRun: boolean
-  /** Such as `secret db`. */
-  readonly #failed = new Set<string>()
-  /** meshd's ids of secrets and configs, by the Swarm's. A dry run has no id for a new one. */
-  readonly #dataIds = new Map<string, string>()
-  readonly #newNetworks: string[] = []
-  /** The stacks and services that can be started. */
-  readonly #startCommands = new Set<string>()
-
-  constructor(session: Session, state: SwarmState, flags: ImportFlags) {
-    this.#session = session
-    this.#state = state
-    this.#flags = flags
-    this.#isDryRun = flags.dryRun === true
-  }
-
-  async run(): Promise<void> {
-    const { client, io } = this.#session
-    const state = this.#state
-    const [nodes, presets, networks, services] = await Promise.all([
-      client.call('GET /nodes'),
-      client.call('GET /mesh/node-presets'),
-      client.call('GET /networks'),
-      client.services(),
-    ])
-    // A machine that joined the Swarm again has an old entry too. The last one counts.
-    const byAge = state.nodes.toSorted(
-      (left, right) => Date.parse(left.CreatedAt) - Date.parse(right.CreatedAt),
+/** Completes the report of a move to meshd, and returns the function that performs it. */
+async function planTakeOver(
+  move: StackMove,
+  flags: ImportFlags,
+  takesAll: boolean,
+): Promise<() => Promise<void>> {
+  const { session, swarm, sides, services, traefik, includesTraefik, report } = move
+  checkNodes(sides, report)
+  for (const service of services)
+    checkImport(
+      service,
+      sides,
+      await swarm.volumesOfImage(service.Spec.TaskTemplate.ContainerSpec.Image),
+      report,
     )
-    for (const [hostname, node] of new Map(byAge.map((one) => [one.Description.Hostname, one]))) {
-      const member = nodes.findLast(
-        ({ Description }) => Description.Hostname.toLowerCase() === hostname.toLowerCase(),
-      )
-      await this.#step(`node ${hostname}`, (notes) =>
-        this.#importNode(node, member, presets[hostname.toLowerCase()], notes),
-      )
-    }
-    for (const network of state.networks.filter(isImported)) {
-      const exists = networks.some(({ Name, Scope }) => Name === network.Name && Scope === 'swarm')
-      await this.#step(`network ${network.Name}`, async (notes) =>
-        exists ? 'exists' : this.#importNetwork(network, notes),
-      )
-    }
-    for (const kind of ['config', 'secret'] as const) {
-      const existing = await client.call(`GET /${kind}s`)
-      for (const data of state[`${kind}s`]) {
-        const same = existing.find(({ Spec }) => Spec.Name === data.Spec.Name)
-        await this.#step(`${kind} ${data.Spec.Name}`, (notes) =>
-          this.#importData(kind, data, same, notes),
-        )
-      }
-    }
-    for (const service of state.services.toSorted((left, right) =>
-      left.Spec.Name.localeCompare(right.Spec.Name),
-    )) {
-      const same = services.find(({ Spec }) => Spec.Name === service.Spec.Name)
-      await this.#step(`service ${service.Spec.Name}`, (notes) =>
-        this.#importService(service, same, notes),
-      )
-    }
-    if (this.#startCommands.size > 0 && !this.#isDryRun) {
-      io.out('\nThe services are stopped. When the Swarm no longer runs them, start them:\n\n')
-      for (const command of this.#startCommands) io.out(`    ${command}\n`)
-    }
-    if (this.#failed.size === 0) return
-    throw new CommandError(exitCodes.error, {
-      what: `not imported: ${[...this.#failed].join(', ')}`,
-      hint: 'fix the causes above and run the import again; it keeps what exists',
-    })
-  }
-
-  /** Prints the outcome of one object. Only a failure of the cluster itself ends the import. */
-  async #step(subject: string, work: (notes: string[]) => Promise<string>): Promise<void> {
-    const notes: string[] = []
-    const outcome = await work(notes).catch((error: unknown) => {
-      const { exitCode, text } = toCommandError(error)
-      if (exitCode === exitCodes.unreachable) throw error
-      this.#failed.add(subject)
-      return `not imported: ${[text.what, text.why, text.hint].filter(Boolean).join('; ')}`
-    })
-    this.#session.io.out(
-      [`${subject}: ${outcome}`, ...notes.map((note) => `  ${note}`), ''].join('\n'),
+  const objects = new ObjectImporter(session, sides, flags, report)
+  await objects.plan(services, takesAll)
+  describeSteps(move, 'in the Swarm', 'here')
+  if (includesTraefik)
+    report.steps.push(`let the edge serve every host, and stop ${traefik?.spec.Name}`)
+  const handover = new Handover(services, move)
+  return async () => {
+    await traefik?.moveBehindEdge()
+    await traefik?.route(
+      services.flatMap((it) => (it.counterpart ? [] : it.Spec.Name)),
+      'swarm',
     )
-  }
-
-  #done(participle: string): string {
-    return this.#isDryRun ? `would be ${participle}` : participle
-  }
-
-  async #importNode(
-    { Spec, Description }: ApiNode,
-    member: ApiNode | undefined,
-    preset: object | undefined,
-    notes: string[],
-  ): Promise<string> {
-    const { client } = this.#session
-    const labels = Spec.Labels ?? {}
-    if (Spec.Availability === 'drain')
-      notes.push('it was drained in the Swarm, which is not carried over')
-    if (member === undefined) {
-      if (Object.keys(labels).length === 0) return `has not joined yet (it was a ${Spec.Role})`
-      if (!this.#isDryRun && !jsonEqual(labels, preset))
-        await client.call('POST /mesh/node-presets/{}', Description.Hostname, {
-          body: { Labels: labels },
-        })
-      return `gets its labels when it joins (it was a ${Spec.Role})`
-    }
-    if (member.Spec.Role !== Spec.Role)
-      notes.push(`it was a ${Spec.Role}, and is a ${member.Spec.Role} now`)
-    if (Object.keys(labels).every((key) => Object.hasOwn(member.Spec.Labels ?? {}, key)))
-      return 'has its labels'
-    if (!this.#isDryRun) {
-      await retryOutOfSequence(async () => {
-        const { ID, Version, Spec: current } = await client.call('GET /nodes/{}', member.ID)
-        const body = { ...current, Labels: { ...labels, ...current.Labels } }
-        await client.call('POST /nodes/{}/update', ID, { query: { version: Version.Index }, body })
-      })
-    }
-    return this.#done('labelled')
-  }
-
-  async #importNetwork(network: SwarmNetwork, notes: string[]): Promise<string> {
-    const { client } = this.#session
-    const translated = translateNetwork(network)
-    notes.push(...translated.notes)
-    const create = async (spec: NetworkCreateBody): Promise<void> => {
-      if (!this.#isDryRun) await client.createNetwork(spec)
-      else if (spec.Driver === 'overlay')
-        await client.call('POST /mesh/networks/validate', { body: spec })
-    }
-    await create(translated.spec).catch(async (error: unknown) => {
-      const { IPAM, ...withoutSubnet } = translated.spec
-      if (!/overlap/i.test(refusalOf(error)?.what ?? '')) throw error
-      await create(withoutSubnet)
-      notes.push(`it gets another subnet, because ${IPAM?.Config?.[0]?.Subnet} is in use`)
-    })
-    this.#newNetworks.push(network.Name)
-    return this.#done('created')
-  }
-
-  async #importData(
-    kind: DataKind,
-    { ID, Spec }: ApiData,
-    same: ApiData | undefined,
-    notes: string[],
-  ): Promise<string> {
-    if (same !== undefined) {
-      this.#dataIds.set(ID, same.ID)
-      if (kind === 'config' && same.Spec.Data !== Spec.Data)
-        notes.push("its content differs from the Swarm's, and is kept")
-      return 'exists'
-    }
-    const spec = kind === 'config' ? Spec : { ...Spec, Data: this.#readSecret(Spec.Name) }
-    const { client } = this.#session
-    const body = { Spec: spec, DryRun: true }
-    if (this.#isDryRun) await client.call(`POST /mesh/${kind}s/put`, { body })
-    else this.#dataIds.set(ID, (await client.call(`POST /${kind}s/create`, { body: spec })).ID)
-    return this.#done('created')
-  }
-
-  #readSecret(name: string): string {
-    const { secrets: folder } = this.#flags
-    if (folder === undefined)
-      throw new Error(
-        'Swarm does not reveal its value; put it into a file of this name, and pass the folder as --secrets',
-      )
-    const path = join(folder, name.replaceAll('/', '_'))
     try {
-      return readFileSync(path, 'base64')
+      await objects.create(swarm)
+      await handover.takeOver()
     } catch (error) {
-      throw new Error(`cannot read ${path} (${(error as { code?: string }).code})`, {
-        cause: error,
+      const failure = toCommandError(error)
+      // After an interrupted import, the operator may have changed the stack here.
+      const back: MoveReport = { steps: [], notes: [], risks: [], obstacles: [] }
+      planReturn({
+        ...move,
+        stacks: new Set(services.map(({ Spec }) => stackOf(Spec))),
+        report: back,
+      })
+      if (
+        failure.exitCode === exitCodes.interrupted ||
+        back.risks.length + back.obstacles.length > 0
+      )
+        throw error
+      session.io.err(formatError(failure))
+      // The logs are removed with the services.
+      for (const { Spec } of failure.exitCode === exitCodes.notConverged ? services : [])
+        await showLogs(session, Spec.Name, {
+          tail: '5',
+          resolve: true,
+          taskIds: false,
+          trunc: true,
+        }).catch(() => null)
+      await handover.giveBack()
+      throw new CommandError(exitCodes.rolledBack, {
+        what: 'the move failed, and the Swarm runs the services',
       })
     }
+    if (includesTraefik) await traefik?.retire()
+    await handover.finish()
   }
+}
 
-  async #importService(
-    service: ApiService,
-    same: ApiService | undefined,
-    notes: string[],
-  ): Promise<string> {
-    const { client, io } = this.#session
-    if (!hasContainer(service))
-      throw new Error('it runs no container, and meshd has no plugin services')
-    if (same !== undefined && !isStopped(same.Spec.Labels))
-      return 'exists and is started, so it is not changed'
-    const translated = translateService(service, this.#state, this.#flags.pin)
-    notes.push(...translated.notes)
-    const spec = this.#resolveReferences(translated.spec)
-    if (this.#isDryRun) {
-      await client.call('POST /mesh/services/validate', {
-        body: { Spec: spec, NewNetworks: this.#newNetworks, ChangedServices: [] },
-      })
-    } else {
-      for (const { name, hostname: Hostname } of translated.homes)
-        await client.call('POST /mesh/volumes/{}/import', name, {
-          body: { Hostname, Service: spec.Name },
-        })
-      const registryAuth =
-        this.#flags.withRegistryAuth === true
-          ? (registryLogin(spec.TaskTemplate.ContainerSpec.Image, io) ?? null)
-          : null
-      // The version makes the update fail if the service was started in the meantime.
-      const result = await (same === undefined
-        ? client.call('POST /services/create', {
-            query: { imported: true },
-            body: spec,
-            registryAuth,
-          })
-        : client.updateService(same.ID, same.Version.Index, {
-            spec,
-            registryAuth,
-            isImported: true,
-          }))
-      notes.push(...(result.Warnings ?? []))
-    }
-    const stack = spec.Labels?.[namespaceLabel]
-    this.#startCommands.add(
-      stack ? `meshctl stack start ${stack}` : `meshctl service start ${spec.Name}`,
+/** Completes the report of a move to the Swarm, and returns the function that performs it. */
+function planReturn(move: StackMove): () => Promise<void> {
+  const { sides, stacks, services, traefik, includesTraefik, report } = move
+  for (const service of services) checkReturn(service, sides, report)
+  for (const { Spec } of sides.here.services) {
+    if (stacks.has(stackOf(Spec)) && !services.some((it) => it.Spec.Name === Spec.Name))
+      report.obstacles.push(`the Swarm has no service ${Spec.Name}; remove it here first`)
+    else if (!stacks.has(stackOf(Spec)) && traefik?.needs(Spec))
+      report.obstacles.push(
+        `${stackOf(Spec)} must move too, so add its name: Traefik needs ${Spec.Name}`,
+      )
+  }
+  describeSteps(move, 'here', 'in the Swarm')
+  if (services.length > 0)
+    report.notes.push(
+      'the Swarm runs its own specs; the services here are removed, with any changes',
     )
-    return `${this.#done(same === undefined ? 'created' : 'imported again')}, stopped`
-  }
-
-  #resolveReferences(spec: ServiceSpec): ServiceSpec {
-    const { ContainerSpec, Networks = [] } = spec.TaskTemplate
-    const needed = [
-      ...Networks.map(({ Target }) => `network ${Target}`),
-      ...referencesOf(ContainerSpec).map(({ kind, name }) => `${kind} ${name}`),
-    ]
-    const missing = needed.filter((subject) => this.#failed.has(subject))
-    if (missing.length > 0) throw new Error(`it needs ${missing.join(', ')}`)
-    const idOf = (id: string): string => this.#dataIds.get(id) ?? id
-    const Secrets = ContainerSpec.Secrets?.map((one) => ({ ...one, SecretID: idOf(one.SecretID) }))
-    const Configs = ContainerSpec.Configs?.map((one) => ({ ...one, ConfigID: idOf(one.ConfigID) }))
-    const resolved = { ...ContainerSpec, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
-    return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: resolved } }
+  if (includesTraefik)
+    report.steps.push(`disable the edge, and give ${traefik?.spec.Name} its ports`)
+  return async () => {
+    if (services.length > 0) {
+      await traefik?.moveBehindEdge()
+      await new Handover(services, move).giveBack()
+    }
+    if (includesTraefik) await traefik?.returnPorts()
   }
 }

@@ -2,10 +2,10 @@
 import type { ApiService } from '#model/responses/objects.ts'
 import type { NetworkCreateBody } from '#model/responses/endpoints/requests.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
-import { locateVolumes, type FormerHome } from './volumes.ts'
-import { attachmentsOf, hostnameOf, type SwarmNetwork, type SwarmState } from './swarm-state.ts'
+import type { BothSides, MovingService } from './plan.ts'
+import { attachmentsOf, hostnameOf, type SwarmNetwork, type SwarmState } from './swarm.ts'
+import { hostsIn, localDataOf, pinTo } from './volumes.ts'
 
 /** A spec, and what will differ from the Swarm, as phrases for the operator. */
 export interface Translated<Spec> {
@@ -15,33 +15,31 @@ export interface Translated<Spec> {
 
 /** Whether an import creates this network. The others exist in every cluster. */
 export const isImported = ({ Name, Ingress }: SwarmNetwork): boolean =>
-  Ingress !== true && !['host', 'bridge', 'none'].includes(Name)
+  !Ingress && !['host', 'bridge', 'none'].includes(Name)
 
-/** Keeps the subnet, because configurations may name it, such as a list of trusted proxies. */
+/** An overlay gets another subnet, because the Swarm's network still has its own on the same engines. */
 export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreateBody> {
-  const { Name, Driver, Internal = false, Attachable = false, ConfigFrom } = network
+  const { Name, Driver, Internal, Attachable, ConfigFrom } = network
   const { 'com.docker.network.driver.overlay.vxlanid_list': _, ...Options } = network.Options ?? {}
   const common = { Name, Driver, Scope: 'swarm', Attachable, Labels: network.Labels ?? {} }
   if (ConfigFrom?.Network) return { spec: { ...common, ConfigFrom }, notes: [] }
   const Config = network.IPAM?.Config ?? []
-  const notes =
-    network.EnableIPv6 === true && Driver === 'overlay' ? ['it will carry only IPv4'] : []
-  return {
-    spec: { ...common, Internal, Options, ...(Config.length > 0 && { IPAM: { Config } }) },
-    notes,
-  }
+  const spec = { ...common, Internal, Options }
+  if (Driver !== 'overlay')
+    return { spec: { ...spec, ...(Config.length > 0 && { IPAM: { Config } }) }, notes: [] }
+  const notes = [
+    ...Config.slice(0, 1).map(({ Subnet }) => `it gets another subnet than ${Subnet}`),
+    ...(network.EnableIPv6 ? ['it will carry only IPv4'] : []),
+    ...(Attachable ? ['stand-alone containers must be connected to it again'] : []),
+  ]
+  return { spec, notes }
 }
 
-/**
- * Returns the spec of a stopped service. Its references to secrets and configs keep the Swarm's ids.
- *
- * @param pinsVolumes - Keeps the service with its local volumes; see `locateVolumes`.
- */
+/** Returns the spec of a stopped service. Its references to secrets and configs keep the Swarm's ids. */
 export function translateService(
-  service: ApiService,
-  state: SwarmState,
-  pinsVolumes: boolean,
-): Translated<ServiceSpec> & { readonly homes: readonly FormerHome[] } {
+  service: MovingService,
+  { there: state, here }: BothSides,
+): Translated<ServiceSpec> {
   const { Networks: _, ...spec } = service.Spec as ServiceSpec & { readonly Networks?: unknown }
   const notes: string[] = []
   const Networks = attachmentsOf(service.Spec).map((one) => ({
@@ -51,20 +49,24 @@ export function translateService(
   const constraints = (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) =>
     withHostname(text, state, notes),
   )
-  const located = locateVolumes(service, state, pinsVolumes)
-  notes.push(...located.notes)
-  const Constraints = [...constraints, ...located.constraints]
+  // Only a kept volume has a home, which holds its task.
+  const homeless = localDataOf(spec).flatMap((it) => (it.class === 'kept' ? [] : it.source))
+  const pins = pinTo(homeless.length > 0 ? hostsIn(service.places) : [], spec, here.nodes).filter(
+    (it) => !constraints.includes(it),
+  )
+  if (pins.length > 0)
+    notes.push(
+      `it gets the constraint ${pins.join(', ')} to stay with ${homeless.join(', ')}; add that to its stack file`,
+    )
+  const Constraints = [...constraints, ...pins]
   // A port that the Swarm chose stays the same.
   const Ports = spec.EndpointSpec?.Ports?.map((port, index) => {
     const PublishedPort =
       port.PublishedPort || (port.PublishMode === 'host' ? 0 : assignedPort(service, index))
     return PublishedPort ? { ...port, PublishedPort } : port
   })
-  if (isJob(spec.Mode))
-    notes.push('it is a job, and runs again when `meshctl service start` starts it')
   return {
     notes,
-    homes: located.homes,
     spec: {
       ...spec,
       Labels: { ...spec.Labels, [stoppedLabel]: 'true' },
@@ -98,7 +100,7 @@ function assignedPort({ Spec, Endpoint }: ApiService, index: number): number {
 function withHostname(constraint: string, state: SwarmState, notes: string[]): string {
   const [, operator, id] = /^\s*node\.id\s*([=!]=)\s*(\S+)\s*$/i.exec(constraint) ?? []
   if (id === undefined) return constraint
-  const hostname = hostnameOf(state, id)
+  const hostname = hostnameOf(state.nodes, id)
   const replaced = hostname === undefined ? constraint : `node.hostname${operator}${hostname}`
   notes.push(
     hostname === undefined

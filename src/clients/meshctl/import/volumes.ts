@@ -1,77 +1,106 @@
-// Finds the machines on which the tasks of a Swarm's service have their data.
-import type { ApiService } from '#model/responses/objects.ts'
-import { classifyMounts } from '#model/volumes/mounts.ts'
-import { hostnameOf, type SwarmState } from './swarm-state.ts'
+// The rules that keep a service on its data, on the way in and on the way back. They are pure.
+import type { ServiceSpec } from '#model/docker.ts'
+import type { ApiNode, ApiTask } from '#model/responses/objects.ts'
+import { hasEnded } from '#model/task.ts'
+import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
+import type { VolumeReport } from '#model/volumes/report.ts'
+import type { TaskPlace } from '../swarm/import-mark.ts'
+import { hostnameOf, hostOf } from './swarm.ts'
 
-/** A volume, and the machine on which the Swarm last ran its task. */
-export interface FormerHome {
-  readonly name: string
-  readonly hostname: string
+/** Whether two tasks of this spec could damage each other's data. */
+export const isWriter = (spec: ServiceSpec): boolean => classifyMounts(spec).some(writesData)
+
+/** The local volumes and writable folders of a spec, which another machine lacks or has in an older state. */
+export const localDataOf = (spec: ServiceSpec): ReturnType<typeof classifyMounts> =>
+  classifyMounts(spec).filter((it) =>
+    it.class === 'bind' ? writesData(it) : it.class !== 'shared' && it.class !== 'disposable',
+  )
+
+/** Whether a task may have or get a process. Only its node can say that it has ended, and `orphaned` is a guess. */
+export const mayRun = ({ DesiredState, Status: { State } }: ApiTask): boolean =>
+  State === 'new' || State === 'pending'
+    ? DesiredState === 'ready' || DesiredState === 'running'
+    : !hasEnded(State) || State === 'orphaned'
+
+/** Whether a task runs, and is meant to. */
+export const isRunning = ({ DesiredState, Status }: ApiTask): boolean =>
+  DesiredState === 'running' && Status.State === 'running'
+
+/** Returns the places of these tasks, by slot. */
+export const placesOf = (tasks: readonly ApiTask[], nodes: readonly ApiNode[]): TaskPlace[] =>
+  tasks
+    .map(({ NodeID, Slot = 1 }) => ({ slot: Slot, hostname: hostnameOf(nodes, NodeID) ?? '' }))
+    .sort((left, right) => left.slot - right.slot || left.hostname.localeCompare(right.hostname))
+
+/** The distinct host names of some places. */
+export const hostsIn = (places: readonly { readonly hostname: string }[]): string[] => [
+  ...new Set(places.map(({ hostname }) => hostname)),
+]
+
+/** Returns the constraints that keep a service on these machines. Constraints have no "or". */
+export function pinTo(
+  hosts: readonly string[],
+  { Mode }: ServiceSpec,
+  nodes: readonly ApiNode[],
+): string[] {
+  if (hosts.length === 1 && Mode?.Global === undefined) return [`node.hostname==${hosts[0]}`]
+  const others = hosts.length === 0 ? [] : new Set(nodes.map(hostOf)).difference(new Set(hosts))
+  return [...others].sort().map((hostname) => `node.hostname!=${hostname}`)
 }
 
-interface LocatedVolumes {
-  readonly homes: readonly FormerHome[]
-  readonly constraints: readonly string[]
-  readonly notes: readonly string[]
-}
-
-/**
- * The Swarm may have left older copies on other machines, so the tasks tell which one is current.
- * A job has no home recorded: it joins that of a service, or the nodes are searched for its data.
- *
- * @param pinsVolumes - If false, there are no homes and no constraints.
- */
-export function locateVolumes(
-  { ID, Spec }: ApiService,
-  state: SwarmState,
-  pinsVolumes: boolean,
-): LocatedVolumes {
-  const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
-  const notes = Mounts.filter(({ Type, Source }) => Type === 'volume' && !Source).map(
-    ({ Target }) => `the anonymous volume at ${Target} starts empty, as it does for every new task`,
-  )
-  const placed = Spec.Mode?.Replicated === undefined ? [] : placementOf(ID, state)
-  const hosts = [...new Set(placed.map(({ hostname }) => hostname))].sort()
-  const [first] = placed
-  if (first === undefined) return { homes: [], constraints: [], notes }
-  const mounts = classifyMounts(Spec)
-  const folders = mounts.flatMap((it) =>
-    it.class === 'bind' && it.isWritable && !it.source.endsWith('.sock') ? it.source : [],
-  )
-  const common = mounts.flatMap((it) => (it.class === 'replicated' ? it.source : []))
-  // Replicas on one machine share their volume, and would each get an empty one elsewhere.
-  const isPinned = pinsVolumes && common.length > 0 && hosts.length === 1
-  const homes = (pinsVolumes ? placed : []).flatMap(({ slot, hostname }, at) =>
-    classifyMounts(Spec, slot).flatMap((it) => {
-      const isKept = it.class === 'kept' || (it.class === 'replicated' && isPinned)
+/** Lists the volumes that get a home. The Swarm may have left older copies, so its tasks tell where. */
+export const homesOf = (
+  spec: ServiceSpec,
+  places: readonly TaskPlace[],
+): { readonly name: string; readonly hostname: string }[] =>
+  places.flatMap(({ slot, hostname }, at) =>
+    classifyMounts(spec, slot).flatMap((it) => {
+      // Replicas on one machine share their volume.
+      const isKept =
+        it.class === 'kept' || (it.class === 'replicated' && hostsIn(places).length === 1)
       return isKept && (it.isPerSlot || at === 0) ? { name: it.source, hostname } : []
     }),
   )
-  notes.push(...homes.map(({ name, hostname }) => `volume ${name} has its home on ${hostname}`))
-  const constraints = isPinned ? [`node.hostname==${first.hostname}`] : []
-  if (isPinned) {
-    notes.push(`it gets the constraint ${constraints[0]}, because its replicas share data there`)
-  } else if (common.length > 0) {
-    notes.push(
-      `its data (${common.join(', ')}) is on ${hosts.join(', ')}, and its tasks may start on other nodes`,
-    )
-  }
-  // A folder may be shared between the machines, so it is not a reason for a constraint.
-  if (folders.length > 0 && homes.length === 0) {
-    notes.push(
-      `it can write to ${folders.join(', ')} on ${hosts.join(', ')}, and its tasks may start on any node that its constraints allow`,
-    )
-  }
-  return { homes, constraints, notes }
-}
 
-/** Where the running tasks of a service are, or else where the last task of each slot was. */
-function placementOf(id: string, state: SwarmState): { slot: number; hostname: string }[] {
-  const all = state.tasks.filter(({ ServiceID }) => ServiceID === id)
-  const current = all.filter(({ DesiredState }) => DesiredState === 'running')
-  const last = new Map(all.map((task) => [task.Slot, task])).values()
-  return (current.length > 0 ? current : [...last].reverse()).flatMap(({ NodeID, Slot = 1 }) => {
-    const hostname = hostnameOf(state, NodeID)
-    return hostname === undefined ? [] : { slot: Slot, hostname }
+/**
+ * Returns the machines on which the Swarm may start a service again, and the reasons why it may not.
+ *
+ * @param nodes - Those of meshd.
+ */
+export function locateData(
+  spec: ServiceSpec,
+  places: readonly TaskPlace[],
+  volumes: readonly VolumeReport[],
+  nodes: readonly ApiNode[],
+): { readonly hosts: string[]; readonly obstacles: string[] } {
+  const former = localDataOf(spec).length === 0 ? [] : hostsIn(places)
+  const obstacles: string[] = []
+  // A service that had no task in the Swarm may have got its volume here.
+  const named = homesOf(spec, places.length > 0 ? places : [{ slot: 1, hostname: '' }])
+  const homes = named.flatMap(({ name, hostname: before }) => {
+    const all = volumes.filter(({ Name }) => Name === name)
+    const own = all.filter(({ Services }) => Services.includes(spec.Name))
+    if (all.length === 0 && before !== '') obstacles.push(`volume ${name} no longer exists`)
+    return (own.length > 0 ? own : all).flatMap((volume) => {
+      const { Kind, HomeID, Reference, Copies, Transfer, IsSettingUp } = volume
+      if (Kind === 'shared' || (HomeID === '' && before === '')) return []
+      const hostname = hostnameOf(nodes, HomeID) ?? before
+      const isIntact = Copies.some((it) => it.Kind === 'live' && it.Unavailable === '')
+      if (!isIntact || Transfer !== undefined || IsSettingUp)
+        obstacles.push(
+          `volume ${name} is being copied, or is not available; see \`meshctl volume inspect ${Reference}\``,
+        )
+      else if (before !== '' && !former.includes(hostname))
+        obstacles.push(
+          `volume ${name} has moved to ${hostname}; bring it back with \`meshctl volume move ${Reference} ${before}\``,
+        )
+      return { hostname }
+    })
   })
+  const hosts = hostsIn(homes)
+  if (hosts.length > 1)
+    obstacles.push(
+      `${spec.Name} has volumes on ${hosts.join(', ')}, and the Swarm cannot keep a slot on its node; bring them to one node with \`meshctl volume move\``,
+    )
+  return { hosts: hosts.length > 0 ? hosts : former, obstacles }
 }

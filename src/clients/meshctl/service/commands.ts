@@ -91,7 +91,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .description('Run a job now, without changing it')
     .action(withSession(runJob))
   withWaitFlags(service.command('start <service...>'))
-    .description('Start services that were stopped or imported')
+    .description('Start services that were stopped')
     .action(withSession(setServicesState.bind(null, 'start')))
   withWaitFlags(service.command('stop <service...>'))
     .description('Remove the tasks of services, and keep their settings')

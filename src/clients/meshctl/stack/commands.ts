@@ -37,7 +37,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
     lazy(async () => (await import('./stacks.ts')).listStackTasks),
   )
   withWaitFlags(stack.command('start <stack...>'))
-    .description('Start stacks that were stopped or imported')
+    .description('Start stacks that were stopped')
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'start')))
   withWaitFlags(stack.command('stop <stack...>'))
     .description('Remove the tasks of stacks, and keep their services')

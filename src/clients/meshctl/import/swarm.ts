@@ -1,0 +1,200 @@
+// The Swarm, through the Docker host of one of its managers.
+import { randomUUID } from 'node:crypto'
+import { quote } from '#mesh/base/mesh-error.ts'
+import type { NetworkSpec, ServiceSpec } from '#model/docker.ts'
+import type { ApiData, ApiNetwork, ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
+import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
+import { HttpClient } from '../../api-client/http-client.ts'
+import { openEngine } from '../edge/find-traefik.ts'
+import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
+import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
+import { readCredentials } from '../session/connection.ts'
+import type { CliIo } from '../session/session.ts'
+
+/** A network as Docker's API lists it. */
+export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
+
+/** What an import needs of a Swarm. */
+export interface SwarmState {
+  readonly nodes: readonly ApiNode[]
+  /** Those of the Swarm scope, and any other that a service uses. */
+  readonly networks: readonly SwarmNetwork[]
+  readonly secrets: readonly ApiData[]
+  readonly configs: readonly ApiData[]
+  /** Without the services of plugins, which have no container. */
+  readonly services: readonly ApiService[]
+  readonly tasks: readonly ApiTask[]
+}
+
+/** Reads and changes a Swarm, and waits for it. */
+export class SwarmClient implements Disposable {
+  readonly engine: HttpClient
+  readonly #io: CliIo
+  readonly #timeoutMs: number
+
+  /**
+   * @param timeoutMs - The limit of each wait.
+   * @throws CommandError (usage) if the host is malformed.
+   */
+  constructor(io: CliIo, timeoutMs: number, host?: string, tlsDir?: string) {
+    this.#io = io
+    this.#timeoutMs = timeoutMs
+    const defaults = { port: tlsDir === undefined ? 2375 : 2376, path: '/var/run/docker.sock' }
+    const address = host === undefined ? undefined : parseDaemonAddress(host, defaults)
+    if (address === null) throw invalidValue('--from', host ?? '', 'write it as ssh://user@host')
+    const tls = tlsDir === undefined ? {} : { tls: readCredentials(tlsDir) }
+    this.engine = address ? new HttpClient([{ ...address, ...tls }]) : openEngine(io)
+  }
+
+  get<T>(path: string): Promise<T> {
+    return this.engine.call({ method: 'GET', path, isUnversioned: true })
+  }
+
+  post<T>(path: string, body?: unknown, query = {}): Promise<T> {
+    return this.engine.call({ method: 'POST', path, body, query, isUnversioned: true })
+  }
+
+  /** @throws CommandError if the engine cannot be reached, or is not a manager. */
+  async read(): Promise<SwarmState> {
+    const nodes = await this.get<ApiNode[]>('/nodes').catch((error: unknown) => {
+      const { exitCode, text } = toCommandError(error)
+      const hint = 'run this on a manager of the Swarm, or name its Docker host with --from'
+      throw new CommandError(exitCode, {
+        what: 'cannot read the Swarm',
+        why: text.why || text.what,
+        hint,
+      })
+    })
+    const services = (await this.get<ApiService[]>('/services'))
+      .filter(({ Spec }) => 'ContainerSpec' in Spec.TaskTemplate)
+      .sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
+    const networks = (await this.get<SwarmNetwork[]>('/networks')).filter(
+      (it) => it.Scope === 'swarm',
+    )
+    // The Swarm's own ids of `host` and `bridge` are not in the list.
+    const used = new Set(services.flatMap(({ Spec }) => networksOf(Spec)))
+    for (const Id of used.difference(new Set(networks.map((it) => it.Id))))
+      networks.push({ ...(await this.get<SwarmNetwork>(`/networks/${Id}`)), Id })
+    const secrets = await this.get<ApiData[]>('/secrets')
+    const configs = await this.get<ApiData[]>('/configs')
+    return { nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
+  }
+
+  tasksOf(serviceId: string): Promise<ApiTask[]> {
+    const query = { filters: JSON.stringify({ service: [serviceId] }) }
+    return this.engine.call({ method: 'GET', path: '/tasks', query, isUnversioned: true })
+  }
+
+  /** Replaces a spec, unless `change` returns undefined. It applies only to the version that `change` saw. */
+  update(id: string, change: (current: ApiService) => ServiceSpec | undefined): Promise<void> {
+    return retryOutOfSequence(async () => {
+      const current = await this.get<ApiService>(`/services/${id}`)
+      const spec = change(current)
+      if (spec) await this.post(`/services/${id}/update`, spec, { version: current.Version.Index })
+    })
+  }
+
+  /** Lists the `VOLUME` paths of an image. It is empty if the manager does not have the image. */
+  async volumesOfImage(image: string): Promise<string[]> {
+    type Image = { Config?: { Volumes?: object | null } | null }
+    const found = await this.get<Image>(`/images/${image}/json`).catch(nullIfNotFound)
+    return Object.keys(found?.Config?.Volumes ?? {})
+  }
+
+  /**
+   * Polls until `findObstacles` returns none.
+   *
+   * @param what - The error after the timeout, whose reason is the last obstacles.
+   * @throws CommandError if the wait times out or is interrupted.
+   */
+  async wait(
+    what: string,
+    findObstacles: () => Promise<readonly string[]>,
+    extraMs = 0,
+  ): Promise<void> {
+    const endMs = this.#io.nowMs() + this.#timeoutMs + extraMs
+    const hasEnded = await pollUntil(this.#io, async () => {
+      const obstacles = (await findObstacles().catch(nullIfTransient)) ?? ['no manager responds']
+      if (obstacles.length === 0 || this.#io.nowMs() < endMs) return obstacles.length === 0
+      throw new CommandError(exitCodes.notConverged, { what, why: obstacles.join('; ') })
+    })
+    if (!hasEnded) await this.pause(0)
+  }
+
+  /** @throws CommandError if the operator has interrupted the command. */
+  async pause(ms: number): Promise<void> {
+    await this.#io.sleep(ms)
+    if (this.#io.watchInterrupt().aborted)
+      throw new CommandError(exitCodes.interrupted, { what: 'the move was interrupted' })
+  }
+
+  /**
+   * Returns the values of secrets in base64. Swarm reveals a secret only to a task, so a temporary service
+   * gets them on this manager. They are read by `exec`, whose output reaches no log.
+   */
+  async readSecrets(secrets: readonly ApiData[], Image: string): Promise<Map<string, string>> {
+    const { NodeID } = (await this.get<{ Swarm: { NodeID: string } }>('/info')).Swarm
+    const Secrets = secrets.map(({ ID, Spec }) => ({
+      SecretID: ID,
+      SecretName: Spec.Name,
+      File: { Name: ID, UID: '0', GID: '0', Mode: 0o400 },
+    }))
+    const process = { Command: ['sleep', '300'], User: '0', StopSignal: 'SIGKILL' }
+    const { ID } = await this.post<ApiService>('/services/create', {
+      Name: `meshd-read-secrets-${randomUUID().slice(0, 8)}`,
+      TaskTemplate: {
+        ContainerSpec: { Image, Secrets, Healthcheck: { Test: ['NONE'] }, ...process },
+        Placement: { Constraints: [`node.id==${NodeID}`] },
+        RestartPolicy: { Condition: 'none' },
+      },
+    })
+    try {
+      let container: string | undefined
+      await this.wait("cannot read the Swarm's secrets", async () => {
+        const { State, Err, ContainerStatus } = (await this.tasksOf(ID))[0]?.Status ?? {}
+        if (Err) throw new Error(`cannot read the Swarm's secrets with ${Image}: ${quote(Err)}`)
+        container = ContainerStatus?.ContainerID
+        return State === 'running' ? [] : ['the task that reads them does not start']
+      })
+      const values = new Map<string, string>()
+      for (const secret of secrets) {
+        // With a terminal, the response is the bare output, which is a JSON string.
+        const script = `v=$(base64 /run/secrets/${secret.ID} 2>/dev/null) && printf %s '"' $v '"'`
+        const exec = { Cmd: ['sh', '-c', script], AttachStdout: true, Tty: true }
+        const { Id } = await this.post<{ Id: string }>(`/containers/${container}/exec`, exec)
+        const value = await this.post<string | null>(`/exec/${Id}/start`, { Tty: true })
+        if (!value) throw new Error(`cannot read secret ${secret.Spec.Name}: ${Image} lacks base64`)
+        values.set(secret.ID, value)
+      }
+      return values
+    } finally {
+      await this.engine.call({ method: 'DELETE', path: `/services/${ID}`, isUnversioned: true })
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.engine[Symbol.dispose]()
+  }
+}
+
+/** The host name in lower case, by which a machine is the same on both sides. */
+export const hostOf = ({ Description }: ApiNode): string => Description.Hostname.toLowerCase()
+
+/** Returns undefined for a node that was removed. */
+export const hostnameOf = (nodes: readonly ApiNode[], id?: string): string | undefined =>
+  nodes.filter(({ ID }) => ID === id).map(hostOf)[0]
+
+/** Whether a node of either side is up. */
+export const isReady = ({ Status }: ApiNode): boolean => Status.State === 'ready'
+
+type Attachments = NonNullable<ServiceSpec['TaskTemplate']['Networks']>
+
+/** Old clients stored a service's networks beside its task template. */
+export const attachmentsOf = (
+  spec: ServiceSpec & { readonly Networks?: Attachments },
+): Attachments => spec.TaskTemplate.Networks ?? spec.Networks ?? []
+
+/** The ids of a service's networks. */
+export const networksOf = (spec: ServiceSpec): string[] =>
+  attachmentsOf(spec).map(({ Target }) => Target)

@@ -1,0 +1,85 @@
+// The label with which the import marks a service of the Swarm. It is written together with the change
+// that it describes, so an interrupted command finds all that it needs in the Swarm.
+import type { ServiceSpec } from '#model/docker.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+
+const markLabel = 'meshd.import'
+/** No node meets it, so `docker service scale` starts no task either. */
+const stopConstraint = 'node.id==moved-to-meshd'
+
+/** Where the task of one slot runs. The host name is in lower case. */
+export interface TaskPlace {
+  readonly slot: number
+  readonly hostname: string
+}
+
+/** The value of the label, as JSON. */
+export interface SwarmMark {
+  /** `behind-edge` is a Traefik that runs on other ports. In all other phases, the service is stopped. */
+  readonly phase: 'moving' | 'moved' | 'returning' | 'behind-edge'
+  /** Where its tasks ran. The Swarm forgets that when they stop. */
+  readonly places: readonly TaskPlace[]
+  readonly original: Pick<ServiceSpec, 'Mode' | 'EndpointSpec' | 'UpdateConfig'> &
+    Pick<ServiceSpec['TaskTemplate'], 'Placement'>
+  /** The flags or variables that Traefik has got. */
+  readonly added?: readonly string[]
+}
+
+/** Returns undefined for a service that the import has not changed, or that was deployed again since. */
+export function markOf({ Spec }: ApiService): SwarmMark | undefined {
+  const text = Spec.Labels?.[markLabel]
+  return text === undefined ? undefined : (JSON.parse(text) as SwarmMark)
+}
+
+/** Returns `changed` with a mark from which `unmarked` restores `spec`. */
+export function withMark(
+  spec: ServiceSpec,
+  changed: ServiceSpec,
+  mark: Omit<SwarmMark, 'original'>,
+): ServiceSpec {
+  const { Mode, EndpointSpec, UpdateConfig = null, TaskTemplate } = spec
+  const original = { Mode, EndpointSpec, UpdateConfig, Placement: TaskTemplate.Placement ?? {} }
+  const Labels = { ...spec.Labels, [markLabel]: JSON.stringify({ ...mark, original }) }
+  return { ...changed, Labels }
+}
+
+/** Returns a service as it was before the import changed it. */
+export function unmarked(service: ApiService): ApiService {
+  const mark = markOf(service)
+  if (mark === undefined) return service
+  const { [markLabel]: _, ...Labels } = service.Spec.Labels ?? {}
+  const { Placement = {}, UpdateConfig, ...original } = mark.original
+  const { TaskTemplate: task, UpdateConfig: _changed, ...spec } = service.Spec
+  const { Args, Env } = task.ContainerSpec
+  const isOwn = (word: string): boolean => mark.added?.includes(word) !== true
+  const ContainerSpec = {
+    ...task.ContainerSpec,
+    ...(Args && { Args: Args.filter(isOwn) }),
+    ...(Env && { Env: Env.filter(isOwn) }),
+  }
+  const TaskTemplate = { ...task, ContainerSpec, Placement }
+  const Spec = { ...spec, ...original, ...(UpdateConfig && { UpdateConfig }), Labels, TaskTemplate }
+  return { ...service, Spec }
+}
+
+/** Adds placement constraints, unless the spec has them. */
+export function withConstraints(spec: ServiceSpec, added: readonly string[]): ServiceSpec {
+  if (added.length === 0) return spec
+  const { Placement } = spec.TaskTemplate
+  const Constraints = [...new Set([...(Placement?.Constraints ?? []), ...added])]
+  return {
+    ...spec,
+    TaskTemplate: { ...spec.TaskTemplate, Placement: { ...Placement, Constraints } },
+  }
+}
+
+/** Returns the spec with which the Swarm keeps a service, but runs no task of it. */
+export function stoppedSpec(
+  service: ApiService,
+  phase: SwarmMark['phase'],
+  places: readonly TaskPlace[],
+): ServiceSpec {
+  const { Spec } = unmarked(service)
+  const scaled = Spec.Mode?.Replicated ? { ...Spec, Mode: { Replicated: { Replicas: 0 } } } : Spec
+  return withMark(Spec, withConstraints(scaled, [stopConstraint]), { phase, places })
+}

@@ -1,0 +1,120 @@
+// The smallest move. The shared clusters cannot have it, because Swarm refuses their `--live-restore`.
+// test/long/guides/migration.test.ts has three machines and PostgreSQL.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { condaProgram } from '#test/support/conda-program.ts'
+import { DaemonCluster } from '#test/support/daemon.ts'
+import { SwarmEngines, swarmUnavailable } from '#test/support/docker/swarm-engines.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { visit, visitDuring } from '#test/support/load/site-clients.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+
+const site = { address: '198.18.45.1', host: 'shop.test', body: 'shop' }
+const client = '198.18.45.2'
+/** Traefik's program needs the machine's dynamic loader. */
+const libraries = ['/lib', '/lib64'].filter(existsSync).map((path) => `'${path}:${path}:ro'`)
+/** With these limits, the import waits less long for Traefik's connections. */
+const entryPoints = Object.entries({ web: 80, websecure: 443 }).flatMap(([name, port]) =>
+  [
+    `address=:${port}`,
+    'transport.keepAliveMaxTime=500ms',
+    'transport.respondingTimeouts.idleTimeout=2s',
+  ].map((option) => `--entrypoints.${name}.${option}`),
+)
+
+// Without IPVS, a Swarm has neither virtual IPs nor its routing mesh, so the stacks use neither.
+const proxyStack = (traefik: string, socket: string): string => `
+version: "3.8"
+services:
+  traefik:
+    image: busybox
+    entrypoint: [/traefik]
+    command: ${entryPoints.join(' ')} --entrypoints.websecure.http.tls=true
+      --providers.swarm.exposedbydefault=false --providers.swarm.refreshSeconds=500ms
+      --providers.providersThrottleDuration=100ms
+    ports: [{ target: 80, published: 80, mode: host }, { target: 443, published: 443, mode: host }]
+    volumes: ['${traefik}:/traefik:ro', '${socket}:/var/run/docker.sock', ${libraries.join()}]
+    deploy: { endpoint_mode: dnsrr }
+`
+
+/** Only the client's own address passes the guard. The log would show a second writer. */
+const shopStack = `
+version: "3.8"
+services:
+  web:
+    image: busybox
+    stop_signal: SIGKILL
+    command: [sh, -c, 'echo shop >/tmp/index.html && exec httpd -f -p 80 -h /tmp']
+    deploy:
+      endpoint_mode: dnsrr
+      labels:
+        - traefik.enable=true
+        - traefik.http.routers.shop.rule=Host(\`${site.host}\`)
+        - traefik.http.routers.shop.middlewares=office
+        - traefik.http.middlewares.office.ipallowlist.sourcerange=${client}
+        - traefik.http.services.shop.loadbalancer.server.port=80
+  db:
+    image: busybox
+    command: [sh, -c, 'trap "sleep 0.5; echo stop >>/data/log; exit" TERM; echo start >>/data/log; sleep 999 & wait']
+    volumes: [data:/data]
+    deploy: { endpoint_mode: dnsrr }
+volumes: { data: {} }
+networks: { default: { external: true, name: proxy_default } }
+`
+
+test(
+  'a stack moves in from a live Swarm and back, without a failed request or a second writer',
+  { skip: swarmUnavailable() ?? false },
+  async (t) => {
+    await using swarm = await SwarmEngines.start('198.18.44', 1)
+    await using cluster = new DaemonCluster('198.18.44', { runtime: 'docker' })
+    const engine = swarm.engines[0] ?? assert.fail()
+    const { socket, host } = engine
+    const cable = `ip link add client type veth peer name public netns ${host.name}
+      ip address add ${client}/24 dev client && ip link set client up
+      ip -n ${host.name} address add ${site.address}/24 dev public && ip -n ${host.name} link set public up
+      ip netns exec ${host.name} sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'`
+    execFileSync('sh', ['-ec', cable])
+    const stacks = { proxy: proxyStack(await condaProgram('traefik'), socket), shop: shopStack }
+    for (const [name, content] of Object.entries(stacks)) {
+      const file = join(cluster.dir, `${name}.yml`)
+      writeFileSync(file, content)
+      await engine.docker('stack', 'deploy', '--resolve-image=never', '-c', file, name)
+    }
+    const daemon = await cluster.startNode('manager', { prefix: host.prefix, dockerSocket: socket })
+    const options = { env: { DOCKER_HOST: `unix://${socket}` }, speedup: 1 }
+    const run = (line: string, onOutput = (_text: string) => {}) =>
+      succeeded(meshctl(daemon.socketPath, line.split(' '), { ...options, onOutput }))
+    const isServed = async () => (await visit(site.address, `https://${site.host}`)) === site.body
+    const replicas = () =>
+      engine.docker('service', 'ls', '-f', 'name=shop', '--format={{.Replicas}}')
+    const log = (): string => readFileSync(join(engine.volumeDir('shop_data'), '_data/log'), 'utf8')
+    await waitFor('Traefik serves the site', isServed)
+    await waitFor('the Swarm runs the stack', async () => (await replicas()) === '1/1\n1/1')
+    await run('edge import proxy_traefik')
+
+    const { promise: isBehind, resolve } = Promise.withResolvers<void>()
+    const moveIn = run('import shop --yes', (text) => text.includes('runs behind') && resolve())
+    await Promise.race([isBehind, moveIn])
+    await waitFor('the ports have changed hands', isServed)
+    const moveInAndBack = async (): Promise<void> => {
+      await moveIn
+      await waitFor(
+        'the Swarm runs nothing of the stack',
+        async () => (await replicas()) === '0/0\n0/0',
+      )
+      assert.equal(log(), 'start\nstop\nstart\n')
+      await run('import shop --back --yes')
+    }
+    const { count, failures } = await visitDuring(site, moveInAndBack())
+    t.diagnostic(`${count} requests`)
+    assert.deepEqual(failures, [])
+    assert.equal(log(), 'start\nstop\nstart\nstop\nstart\n')
+    assert.equal(await replicas(), '1/1\n1/1')
+    assert.equal((await daemon.meshctl('service', 'ls', '-q')).stdout, '')
+  },
+)

@@ -1,0 +1,244 @@
+// The rules of `meshctl import`. test/e2e/edge/swarm-move.test.ts has a real Swarm and a real Traefik.
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { specOf, TwoSides } from './two-sides.ts'
+
+const shop = ['shop_db@n2', 'shop_files@n2']
+const volume = (Source: string) => ({ Mounts: [{ Type: 'volume', Source, Target: '/d' }] })
+const router = (rule: string, more = {}) => ({ 'traefik.http.routers.r.rule': rule, ...more })
+
+function assertRunsOnlyIn(side: 'swarm' | 'meshd', sides: TwoSides, message = ''): void {
+  const actual = {
+    swarm: sides.swarm.running,
+    meshd: sides.meshd.running,
+    violations: [...sides.violations],
+    message,
+  }
+  assert.deepEqual(actual, { swarm: [], meshd: [], [side]: shop, violations: [], message })
+}
+
+async function assertRefused(sides: TwoSides, line: string, pattern: RegExp): Promise<void> {
+  const { length } = sides.writes
+  const { code, err } = await sides.run(line)
+  assert.match(err, pattern)
+  assert.deepEqual([code, sides.writes.slice(length)], [4, []])
+}
+
+for (const first of ['shop', 'shop --back']) {
+  for (const next of ['shop', 'shop --back']) {
+    test(`\`import ${next}\` completes \`import ${first}\` that was killed after any write`, async (t) => {
+      let writes = 0
+      for (let code = 1; code !== 0;) {
+        assert.ok(++writes < 20)
+        const sides = new TwoSides(t)
+        if (first.endsWith('--back')) await sides.run('shop')
+        ;({ code } = await sides.run(first, writes))
+        const { err } = await sides.run(next)
+        assert.equal(err, '', `after ${writes} writes: ${err}`)
+        assertRunsOnlyIn(next === 'shop' ? 'meshd' : 'swarm', sides, `after ${writes} writes`)
+      }
+      assert.ok(writes > 7)
+    })
+  }
+}
+
+test('a dry run prints the plan and writes nothing, nor does the import of a stack that has moved', async (t) => {
+  const sides = new TwoSides(t)
+  const { out } = await sides.run('shop --dry-run')
+  assert.match(
+    out,
+    /use volume data on n2 for shop_db\n {2}stop shop_db in the Swarm, and then start it here/,
+  )
+  assert.match(out, /shop_files: it gets the constraint node.hostname==n2 to stay with \/srv/)
+  assert.equal(sides.writes.length, 0)
+  await sides.run('shop')
+  const { length } = sides.writes
+  assert.equal((await sides.run('shop')).code, 0)
+  assert.equal(sides.writes.length, length)
+})
+
+test('the Swarm gets back a stack that does not become healthy', async (t) => {
+  const sides = new TwoSides(t)
+  sides.meshd.broken.add('shop_files')
+  const { code, err } = await sides.run('shop')
+  assert.match(err, /shop_files runs 0 of 1 tasks/)
+  assert.deepEqual([code, sides.meshd.services.size], [7, 0])
+  assertRunsOnlyIn('swarm', sides)
+})
+
+for (const side of ['swarm', 'meshd'] as const) {
+  test(`nothing starts while a node of ${side} does not report the end of its task`, async (t) => {
+    const sides = new TwoSides(t)
+    if (side === 'meshd') await sides.run('shop')
+    sides[side].isSilent = true
+    const { code, err } = await sides.run(side === 'swarm' ? 'shop' : 'shop --back')
+    assert.match(err, /shop_db is running on n2[^]*may be stopped on both sides/)
+    assert.equal(code, 6)
+    assertRunsOnlyIn(side, sides)
+  })
+}
+
+test('a task that the Swarm has put elsewhere since the plan is not stopped', async (t) => {
+  const sides = new TwoSides(t)
+  const task = sides.swarm.tasks[0] ?? assert.fail()
+  sides.onRequest = ({ path }) => path === '/services/create' && (task.NodeID = 'n1')
+  assert.match((await sides.run('shop')).err, /shop_db or its tasks were changed during the move/)
+  assert.deepEqual([task.DesiredState, sides.meshd.tasks], ['running', []])
+})
+
+test('a volume that has moved does not go back, also if it moves after the plan', async (t) => {
+  const sides = new TwoSides(t)
+  await sides.run('shop')
+  sides.home = 'n1'
+  await assertRefused(sides, 'shop --back --force', /`meshctl volume move data n2`/)
+  sides.home = 'n2'
+  sides.onRequest = ({ method }) => method === 'POST' && (sides.home = 'n1')
+  assert.match((await sides.run('shop --back')).err, /volume data has moved to n1/)
+  assert.deepEqual(sides.swarm.running, [])
+})
+
+test('a stack that was changed here does not go back unasked', async (t) => {
+  const sides = new TwoSides(t)
+  await sides.run('shop')
+  sides.meshd.put(specOf('shop_db', { ...volume('data'), Image: 'a:2' }))
+  await assertRefused(sides, 'shop --back', /shop_db has another image or other mounts.*--force/)
+  sides.meshd.put(specOf('shop_new'))
+  sides.meshd.put(specOf('report_job', volume('data')))
+  await assertRefused(
+    sides,
+    'shop --back --force',
+    /report must move too.*volume data[^]*no service shop_new/,
+  )
+})
+
+test('a stack that was deployed to the Swarm again is left to the operator', async (t) => {
+  const sides = new TwoSides(t)
+  await sides.run('shop')
+  sides.swarm.put(specOf('shop_db', volume('data')))
+  for (const line of ['shop', 'shop --back'])
+    await assertRefused(sides, line, /started on both sides/)
+})
+
+test('stacks that share a network, a host or a middleware are named, also through each other', async (t) => {
+  const attached = { Networks: [{ Target: 'net' }] }
+  const login = { 'traefik.http.middlewares.login.ipallowlist.sourcerange': '192.0.2.1' }
+  const sides = new TwoSides(
+    t,
+    specOf('shop_web', {}, attached),
+    specOf('api_web', {}, attached, router('Host(`a.test`) && PathPrefix(`/api`)')),
+    specOf(
+      'site_web',
+      {},
+      {},
+      router('Host(`a.test`)', { 'traefik.http.routers.r.middlewares': 'login' }),
+    ),
+    specOf('auth_web', {}, {}, router('Host(`b.test`)', login)),
+    specOf('blog_web', {}, {}, router('Host(`c.test`)')),
+  )
+  await assertRefused(
+    sides,
+    'shop',
+    /^error: api .*network back.*\n.*site .*host a.test.*\n.*auth .*middleware login.*\n.*nothing/,
+  )
+})
+
+test('a service that could start without its data, or its secret, is refused', async (t) => {
+  const cases = [
+    [volume('v-{{.Node.ID}}'), /holds an id that changes/],
+    [volume('v-{{.Task.Slot}}'), /gap in its slots/],
+    [{ Image: 'redis' }, /loses its anonymous volume at \/data/],
+    [{ Secrets: [{ SecretID: 's', SecretName: 'token' }] }, /secret token has no value/],
+  ] as const
+  for (const [container, pattern] of cases) {
+    const sides = new TwoSides(t, specOf('shop_other', container))
+    for (const task of sides.swarm.tasks) task.Slot = 2
+    await assertRefused(sides, 'shop', pattern)
+  }
+  const sides = new TwoSides(t)
+  sides.swarm.broken.add('shop_db')
+  sides.swarm.tasks.shift()
+  sides.meshd.nodes.pop()
+  await assertRefused(
+    sides,
+    'shop',
+    /n2 is no ready node of meshd.*\n.*shop_db lacks a running task/,
+  )
+})
+
+test('a job stays as it is in the Swarm, and ids and chosen ports are translated', async (t) => {
+  const port = { Protocol: 'tcp', TargetPort: 80, PublishMode: 'ingress' } as const
+  const web = specOf('shop_web', {}, { Placement: { Constraints: ['node.id==n2'] } })
+  const sides = new TwoSides(t, { ...web, EndpointSpec: { Ports: [port] } })
+  const Ports = [{ ...port, PublishedPort: 30_007 }]
+  Object.assign(sides.swarm.services.get('shop_web') ?? {}, { Endpoint: { Ports } })
+  sides.swarm.broken.add('shop_job')
+  sides.swarm.put({ ...specOf('shop_job'), Mode: { ReplicatedJob: {} } })
+  await sides.run('shop')
+  assert.deepEqual(sides.meshd.running, [...shop, 'shop_web@n2'])
+  assert.deepEqual(sides.meshd.services.get('shop_web')?.Spec.EndpointSpec, { Ports })
+  assert.ok(sides.meshd.services.has('shop_job'))
+  await sides.run('shop --back')
+  assert.equal(sides.swarm.services.get('shop_job')?.Version.Index, 1)
+})
+
+/** `shop` and `blog` have a site behind a Traefik, whose settings the edge has. */
+function behindTraefik(t: TestContext, container: object, rule = 'Host(`a.test`)'): TwoSides {
+  const attached = { Networks: [{ Target: 'net' }] }
+  const traefik = specOf('proxy_traefik', { Image: 'traefik:v3', ...container }, attached)
+  const sides = new TwoSides(
+    t,
+    {
+      ...traefik,
+      EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 8000, PublishedPort: 80 }] },
+    },
+    specOf('shop_web', {}, attached, router(rule)),
+    specOf('blog_web', {}, attached, router('Host(`b.test`)')),
+  )
+  sides.edge = { ...sides.edge, RuleSyntax: 'v3' }
+  return sides
+}
+
+test("Traefik must trust the nodes and their bridges, and a static file is the operator's to change", async (t) => {
+  const sides = behindTraefik(t, {
+    Configs: [{ ConfigID: 'static', File: { Name: '/etc/traefik/traefik.yml' } }],
+  })
+  sides.staticFile =
+    'entryPoints: { in: { address: ":8000", proxyProtocol: { trustedIPs: [192.0.2.1] } } }'
+  await assertRefused(sides, 'shop --force', /add the options above to \/etc\/traefik\/traefik.yml/)
+  assert.match(
+    (await sides.run('shop')).out,
+    /entryPoints.in.proxyProtocol.trustedIPs=192.0.2.1,172.18.0.1,192.0.2.2\n/,
+  )
+  const transport = 'transport: { keepAliveMaxTime: 4s, respondingTimeouts: { idleTimeout: 4s } }'
+  sides.staticFile = sides.staticFile.replace('1] }', `0/24, 172.18.0.1] }, ${transport}`)
+  const { out, err } = await sides.run('shop --dry-run')
+  assert.equal(err, '')
+  assert.match(out, /restart proxy_traefik behind it on 18080\n/)
+  assert.match(out, /start shop_web here, switch a.test, and then stop it in the Swarm/)
+  assert.match(out, /network back: direct traffic to and from blog_web breaks/)
+})
+
+test('Traefik moves last, with what it needs and with the routers that have no host', async (t) => {
+  const Args = ['--entrypoints.web.address=:8000']
+  const sides = behindTraefik(t, { Args })
+  await assertRefused(sides, 'proxy shop', /blog must move too.*would lose its routes/)
+  await assertRefused(
+    behindTraefik(t, { Args }, 'PathPrefix(`/a`)'),
+    'shop',
+    /proxy must move too.*without a host name/,
+  )
+  const needing = behindTraefik(t, {
+    Args: [...Args, '--providers.swarm.endpoint=tcp://shop_db:2375'],
+  })
+  await assertRefused(needing, 'shop', /Traefik needs shop_db/)
+  sides.edge = { ...defaultEdgeSettings, Enabled: true }
+  await assertRefused(sides, 'shop', /`meshctl edge import proxy_traefik`/)
+})
+
+test('an unreachable Swarm and an unknown stack are reported', async (t) => {
+  const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
+  assert.match(err, /cannot read the Swarm/)
+  assert.match((await new TwoSides(t).run('shob')).err, /no stack shob\n.*one of: shop/)
+})

@@ -1,0 +1,204 @@
+// A Swarm and a meshd cluster as far as the import sees them. Tasks take several requests to stop, and
+// a scheduler picks the worst node that it may.
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import { ClientError } from '#clients/api-client/client-error.ts'
+import { HttpClient, type ApiCall } from '#clients/api-client/http-client.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
+import { meshctl, type MeshctlResult } from '#test/support/fakes/fake-io.ts'
+
+const hosts = ['n1', 'n2']
+const stopRequests = 9
+
+interface SideTask {
+  readonly ID: string
+  readonly ServiceID: string
+  readonly ServiceName: string
+  NodeID: string
+  Slot: number
+  DesiredState: string
+  readonly Status: { State: string }
+  stopsIn: number
+}
+
+/** One cluster. Ids are names, and a service has at most one replica. */
+class Side {
+  readonly services = new Map<
+    string,
+    { ID: string; Version: { Index: number }; Spec: ServiceSpec }
+  >()
+  readonly tasks: SideTask[] = []
+  readonly nodes = hosts.map((ID) => ({
+    ID,
+    Spec: { Availability: 'active' },
+    Description: { Hostname: ID },
+    Status: { State: 'ready', Addr: `192.0.2.${ID.slice(1)}` },
+  }))
+  /** The nodes no longer report that a task has ended. */
+  isSilent = false
+  /** The names of the services that get no task. */
+  readonly broken = new Set<string>()
+
+  get running(): string[] {
+    return this.tasks
+      .flatMap((it) => (it.Status.State === 'running' ? `${it.ServiceID}@${it.NodeID}` : []))
+      .sort()
+  }
+
+  put(Spec: ServiceSpec): object {
+    const Index = (this.services.get(Spec.Name)?.Version.Index ?? 0) + 1
+    this.services.set(Spec.Name, { ID: Spec.Name, Version: { Index }, Spec })
+    return {}
+  }
+
+  reconcile(homeOf: (name: string) => string | undefined): void {
+    const wanted = new Map<string, string>()
+    for (const { ID, Spec } of this.services.values()) {
+      const constraints = Spec.TaskTemplate.Placement?.Constraints?.join() ?? ''
+      if (
+        Spec.Labels?.['mesh.stopped'] ||
+        constraints.includes('node.id==moved') ||
+        this.broken.has(ID)
+      )
+        continue
+      wanted.set(ID, /hostname==(\w+)/.exec(constraints)?.[1] ?? homeOf(ID) ?? 'n1')
+    }
+    for (const task of this.tasks) {
+      if (task.DesiredState === 'running' && wanted.delete(task.ServiceID)) continue
+      task.DesiredState = 'shutdown'
+      if (!this.isSilent && --task.stopsIn <= 0) task.Status.State = 'shutdown'
+    }
+    for (const [ServiceID, NodeID] of wanted) {
+      const state = { DesiredState: 'running', Status: { State: 'running' }, stopsIn: stopRequests }
+      this.tasks.push({
+        ID: `t${this.tasks.length}`,
+        ServiceID,
+        ServiceName: ServiceID,
+        NodeID,
+        Slot: 1,
+        ...state,
+      })
+    }
+  }
+
+  respond({ method, path, query, body }: ApiCall): unknown {
+    const [, kind, id] = path.split('/')
+    if (kind === 'nodes') return this.nodes
+    const filters = query?.['filters'] && JSON.stringify(query['filters'])
+    if (kind === 'tasks')
+      return this.tasks.filter((it) => !filters || filters.includes(it.ServiceID))
+    if (kind !== 'services') return []
+    if (id === undefined) return [...this.services.values()]
+    if (method === 'POST') return this.put(body as ServiceSpec)
+    if (method === 'DELETE') return this.services.delete(id)
+    if (this.services.has(id)) return this.services.get(id)
+    throw new ClientError({
+      kind: 'refused',
+      status: 404,
+      code: 'api/not-found',
+      what: 'not found',
+      why: '',
+      hint: '',
+    })
+  }
+}
+
+/** Builds the spec of a service of the stack that its name begins with. */
+export const specOf = (
+  Name: string,
+  container: object = {},
+  task: object = {},
+  labels = {},
+): ServiceSpec => ({
+  Name,
+  Labels: { 'com.docker.stack.namespace': Name.split('_')[0] ?? '', ...labels },
+  Mode: { Replicated: { Replicas: 1 } },
+  TaskTemplate: { ContainerSpec: { Image: 'a:1', ...container }, ...task },
+})
+
+/** The stack `shop` runs in the Swarm on n2, with a volume and a folder. */
+export class TwoSides {
+  readonly swarm: Side = new Side()
+  readonly meshd: Side = new Side()
+  /** The home of the volume `data`. */
+  home: string | undefined
+  edge: EdgeSettings = defaultEdgeSettings
+  /** The content of the Swarm's config `static`. */
+  staticFile = ''
+  /** Every request that has changed something. */
+  readonly writes: string[] = []
+  /** The states in which a service ran twice, or without its data. */
+  readonly violations: Set<string> = new Set()
+  /** Called before each request. */
+  onRequest: (call: ApiCall) => void = () => {}
+  readonly #context: TestContext
+
+  constructor(context: TestContext, ...more: readonly ServiceSpec[]) {
+    this.#context = context
+    this.swarm.put(
+      specOf('shop_db', { Mounts: [{ Type: 'volume', Source: 'data', Target: '/d' }] }),
+    )
+    this.swarm.put(
+      specOf('shop_files', { Mounts: [{ Type: 'bind', Source: '/srv', Target: '/d' }] }),
+    )
+    for (const spec of more) this.swarm.put(spec)
+    this.swarm.reconcile(() => 'n2')
+  }
+
+  /** Runs `meshctl import`. After `maxWrites`, none of its requests arrives, as if it was killed. */
+  async run(line: string, maxWrites: number = Infinity): Promise<MeshctlResult> {
+    const limit = this.writes.length + maxWrites
+    const { mock } = this.#context.mock.method(
+      HttpClient.prototype,
+      'call',
+      async (call: ApiCall) => {
+        assert.ok(this.writes.length < limit, 'killed')
+        this.onRequest(call)
+        if (call.method !== 'GET' && !call.path.endsWith('/validate')) this.writes.push(call.path)
+        const response = structuredClone(this.#respond(call))
+        this.#advance()
+        return response
+      },
+    )
+    const args = ['import', '--yes', '--timeout=20s', ...line.split(' ')]
+    return meshctl('/missing.sock', args, { hasVirtualTime: true }).finally(() => mock.restore())
+  }
+
+  #advance(): void {
+    this.swarm.reconcile(() => undefined)
+    this.meshd.reconcile((name) => (name === 'shop_db' ? this.home : undefined))
+    const running = [...this.swarm.running, ...this.meshd.running].filter((it) =>
+      /^shop_(db|files)/.test(it),
+    )
+    if (new Set(running).size < running.length || running.some((it) => !it.endsWith('@n2')))
+      this.violations.add(running.join())
+  }
+
+  #respond(call: ApiCall): unknown {
+    const { path, body, isUnversioned } = call
+    if (isUnversioned && path === '/networks')
+      return [{ Id: 'net', Name: 'back', Driver: 'overlay', Scope: 'swarm', IPAM: {} }]
+    if (isUnversioned && path === '/secrets') return [{ ID: 's', Spec: { Name: 'token' } }]
+    if (path === '/images/redis/json') return { Config: { Volumes: { '/data': {} } } }
+    if (path === '/configs/static') return { Spec: { Data: btoa(this.staticFile) } }
+    if (/^\/containers\/.+\/json/.test(path)) return null
+    if (isUnversioned) return this.swarm.respond(call)
+    if (path === '/mesh/edge') return this.edge
+    if (path === '/nodes')
+      return this.meshd.nodes.map((it) => ({ ...it, Mesh: { BridgeSubnets: ['172.18.0.0/16'] } }))
+    if (path === '/mesh/volumes/data/import') this.home ??= (body as { Hostname: string }).Hostname
+    if (path !== '/mesh/volumes') return this.meshd.respond(call)
+    const Copies = [{ Kind: this.home ? 'live' : 'stray', Unavailable: '' }]
+    return [
+      {
+        Name: 'data',
+        Reference: 'data',
+        Kind: 'kept',
+        HomeID: this.home ?? '',
+        Services: [],
+        Copies,
+      },
+    ]
+  }
+}
