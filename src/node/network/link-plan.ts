@@ -158,7 +158,7 @@ function deviceCommands(
     // Without an owner, every user could attach to it.
     commands.push(`tuntap add dev ${tap} mode tap user ${tapOwner} multi_queue vnet_hdr`)
   }
-  if (link?.master !== bridge || !link.flags.includes('UP')) {
+  if (link?.master !== bridge || !link.flags.includes('UP') || !link.flags.includes('NOARP')) {
     // Nothing answers ARP for a sleeping VIP; see `copyChain`.
     commands.push(`link set ${tap} master ${bridge} arp off up`)
   }

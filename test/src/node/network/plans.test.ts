@@ -80,7 +80,10 @@ test('links are planned from what exists, and foreign devices are left alone', (
       `link set veth1 alias ${bridge}`,
     ],
   )
-  const complete = [link(bridge, { address: bridgeMac }), link(tap, { master: bridge })]
+  const complete = [
+    link(bridge, { address: bridgeMac }),
+    link(tap, { master: bridge, flags: ['UP', 'NOARP'] }),
+  ]
   assert.deepEqual(planLinks(wanted, complete), [])
 })
 
