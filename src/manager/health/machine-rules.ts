@@ -17,6 +17,12 @@ export interface JoinNeeds {
 /** A manager with its ingress takes up to 230 MB, of which the waiting daemon already has a part. */
 const minAvailableMib = 200
 
+const missingEngine: Finding = {
+  severity: 'error',
+  what: 'the socket of the Docker engine does not exist',
+  hint: 'install Docker Engine 20.10 or later and start it, or give meshd its --docker-socket',
+}
+
 /** Judges the engine, kernel, ports, memory and disks of a machine. The report lists no nodes. */
 export function diagnoseMachine(machine: MachineObservation, needs: JoinNeeds): DoctorReport {
   const { engine, disks, traits, unmeasured } = machine
@@ -41,7 +47,10 @@ export function diagnoseMachine(machine: MachineObservation, needs: JoinNeeds): 
   const hint = 'free space there, or enlarge the disk'
   const lowDisks = disks.flatMap((disk) => diskProblems(disk, {})).map((it) => ({ ...it, hint }))
   const results = [
-    check('engine', version, engineFaults(machine), ['engine-rules', 'engine-processes']),
+    check('engine', version, engine?.error === 'ENOENT' ? [missingEngine] : engineFaults(machine), [
+      'engine-rules',
+      'engine-processes',
+    ]),
     check('kernel', engine ? kernelScope([machine]) : noEngine, kernelProblems(machine, false)),
     check('cluster-ports', needs.ports, needs.portProblems),
     check('memory', memory, needs.availableMib < minAvailableMib ? [lowMemory] : []),

@@ -31,7 +31,8 @@ async function tryPorts(config: Config): Promise<Finding[]> {
   const { listenAddr: host, controlPort, gossipPort, dataPathPort } = config
   const ports = { tcpPorts: [controlPort, gossipPort, dataPathPort], udpPort: gossipPort }
   try {
-    await using _responder = await startReachabilityResponder({ ...ports, host, nonce: '' })
+    const responder = await startReachabilityResponder({ ...ports, host, nonce: '' })
+    await responder[Symbol.asyncDispose]()
     return []
   } catch (error) {
     const found = explanationOf(error)

@@ -29,6 +29,7 @@ test('before a join, each part of the machine is judged', () => {
   ] as const
   const engine = { version: '', error: 'ENOENT' }
   const { Findings } = reportOf({ engine, disks, traits: ['no-memory-limit'] }, 100)
+  assert.match(Findings[0]?.Remedy ?? '', /^install Docker/)
   assert.deepEqual(
     Findings.map(({ Check, Severity }) => `${Check} ${Severity}`),
     ['engine error', 'disk error', 'kernel warning', 'memory warning'],
@@ -68,7 +69,7 @@ test("hints name a container's host, and the commands of a snap", () => {
     /^on the host of this container, run `modprobe br_netfilter`/,
   )
   assert.match(
-    remediesOf({ traits: ['snap'], engine: { version: '', error: 'ENOENT' } }),
+    remediesOf({ traits: ['snap'], engine: { version: '', error: 'ECONNREFUSED' } }),
     /-u snap\.docker\.dockerd.*snap restart docker/,
   )
 })
