@@ -286,6 +286,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/hosts/confinement.test.ts': 'it needs an emulator, and takes minutes',
   'test/long/hosts/host-services.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/hosts/kernels.test.ts': 'it needs an emulator, and takes minutes',
+  'test/long/hosts/node-add.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/hosts/upgrade.test.ts': 'it builds Debian systems, and takes minutes',
   'test/long/images/processes.test.ts': 'it writes 4 GiB, and needs both cores',
   'test/long/ingress/growth.test.ts': 'it needs a spare core',

@@ -16,6 +16,17 @@ export interface SshTunnel extends Disposable {
 const readyMarker = 'meshctl-tunnel-ready'
 const maxOutputLength = 4096
 
+/** The arguments of ssh up to the remote command. A shared connection would keep the login's former groups. */
+export const sshArguments = ({ destination, port }: SshAddress): string[] => [
+  '-T',
+  '-oConnectTimeout=10',
+  '-oServerAliveInterval=10',
+  '-oControlPath=none',
+  ...(port === undefined ? [] : ['-p', String(port)]),
+  '--',
+  destination,
+]
+
 /**
  * Starts the user's own `ssh`, so that its configuration, agent and prompts apply. All requests share
  * one SSH connection, and the remote machine needs no program but a shell. The remote command reads
@@ -23,22 +34,13 @@ const maxOutputLength = 4096
  *
  * @throws Error with ssh's message if it cannot connect or log in.
  */
-export function openSshTunnel({ destination, port, path }: SshAddress): Promise<SshTunnel> {
+export function openSshTunnel(address: SshAddress): Promise<SshTunnel> {
   const directory = mkdtempSync(join(tmpdir(), 'meshctl-ssh-'))
   const socketPath = join(directory, 'sock')
-  const options = [
-    'ConnectTimeout=10',
-    'ExitOnForwardFailure=yes',
-    'ServerAliveInterval=10',
-    'ControlPath=none',
-  ]
   const child = spawn('ssh', [
-    '-T',
-    `-L${socketPath}:${path}`,
-    ...options.map((option) => `-o${option}`),
-    ...(port === undefined ? [] : ['-p', String(port)]),
-    '--',
-    destination,
+    `-L${socketPath}:${address.path}`,
+    '-oExitOnForwardFailure=yes',
+    ...sshArguments(address),
     `echo ${readyMarker}; exec cat >/dev/null`,
   ])
   let output = ''

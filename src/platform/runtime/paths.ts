@@ -40,6 +40,11 @@ export const entrySources = {
 /** How to call meshctl, for hints. A checkout is not on the `PATH`. */
 export const meshctlCommand: string = isBundled ? 'meshctl' : 'bin/meshctl'
 
+/** The script of `npm run package`. Null in a release. */
+export const packageBuilder: string | null = isBundled
+  ? null
+  : join(productRoot, 'tools/packaging/build-packages.ts')
+
 /** Where a release has the dashboard's browser code. */
 export const dashboardPath = 'lib/dashboard'
 

@@ -13,7 +13,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/debian-roots/$suite
 root=$cache/root
 installed=(systemd-sysv udev dbus docker.io iptables iproute2 procps curl tzdata)
 [ "$suite" = bookworm ] || installed+=(docker-cli)
-downloaded=(libatomic1 nftables conntrack ufw firewalld restic rclone rsync)
+downloaded=(libatomic1 nftables conntrack ufw firewalld restic rclone rsync logrotate openssh-server sudo docker.io)
 
 mkdir -p "$cache"
 exec 9>"$cache/lock"
@@ -41,7 +41,7 @@ if [ ! -e "$cache/installed" ]; then
   touch "$cache/installed"
 fi
 if [ "$(cat "$cache/downloaded" 2>/dev/null)" != "${downloaded[*]}" ]; then
-  chroot "$root" apt-get -qqy --download-only install "${downloaded[@]}" >&2
+  chroot "$root" apt-get -qqy --download-only --reinstall install "${downloaded[@]}" >&2
   echo "${downloaded[*]}" >"$cache/downloaded"
 fi
 echo "$root"

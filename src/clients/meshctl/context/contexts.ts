@@ -1,5 +1,5 @@
 // `meshctl context`. These commands need no daemon.
-import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
+import { conflictError, invalidValue, usageError } from '../session/command-error.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
 import { addressesOf, readCredentials, type LocalSession } from '../session/connection.ts'
 import {
@@ -13,6 +13,12 @@ import {
 const currentName = ({ io, connection }: LocalSession): string =>
   connection.context ?? (io.env['MESH_CONTEXT'] || readContexts(io.env).current)
 
+/** @throws CommandError (usage) if a context cannot have this name. */
+export function requireContextName(name: string): void {
+  if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name))
+    throw invalidValue('context name', name, 'use letters, digits and _.+-')
+}
+
 /** `context create`, and `context update`, which keeps what is not given. */
 export function saveContext(
   { io, connection: { tlsDir } }: LocalSession,
@@ -20,14 +26,13 @@ export function saveContext(
   name: string,
   endpoints: readonly string[],
 ): void {
-  if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name))
-    throw invalidValue('context name', name, 'use letters, digits and _.+-')
+  requireContextName(name)
   if (name === defaultContext.name) throw usageError('the default context cannot be changed')
   const file = readContexts(io.env)
   const others = file.contexts.filter((context) => context.name !== name)
   if (action === 'create' && others.length < file.contexts.length) {
     const hint = `change it with \`meshctl context update ${name}\``
-    throw new CommandError(exitCodes.conflict, { what: `context ${name} already exists`, hint })
+    throw conflictError(`context ${name} already exists`, hint)
   }
   const context: CliContext = {
     ...(action === 'update' ? findContext(file, name) : { name, endpoints }),
@@ -102,7 +107,7 @@ export function removeContexts(
   const isCurrent = names.includes(file.current)
   if (isCurrent && flags.force !== true) {
     const hint = 'select another one with `meshctl context use`, or add --force'
-    throw new CommandError(exitCodes.conflict, { what: `context ${file.current} is in use`, hint })
+    throw conflictError(`context ${file.current} is in use`, hint)
   }
   const contexts = file.contexts.filter(({ name }) => !names.includes(name))
   writeContexts(io.env, { current: isCurrent ? defaultContext.name : file.current, contexts })

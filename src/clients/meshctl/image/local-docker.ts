@@ -48,7 +48,8 @@ export async function runDocker<T>(
   return spawnDocker(io, { ...call, hint, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
 }
 
-async function spawnDocker<T>(
+/** Like `runDocker`, but leaves the choice of the engine to `docker`. */
+export async function spawnDocker<T>(
   io: CliIo,
   { args, failure, hint, input, env, isVerbose = false }: DockerCall & { readonly hint?: string },
   consume: (output: Readable) => Promise<T>,

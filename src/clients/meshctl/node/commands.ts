@@ -8,11 +8,32 @@ import {
   updateNode,
 } from './node.ts'
 import { collect, withInspectFlags, withListFlags, withPsFlags } from '../flags/common-flags.ts'
+import type { AddNodeFlags } from '../provision/add-nodes.ts'
+import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
 
 /** Declares `node`. */
-export function addNodeCommands(program: Command, withSession: WithSession): void {
+export function addNodeCommands(
+  program: Command,
+  withSession: WithSession,
+  local: LocalSession,
+): void {
   const node = program.command('node').description('Manage nodes')
+  node
+    .command('add <machine...>')
+    .summary('Install or upgrade meshd over SSH, and create or join the cluster')
+    .description(
+      'Install meshd on machines, given as [USER@]HOST[:PORT], and join them to the selected ' +
+        'cluster. Without a cluster, or if --context has a new name, create the cluster and its ' +
+        'context. Nodes with an older version are upgraded one at a time. It is safe to repeat.',
+    )
+    .option('--advertise-addr <ip|interface>', 'Address at which other nodes reach a new node')
+    .option('-f, --force', 'Skip the checks of `meshctl doctor`')
+    .option('--package <file>', 'A .deb for each architecture (default: build it)', collect)
+    .option('--role <role>', 'Join as manager or worker (default: one or three managers)')
+    .action(async (names: string[], flags: AddNodeFlags) =>
+      (await import('../provision/add-nodes.ts')).addNodes(local, names, flags),
+    )
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
   withInspectFlags(node.command('inspect <node...>').description('Show details of nodes')).action(
     withSession(inspectNodes),

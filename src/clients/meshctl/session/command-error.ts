@@ -44,6 +44,10 @@ export class ExitStatus extends Error {
 export const usageError = (what: string, hint?: string): CommandError =>
   new CommandError(exitCodes.usage, { what, hint })
 
+/** Creates the error for a state that forbids the command (exit code 4). */
+export const conflictError = (what: string, hint: string): CommandError =>
+  new CommandError(exitCodes.conflict, { what, hint })
+
 /** Creates the usage error for a malformed flag value. */
 export const invalidValue = (flag: string, text: string, hint?: string): CommandError =>
   usageError(`invalid ${flag} ${JSON.stringify(text)}`, hint)

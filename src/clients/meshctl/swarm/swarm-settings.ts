@@ -71,7 +71,10 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
 }
 
 /** Prints those warnings of `GET /info` that concern a node that has just entered a cluster. */
-function printEntryWarnings({ io }: Session, warnings: readonly string[] | null | undefined): void {
+export function printEntryWarnings(
+  { io }: Session,
+  warnings: readonly string[] | null | undefined,
+): void {
   for (const warning of warnings ?? [])
     if (/swarm setting|engine is rootless|is outbound only/.test(warning)) io.err(`${warning}\n`)
 }

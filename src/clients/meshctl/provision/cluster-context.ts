@@ -1,0 +1,75 @@
+// Finds the cluster that `node add` extends, and points meshctl and docker at a new cluster.
+import { existsSync } from 'node:fs'
+import { text } from 'node:stream/consumers'
+import { requireContextName } from '../context/contexts.ts'
+import { spawnDocker } from '../image/local-docker.ts'
+import { conflictError, toCommandError } from '../session/command-error.ts'
+import { openClient, selectContext, type LocalSession } from '../session/connection.ts'
+import { defaultContext, readContexts, writeContexts } from '../session/context-store.ts'
+import type { CliIo } from '../session/session.ts'
+import type { SshMachine } from './ssh-machine.ts'
+
+const socketPath = '/run/meshd.sock'
+
+/**
+ * Returns the context of the cluster. It is new if the user names one that does not exist, or if none is
+ * selected and this machine is in no cluster. A cluster that does not answer is never taken for absent.
+ *
+ * @throws CommandError if a new context would have an invalid name, or replace another.
+ */
+export async function chooseClusterContext({ io, connection }: LocalSession) {
+  const known = [defaultContext, ...readContexts(io.env).contexts].map(({ name }) => name)
+  const { context: named, host } = connection
+  if (named !== undefined && host === undefined && !known.includes(named)) {
+    requireContextName(named)
+    return { name: named, isNew: true }
+  }
+  const { name } = selectContext(connection, io.env)
+  if (name !== defaultContext.name) return { name, isNew: false }
+  using client = openClient(connection, io.env)
+  const local = existsSync(socketPath) ? await client.call('GET /info') : null
+  if (local !== null && local.Swarm.LocalNodeState !== 'inactive') return { name, isNew: false }
+  if (!known.includes('meshd')) return { name: 'meshd', isNew: true }
+  const hint = 'add `--context meshd` for its cluster, or --context with a new name for another'
+  throw conflictError('the context meshd exists, but is not selected', hint)
+}
+
+/** Adds a manager to a saved context, so that the context outlasts the loss of another manager. */
+export function addEndpoint({ env }: CliIo, name: string, manager: SshMachine): void {
+  const file = readContexts(env)
+  const context = file.contexts.find((each) => each.name === name)
+  if (context === undefined) return
+  const endpoints = [...new Set([...context.endpoints, `ssh://${manager.name}`])]
+  const others = file.contexts.filter((each) => each !== context)
+  writeContexts(env, { ...file, contexts: [...others, { ...context, endpoints }] })
+}
+
+/** Creates and selects a context for meshctl and for docker. Beside a Swarm, docker stays with the Swarm. */
+export async function createContexts(
+  io: CliIo,
+  name: string,
+  manager: SshMachine,
+  isBesideSwarm: boolean,
+): Promise<void> {
+  const url = `ssh://${manager.name}`
+  const contexts = [...readContexts(io.env).contexts, { name, endpoints: [url] }]
+  writeContexts(io.env, { current: name, contexts })
+  io.out(`meshctl now uses the context ${name}\n`)
+  const docker = (...args: string[]) => spawnDocker(io, { args, failure: 'docker failed' }, text)
+  const create = (host: string) => docker('context', 'create', name, '--docker', `host=${host}`)
+  try {
+    await create(url + socketPath).catch(async (error: unknown) => {
+      if (isBesideSwarm || !toCommandError(error).text.why?.includes('extra path')) throw error
+      // Docker 20.10 cannot name a remote socket, and follows the login's context on that machine.
+      const select = `docker context create meshd --docker host=unix://${socketPath}; docker context use meshd`
+      await manager.run('select a docker context', select)
+      await create(url)
+    })
+    await docker('--context', name, 'node', 'ls')
+    if (isBesideSwarm) return io.out(`docker stays with the Swarm; use \`docker -c ${name}\`\n`)
+    await docker('context', 'use', name)
+    io.out(`docker now uses the context ${name}; \`docker context use default\` switches back\n`)
+  } catch (error) {
+    io.err(`warning: docker was not pointed at the cluster: ${toCommandError(error).text.why}\n`)
+  }
+}

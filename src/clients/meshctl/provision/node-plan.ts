@@ -1,0 +1,109 @@
+// Decides what `node add` does to which machine. It performs no I/O.
+import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import type { ApiNode } from '#model/responses/objects.ts'
+import type { ApiInfo } from '#model/responses/system.ts'
+import { conflictError } from '../session/command-error.ts'
+import { nodeName } from '../session/session.ts'
+
+/** What a login shows of a machine. */
+export interface MachineFacts {
+  readonly bootId: string
+  /** The IP address at which its sshd was reached. */
+  readonly address: string
+  /** Debian's name for it. Null without dpkg or systemd. */
+  readonly architecture: string | null
+  /** On the fullest disk to which an install writes. */
+  readonly freeBytes: number
+  readonly hasDaemon: boolean
+  /** False if its meshd, if any, is not from the Debian package. */
+  readonly hasPackage: boolean
+  readonly isInSwarm: boolean
+}
+
+/** A machine that the user has named. `info` is null if it has no meshd. */
+export interface NamedMachine extends MachineFacts {
+  readonly name: string
+  readonly info: ApiInfo | null
+}
+
+interface NodePlan<Machine> {
+  /** The machines that need the package. */
+  readonly installs: readonly Machine[]
+  /** The members among `installs`: managers first, and the leader as their last, for a single election. */
+  readonly upgrades: readonly Machine[]
+  /** The machines that are in no cluster, in the user's order. */
+  readonly joins: readonly Machine[]
+}
+
+/** Room for the package, its unpacked files, and an engine. */
+const minFreeBytes = 2 ** 30
+
+/**
+ * @param nodes - The cluster's nodes; empty if there is no cluster yet.
+ * @param version - The version of the package.
+ * @throws CommandError (conflict) if a machine cannot get that version, or belongs elsewhere.
+ */
+export function planNodes<Machine extends NamedMachine>(
+  machines: readonly Machine[],
+  nodes: readonly ApiNode[],
+  version: string,
+): NodePlan<Machine> {
+  const nodeOf = ({ info }: Machine) => nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
+  const joins = machines.filter((machine) => nodeOf(machine) === undefined)
+  for (const { name, info } of joins) {
+    const state = info?.Swarm.LocalNodeState ?? 'inactive'
+    if (state === 'locked')
+      throw conflictError(`${name} is locked`, 'run `meshctl swarm unlock` there')
+    if (state === 'inactive') continue
+    const hint = 'select its cluster with --context; a new context needs one of its managers too'
+    throw conflictError(`${name} belongs to another cluster, or was removed from a cluster`, hint)
+  }
+  const installs = machines.filter(({ info }) => info?.Mesh.Version !== version)
+  for (const machine of installs) requireInstallable(machine, version)
+  const rankOf = (machine: Machine): number => {
+    const status = nodeOf(machine)?.ManagerStatus
+    return status === undefined ? 2 : Number(status.Leader === true)
+  }
+  const upgrades = installs.filter(nodeOf).toSorted((a, b) => rankOf(a) - rankOf(b))
+  const isManagersOnly = [...installs, ...joins].every((machine) => nodeOf(machine)?.ManagerStatus)
+  for (const node of nodes) {
+    const running = node.Description.MeshVersion ?? ''
+    const what = `${nodeName(node)} runs meshd ${running}, and the package is ${version}`
+    if (isTooFarApart(running, version))
+      throw conflictError(what, `use another --package: ${skewRule}`)
+    const isLeftOut = node.ManagerStatus && !machines.map(nodeOf).includes(node)
+    if (isLeftOut && !isManagersOnly && isOlderRelease(running, version))
+      throw conflictError(what, 'name every manager too, because managers are upgraded first')
+  }
+  return { installs, upgrades, joins }
+}
+
+function requireInstallable(machine: NamedMachine, version: string): void {
+  const { name, info, freeBytes } = machine
+  if (info !== null && isNewer(info.Mesh.Version, version)) {
+    const what = `${name} runs meshd ${info.Mesh.Version}, which is newer than ${version}`
+    throw conflictError(what, 'name a newer package with --package')
+  }
+  if (machine.architecture === null || (machine.hasDaemon && !machine.hasPackage)) {
+    const what = `${name} lacks dpkg or systemd, or runs meshd from the tarball`
+    throw conflictError(what, `start the tarball of ${version} there, and repeat this command`)
+  }
+  if (freeBytes < minFreeBytes) {
+    const what = `${name} has ${humanBytes(freeBytes)} of free disk space, and needs ${humanBytes(minFreeBytes)}`
+    throw conflictError(what, 'make room in /usr/lib, /var/lib and /var/tmp')
+  }
+}
+
+/** Compares semantic versions. A pre-release comes before its release. */
+function isNewer(left: string, right: string): boolean {
+  if (left.startsWith(`${right}-`)) return false
+  return right.startsWith(`${left}-`) || left.localeCompare(right, 'en', { numeric: true }) > 0
+}
+
+/**
+ * Returns how many of the joining machines become managers. Three managers survive the loss of any one.
+ * Two survive no loss and fail twice as often as one, so a single manager stays alone until there can be three.
+ */
+export const countNewManagers = (managers: number, joining: number): number =>
+  managers + joining >= 3 ? Math.max(3 - managers, 0) : 0

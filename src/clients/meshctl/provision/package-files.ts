@@ -1,0 +1,50 @@
+// The Debian packages that `node add` installs: the user's files, or a build of this checkout.
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { basename } from 'node:path'
+import { promisify } from 'node:util'
+import { packageBuilder, productVersion } from '#platform/runtime/paths.ts'
+import { fileError, invalidValue, usageError } from '../session/command-error.ts'
+import type { CliIo } from '../session/session.ts'
+import type { NamedMachine } from './node-plan.ts'
+
+/**
+ * Returns the version of the files, or that of meshctl if there are none. It reads their names,
+ * because the user's machine may lack dpkg.
+ *
+ * @throws CommandError (usage) if a file is missing or has another name, or if the versions differ.
+ */
+export function packageVersionOf(files: readonly string[]): string {
+  const versions = files.map((file) => {
+    const version = /^meshd_(\d[^_]+)_\w+\.deb$/.exec(basename(file))?.[1]
+    if (version !== undefined && existsSync(file)) return version.replace('~', '-')
+    throw invalidValue('--package', file, 'name an existing file meshd_VERSION_ARCH.deb')
+  })
+  if (new Set(versions).size > 1) throw usageError('the packages have different versions')
+  return versions[0] ?? productVersion
+}
+
+/** @throws CommandError (usage) if no file has the machine's architecture. */
+export function packageFor({ name, architecture }: NamedMachine, files: readonly string[]): string {
+  const found = files.find((file) => file.endsWith(`_${architecture}.deb`))
+  if (found !== undefined) return found
+  const hint = 'build it in a checkout with `npm run package -- --arch ARCH`, and add --package'
+  throw usageError(`${name} needs a package for ${architecture}`, hint)
+}
+
+/** Builds the machines' packages in `folder`, and returns their paths. Only a checkout can build any. */
+export async function buildPackagesFor(
+  machines: readonly NamedMachine[],
+  folder: string,
+  io: CliIo,
+): Promise<string[]> {
+  const wanted = ['amd64', 'arm64'].filter((it) => machines.some((m) => m.architecture === it))
+  if (packageBuilder === null || wanted.length === 0) return []
+  io.out(`Building meshd ${productVersion} for ${wanted.join(' and ')}\n`)
+  // xz would take minutes, and ssh compresses in seconds.
+  const args = [packageBuilder, '--no-compress', '--out', folder, '--arch', ...wanted]
+  const { stdout } = await promisify(execFile)(process.execPath, args).catch(({ stderr }) => {
+    throw fileError('cannot build the package', stderr)
+  })
+  return stdout.trim().split('\n')
+}

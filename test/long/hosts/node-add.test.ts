@@ -1,0 +1,129 @@
+// `meshctl node add` on booted machines with sshd. Each test starts from the state that the one before it left.
+//
+// h1: Debian 12 with a Swarm and two addresses, as root. h2: Debian 13, with sudo and a password.
+// h3: Debian 12 without an engine, with sudo and no password.
+
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import { productVersion } from '#platform/runtime/paths.ts'
+import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
+import { failuresDuring, runOnAll } from '#test/support/hosts/host-cluster.ts'
+import { createWorkstation, type Workstation } from '#test/support/hosts/workstation.ts'
+import { architecture, buildPackages } from '#test/support/package/documents.ts'
+
+const nextVersion = productVersion.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const password = 'a-sudo-password'
+const all = 'root@h1 ops@h2 ops@h3'
+
+describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false }, () => {
+  let lan: DebianLan
+  let laptop: Workstation
+  const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
+  const add = (args: string, version = productVersion): string =>
+    `meshctl node add ${args} --package ${lan.share}/meshd_${version}_${architecture}.deb <<<${password}`
+  const versions = (): Promise<string[]> =>
+    runOnAll(lan, "dpkg-query -Wf '${Version}' meshd || true")
+  const daemonPids = (): Promise<string[]> => runOnAll(lan, 'systemctl show -p MainPID meshd')
+
+  async function assertFails(script: string, exitCode: number, message: RegExp): Promise<void> {
+    const { code, stdout } = await laptop.attempt(script)
+    assert.match(stdout, message)
+    assert.equal(code, exitCode)
+  }
+
+  before(async () => {
+    lan = new DebianLan()
+    await lan.boot(['bookworm', 'trixie', 'bookworm'])
+    laptop = await createWorkstation(lan)
+    await h(1).run(`ip address add 198.18.62.1/24 dev eth0
+      docker swarm init --advertise-addr ${h(1).address}`)
+    await h(2).run(`useradd -m -G sudo ops; echo ops:${password} | chpasswd`)
+    await h(3).run(`useradd -m ops; echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
+      systemctl stop docker.socket docker; apt-get remove docker.io; rm -f /run/docker.sock`)
+    for (const version of [productVersion, nextVersion])
+      await buildPackages(lan.share, '--no-compress', '--version', version)
+  })
+  after(() => lan[Symbol.asyncDispose]())
+
+  test('a wrong host, port, password or architecture, or a full disk, changes no machine', async () => {
+    await assertFails(add('root@h1 root@198.18.61.9'), 5, /61.9: cannot log in\n.*No route to host/)
+    await assertFails(add('root@h1 ops@h3:2222'), 5, /port 2222: Connection refused/)
+    await assertFails(add(`root@h1 root@${h(1).address}`), 2, /are the same machine/)
+    await assertFails(`${add(all)}-wrong`, 1, /ops@h2: cannot become root\n.*incorrect password/)
+    const other = `meshd_${productVersion}_riscv64.deb`
+    const addOther = `touch ${other}; meshctl node add root@h1 --package ${other}`
+    await assertFails(addOther, 2, /root@h1 needs a package for a..64/)
+    await h(3).run('mount -t tmpfs -o size=4k tmpfs /var/tmp; echo >/var/tmp/full')
+    await assertFails(add(all), 4, /ops@h3 has 0 ?B of free disk space/)
+    await h(3).run('umount /var/tmp')
+    assert.deepEqual(await versions(), ['', '', ''])
+  })
+
+  test('a disk that fills up during the install is named', async () => {
+    await h(2).run('mkdir /usr/lib/meshd; mount -t tmpfs -o size=1m tmpfs /usr/lib/meshd')
+    await assertFails(add('ops@h2'), 1, /cannot install meshd\n.*No space left/)
+    await h(2).run('umount /usr/lib/meshd; [ -z "$(find /var/tmp -name meshd.deb)" ]')
+  })
+
+  test("the doctor's error on the last machine keeps the first from creating a cluster", async () => {
+    await h(2).run('systemctl mask --now docker.socket docker.service')
+    await assertFails(add('root@h1 ops@h2'), 8, /because ops@h2 has a problem\n.*engine/)
+    await h(2).run('systemctl unmask docker.socket docker; systemctl start docker.socket docker')
+    assert.match(await h(1).run('meshctl info'), /Swarm: inactive/)
+  })
+
+  test('a closed port stops a join, and a repetition completes three managers', async () => {
+    const rule = 'INPUT -i eth0 -p tcp -m multiport --dports 2377,7946,4789 -j DROP'
+    await h(3).run(`iptables -A ${rule}`)
+    await assertFails(add(all), 1, /ops@h3: joining .*\nerror: [^]*(2377|7946|4789)/)
+    await h(3).run(`iptables -D ${rule}`)
+    const output = await laptop.run(add(all))
+    assert.match(output, /3 managers and 0 workers/)
+    assert.doesNotMatch(output, /installing|created/)
+  })
+
+  test('meshctl and a docker context reach the cluster, and docker stays with the Swarm', async () => {
+    const contexts = await laptop.run('meshctl context ls')
+    assert.match(contexts, /meshd \* +ssh:..root@h1,ssh:..ops@h2,ssh:..ops@h3/)
+    assert.equal(await laptop.run('docker -c meshd node ls --format {{.Hostname}}'), 'h1\nh2\nh3')
+    assert.equal(await laptop.run('docker context inspect -f {{.Name}}'), 'default')
+    assert.equal(await h(1).run('docker node ls --format {{.Hostname}}={{.Status}}'), 'h1=Ready')
+  })
+
+  test("sudo's log of command lines has no token and no password", async () => {
+    const journal = await h(2).run('journalctl --all --output cat')
+    assert.match(journal, /COMMAND=.*usermod/)
+    assert.doesNotMatch(journal, new RegExp(`SWMTKN|${password}`))
+  })
+
+  test("an installed meshctl gets contexts without a restart, also for Debian 12's docker", async () => {
+    const pids = await daemonPids()
+    const output = await h(1)
+      .run(`install -D -m 600 key ~/.ssh/id_ed25519; cp ssh_config ~/.ssh/config
+      export MESH_CONFIG=/tmp/config DOCKER_CONFIG=/tmp/config
+      meshctl node add --context other ops@h3 2>&1; docker node ls`)
+    assert.match(output, /h2 +Ready/)
+    assert.deepEqual(await daemonPids(), pids)
+  })
+
+  test('an upgrade stops at the first problem, unlocks managers, and fails no request', async () => {
+    await laptop.run(`meshctl swarm update --autolock=true >/dev/null
+      meshctl service create --quiet --name web --replicas 2 --publish 8080:80 meshd/whoami`)
+    const leader = /(h\d) Leader/.exec(
+      await laptop.run("meshctl node ls --format '{{.Hostname}} {{.ManagerStatus}}'"),
+    )?.[1]
+    const [first, second] = lan.hosts.filter(({ name }) => name !== leader)
+    const urls = lan.hosts.map(({ address }) => `http://${address}:8080/`)
+    const failed = await failuresDuring({ urls, periodMs: 50, keepAliveClients: 0 }, async () => {
+      await second?.run('apt-mark hold meshd')
+      await assertFails(add(all, nextVersion), 1, /cannot install meshd\n.*Held packages/)
+      const expected = lan.hosts.map((host) => (host === first ? nextVersion : productVersion))
+      assert.deepEqual(await versions(), expected)
+      await second?.run('apt-mark unhold meshd')
+      await laptop.run(add(all, nextVersion))
+    })
+    assert.deepEqual(failed, [])
+    assert.deepEqual(await versions(), [nextVersion, nextVersion, nextVersion])
+    await assertFails(add(all), 4, /which is newer than/)
+  })
+})
