@@ -64,7 +64,7 @@ function report(archive: string): void {
 }
 
 try {
-  // The README installs `dist/meshd_*.deb`, which must not match an earlier build.
+  // A user's `dist/meshd_*.deb` must not match an earlier build.
   if (program.getOptionValueSource('out') === 'default')
     rmSync(dist, { recursive: true, force: true })
   mkdirSync(outDir, { recursive: true })

@@ -97,9 +97,15 @@ describe('the Debian package', { skip }, () => {
     assert.deepEqual(readdirSync(dist).toSorted(), ['SHA256SUMS', debOf(productVersion)])
   })
 
-  test("the README's commands install meshd, create a cluster and run a service", async () => {
-    const [build, ...commands] = documentedCommands('README.md', 'Install')
-    assert.equal(build, 'npm run package')
+  test("the guide's commands install meshd, create a cluster and run a service", async () => {
+    const [install = ''] = documentedCommands('docs/install.md', 'The Debian package')
+    const commands = [
+      install.replace('./', './dist/'),
+      ...documentedCommands('docs/install.md', 'Create or join a cluster'),
+      'docker node ls',
+      'meshctl service create --name hello --replicas 2 --publish 8081:80 meshd/whoami',
+      'curl 10.0.0.1:8081',
+    ]
     const outputs: string[] = []
     for (const command of commands) outputs.push(await run(command))
     const outputOf = (start: string): string =>

@@ -1,24 +1,23 @@
-// Runs the commands of the README and then those of docs/tutorial.md, on three booted machines. Each test starts
-// from the state that the one before it left.
+// Runs the commands of docs/tutorial.md and then those of the README, from this checkout against three booted
+// machines. Each test starts from the state that the one before it left.
 //
-// A block's first line names its machines. `# shows: TEXT` is expected in a command's output, and a command
-// with `# soon shows: TEXT` is repeated until it has that. Only addresses, TOKEN and TOPIC are replaced.
+// A command must print the lines that the page shows, in which numbers may differ and `…` stands for any text.
+// A command that only reads is repeated until it does. Only addresses and TOPIC are replaced.
 
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { packImage } from '#test/support/docker/program-image.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { DebianLan, hostsUnavailable, type DebianHost } from '#test/support/hosts/debian-hosts.ts'
 import { findingsOn, runOnAll } from '#test/support/hosts/host-cluster.ts'
 import { startPublicServices } from '#test/support/hosts/public-services.ts'
-import { buildPackages, documentedCommands } from '#test/support/package/documents.ts'
+import { createWorkstation, type Workstation } from '#test/support/hosts/workstation.ts'
 import { postgresImage } from '#test/support/volumes/postgres-image.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
 
-const sections = readSourceFile('docs/tutorial.md').split(/^## /m).slice(1)
-const [build, ...readmeCommands] = documentedCommands('README.md', 'Install')
 const topic = 'a-long-random-topic'
 
 /** Like the entrypoint of the public image, it trusts the local socket and takes the password from a file. */
@@ -33,41 +32,43 @@ fi
 exec postgres -h '*'
 `
 
-const stackFileOf = (text: string): string | undefined => /```yaml\n([^]*?)```/.exec(text)?.[1]
+const patternOf = (line: string): RegExp =>
+  new RegExp(
+    line
+      .trim()
+      .replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')
+      .replaceAll(/\b\d+/g, '\\d+')
+      .replaceAll(/ *… */g, '.*')
+      .replaceAll(/ +/g, ' +'),
+  )
 
-describe('the first hour', { skip: hostsUnavailable('pebble', 'openssl') ?? false }, () => {
+const skip = hostsUnavailable('pebble', 'openssl', 'ssh', 'docker', 'curl') ?? false
+
+describe('the first hour', { skip }, () => {
   const scope = new AsyncDisposableStack()
   let lan: DebianLan
-  let token = ''
+  let laptop: Workstation
   const n = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
 
-  /** Returns the output and the error output. */
-  async function runLine(host: DebianHost, line: string): Promise<string> {
-    const command = line
-      .replaceAll('10.0.0.', '198.18.61.')
-      .replace('TOKEN', token)
-      .replace('TOPIC', topic)
-    const [, soon, expected = ''] = /# (soon )?shows: (.*)/.exec(line) ?? []
-    const attempt = async (): Promise<string> => {
-      const output = await host.run(`exec 2>&1; ${command}`)
-      assert.ok(output.includes(expected), `${command}\n${output}`)
-      return output
+  async function runCommand(line: string, ...shown: string[]): Promise<void> {
+    const command = line.replaceAll('10.0.0.', '198.18.61.').replace('TOPIC', topic)
+    const attempt = async (): Promise<void> => {
+      const output = await laptop.run(command)
+      for (const expected of shown) assert.match(output, patternOf(expected))
+      assert.doesNotMatch(output, /meshd\/whoami.*registry/)
     }
-    const output = await (soon === undefined ? attempt() : eventually(attempt, 300_000, 3000))
-    console.log(`${host.name}$ ${command}\n${output}`)
-    token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
-    return output
+    const isRead = /^curl| ls\b| doctor|'SELECT/.test(command)
+    await (isRead ? eventually(attempt, 180_000, 3000) : attempt())
   }
 
-  async function runBlock(where: string, block: string): Promise<void> {
-    if (where.endsWith('unless it has a cluster')) {
-      assert.ok(readmeCommands.includes(block.replace('meshctl', 'docker')), block)
-      return
-    }
-    const hosts = lan.hosts.filter((_, at) => new RegExp(`every machine|n${at + 1}`).test(where))
-    assert.notEqual(hosts.length, 0, where)
-    for (const line of block.split('\n')) {
-      await Promise.all(hosts.map((host) => runLine(host, line)))
+  async function runSection(section: string): Promise<void> {
+    const [, name, content = ''] = /`(\w+\.yaml)`[^]*?```yaml\n([^]*?)```/.exec(section) ?? []
+    if (name !== undefined) writeFileSync(join(laptop.home, name), content)
+    for (const [, block = ''] of section.matchAll(/```console\n([^]*?)```/g)) {
+      for (const step of block.split(/^\$ /m).slice(1)) {
+        const [command = '', ...shown] = step.trim().split('\n')
+        await runCommand(command, ...shown)
+      }
     }
   }
 
@@ -75,55 +76,48 @@ describe('the first hour', { skip: hostsUnavailable('pebble', 'openssl') ?? fals
     lan = scope.use(new DebianLan())
     await lan.boot(['bookworm', 'trixie', 'bookworm'])
     scope.use(await startPublicServices(lan, { name: 'shop.example.com', host: n(1) }))
+    laptop = await createWorkstation(lan)
+    symlinkSync(join(productRoot, 'bin'), join(laptop.home, 'bin'))
+    const addresses = `resolve = ntfy.sh:443:198.18.61.254\nresolve = *:443:${n(1).address}`
+    writeFileSync(join(laptop.home, '.curlrc'), `cacert = ${lan.share}/roots.pem\n${addresses}\n`)
     const { archive, flags } = await packImage(lan.share, postgresImage(postgresEntrypoint, {}))
     const quoted = flags.map((flag) => `'${flag}'`).join(' ')
     await runOnAll(
       lan,
       `hostname "$(hostname | tr h n)"
       echo "127.0.0.1 $(hostname)" >>/etc/hosts
-      printf 'APT::Get::Assume-Yes "true";\\nAcquire::Retries "0";\\n' >/etc/apt/apt.conf.d/91tutorial
-      [ "$(hostname)" = n3 ] || docker import ${quoted} ${basename(archive)} postgres:17`,
+      [ "$(hostname)" != n1 ] || docker import ${quoted} ${basename(archive)} postgres:17`,
     )
   })
   after(() => scope.disposeAsync())
 
-  test("the README's commands run a service, without a warning about a registry", async () => {
-    assert.equal(build, 'npm run package')
-    await buildPackages(join(lan.share, 'dist'), '--no-compress')
-    for (const command of readmeCommands) {
-      assert.doesNotMatch(await runLine(n(1), command), /registry/)
+  for (const page of ['docs/tutorial.md', 'README.md']) {
+    const sections = readSourceFile(page).split(/^## /m)
+    for (const section of sections.filter((text) => text.includes('```console'))) {
+      test(`the step "${section.split('\n')[0]}" of ${page} works`, () => runSection(section))
     }
-  })
-
-  for (const section of sections.filter((text) => text.includes('```'))) {
-    test(`the tutorial's step "${section.split('\n')[0]}" works`, async () => {
-      const stackFile = stackFileOf(section)
-      const [, fileName = ''] = /Save this file as `(.*?)`/.exec(section) ?? []
-      if (stackFile !== undefined) writeFileSync(join(lan.share, fileName), stackFile)
-      const blocks = [...section.matchAll(/```sh\n# on (.*)\n([^]*?)\n```/g)]
-      assert.equal(blocks.length, section.split('```sh').length - 1, 'a block names no machine')
-      for (const [, where = '', block = ''] of blocks) await runBlock(where, block)
-    })
   }
 
   test('the end of the alert arrives, and the doctor finds no error', async () => {
     const messages = `curl -sS 'https://ntfy.sh/${topic}/json?poll=1'`
-    await runLine(n(1), `${messages} # soon shows: Resolved`)
+    await runCommand(messages, 'Resolved')
     const errors = (await findingsOn(n(1))).filter(({ Severity }) => Severity === 'error')
     assert.deepEqual(errors, [])
   })
 
-  test("the README's service still runs, and its stack file is accepted beside the others", async () => {
-    await n(1).run(`curl --fail ${n(1).address}:8081`)
-    writeFileSync(join(lan.share, 'readme.yaml'), stackFileOf(readSourceFile('README.md')) ?? '')
-    await runLine(n(1), 'meshctl stack deploy --dry-run -c readme.yaml site # shows: site_web')
+  test("docker leads to three managers, and Debian 12's docker deploys both files", async () => {
+    assert.equal(await laptop.run('docker info --format {{.Swarm.Managers}}'), '3')
+    for (const name of ['shop', 'site']) {
+      const deploy = `docker -H unix:///run/meshd.sock stack deploy --resolve-image never -c - ${name}`
+      await laptop.run(`ssh root@h1 ${deploy} <${name}.yaml`)
+    }
   })
 
   test('a purge of meshd keeps volumes, and one of docker.io deletes them, as docs/hosts.md warns', async () => {
     const file = '/var/lib/docker/volumes/kept/_data/file'
     const purge = async (host: DebianHost): Promise<void> => {
       await host.run(`docker -c default volume create kept; touch ${file}`)
-      assert.doesNotMatch(await runLine(host, 'apt purge meshd'), /apt purge/)
+      assert.doesNotMatch(await host.run('apt purge meshd 2>&1'), /apt purge/)
       await host.run(`[ -e ${file} ]`)
       // The exit code is not checked, because /var/lib/docker is a mount point here and cannot be removed.
       await host.attempt('apt purge docker.io')

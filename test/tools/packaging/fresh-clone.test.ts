@@ -1,4 +1,4 @@
-// What a new user meets in a checkout. `test/e2e/package/install.test.ts` runs the README's install.
+// What a new user meets in a checkout. `test/long/guides/tutorial.test.ts` runs the README's commands.
 
 import assert from 'node:assert/strict'
 import { globSync, mkdtempDisposableSync } from 'node:fs'
@@ -8,19 +8,19 @@ import { test } from 'node:test'
 import { parse } from 'yaml'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '#test/support/daemon.ts'
-import { documentedCommands } from '#test/support/package/documents.ts'
 import { readSourceFile, writeTreeFile } from '#tools/packaging/release.ts'
 
 test('the README opens with npm start and npm test, and stops the first before the install', () => {
   const [, first, second = ''] = readSourceFile('README.md').split(/^## /m)
   assert.match(first ?? '', /^ {4}npm start .*\n {4}npm test /m)
   // Its nodes listen on the cluster ports, which the installed daemon binds on all addresses.
-  assert.match(second, /^Install\n\nStop `npm start` first/)
+  assert.match(second, /stop `npm start` first/)
 })
 
 test("the README's service and the example stack publish different ports", () => {
-  const commands = documentedCommands('README.md', 'Install').join('\n')
-  const ofReadme = [...commands.matchAll(/ (?:--publish|-p) (\d+):/g)].map(([, port]) => port)
+  const ofReadme = [...readSourceFile('README.md').matchAll(/ports: \[.(\d+):/g)].map(
+    ([, port]) => port,
+  )
   const { services } = parse(readSourceFile('docs/examples/notes/compose.yaml')) as {
     services: Record<string, { ports?: string[] }>
   }
@@ -35,12 +35,14 @@ test("the README's service and the example stack publish different ports", () =>
 })
 
 test("the README's figures are results of docs/benchmarks.md", () => {
-  const [introduction = ''] = readSourceFile('README.md').split(/^## /m)
   const results = readSourceFile('docs/benchmarks.md').matchAll(
     /(?:Traefik|HAProxy|VXLAN) +\| \**([\d.]+)/g,
   )
   const known = new Set(Array.from(results, ([, result]) => result))
-  const figures = introduction.match(/\b\d\.\d\d\b/g) ?? assert.fail('it has no figures')
+  const percentages =
+    readSourceFile('README.md').match(/\d+(?= %)/g) ?? assert.fail('it has no figures')
+  assert.ok(percentages.length <= 3)
+  const figures = percentages.map((percent) => (Number(percent) / 100).toFixed(2))
   assert.deepEqual(
     figures.filter((figure) => !known.has(figure)),
     [],
