@@ -110,6 +110,7 @@ export async function startApi(
       processes: () => observeProcesses(config.dataDir, ingress),
       logs: () => ({ daemon: options.logTail.lines, ingress: ingress.logTail.lines }),
       load: () => ingress.counts.load,
+      errors: () => ingress.errors.rows,
       probeGossipPorts: (targets) => node.probeGossipPorts(targets),
     },
     eventLoopDelayMs: options.eventLoopDelayMs,

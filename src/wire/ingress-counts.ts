@@ -5,6 +5,7 @@ import * as z from 'zod'
 import { maxFigure } from '#model/stats/sum-counts.ts'
 import { clientCells } from '#model/traffic/client-groups.ts'
 import { emptyVersionCount, latencyBuckets } from '#model/traffic/figures.ts'
+import { ingressErrorsSchema } from './ingress-errors.ts'
 import {
   capacityBounds,
   dropReasons,
@@ -183,6 +184,8 @@ export const ingressCountsSchema = z.object({
   loads: serviceLoadsSchema.exactOptional(),
   /** Absent until a worker has reported. */
   load: loadCountsSchema.exactOptional(),
+  /** Only the errors since the previous report, so that a quiet ingress sends none. */
+  errors: ingressErrorsSchema.exactOptional(),
   /** The servers outside the cluster that fail their health checks. Absent if there is none. */
   failingServers: z
     .array(z.tuple([id, id]).readonly())

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
-import { createServer, type Server } from 'node:net'
+import { connect, createServer, type Server } from 'node:net'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
@@ -224,6 +224,15 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     const { stdout } = await at(0).meshctl('backup', 'ls', '--format', '{{.Status}}', 'cluster')
     assert.match(stdout, /^verified$/m)
     assert.match((await at(0).meshctl('doctor', '--verbose')).stdout, /^backups +ok/m)
+  })
+
+  test('ingress errors says why a worker has refused a request', async () => {
+    const socket = connect(port, at(1).address).on('error', () => {})
+    socket.resume().end('GET / HTTP/1.1\r\nHost: web\r\nExpect: more\r\n\r\n')
+    await waitFor('the manager lists it', async () => {
+      const { stdout } = await at(0).meshctl('ingress', 'errors')
+      return /ago +n2 +1 +417 +web:\d+ +127\S+ +only the expectation/.test(stdout)
+    })
   })
 
   test('every metric and label of the alert rules and the Grafana dashboard exists', async () => {

@@ -13,6 +13,7 @@ import type {
   FailoverCounts,
   TrafficCount,
 } from '#wire/ingress-counts.ts'
+import type { ErrorTable } from '#wire/ingress-errors.ts'
 import {
   dnsResults,
   dropReasons,
@@ -34,6 +35,7 @@ interface IngressStats {
   readonly counts: IngressCounts
   readonly drains: DrainCounts
   readonly failover: FailoverCounts
+  readonly errors?: ErrorTable
 }
 
 /** Converts the counters of this node's ingress to metrics, with names in place of ids. */
@@ -60,7 +62,21 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...failoverMetrics(failover),
     dnsMetric(counts),
     ...loadMetrics(counts),
+    handshakeMetric(stats),
   ]
+}
+
+function handshakeMetric({ errors }: IngressStats): Metric {
+  const failed = errors?.rows.filter(({ Status }) => Status === 'TLS') ?? []
+  return {
+    name: 'meshd_ingress_failed_handshakes_total',
+    type: 'counter',
+    help: 'TLS handshakes of clients that failed, by reason.',
+    samples: [...Map.groupBy(failed, ({ Reason }) => Reason)].map(([reason, rows]) => ({
+      labels: { reason },
+      value: rows.reduce((sum, { Count }) => sum + Count, 0),
+    })),
+  }
 }
 
 function loadMetrics({ load }: IngressCounts): Metric[] {

@@ -1,13 +1,15 @@
 import type { ConcurrencyLimiter } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import type { TcpRoute } from '#model/edge/route-model.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
 import type { ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
 import type { DownstreamSocket } from '#platform/io/socket-stream.ts'
+import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { CredentialStore } from '../tls/credential-store.ts'
 import type { TlsAcceptors } from '../tls/tls-acceptors.ts'
-import type { TlsAcceptor } from '../tls/tls-codec.ts'
+import { subjectOf, type TlsAcceptor } from '../tls/tls-codec.ts'
 import { DownstreamTlsStream } from '../tls/tls-stream.ts'
 import type { UpstreamHandshake } from '../upstream/handshake-dial.ts'
 import { handshakeRecordType, parseClientHello, type ClientHello } from './client-hello.ts'
@@ -22,6 +24,8 @@ export interface EntryConnectionDeps {
   readonly acceptors: TlsAcceptors
   /** Counts a connection from the first byte of its ClientHello to the end of its handshake. */
   readonly handshakes: ConcurrencyLimiter
+  /** `Detail` is the subject of a refused client certificate, or empty. */
+  onHandshakeFailed(error: IngressErrorEvent): void
 }
 
 /** Receives the outcome of an `EntryConnection`. Exactly one method is called. */
@@ -49,6 +53,9 @@ const prefaceStart = Buffer.from('PRI ')
 /** Fatal alerts (RFC 8446 §6), which need no session. */
 const alertOf = (description: number): Uint8Array => Uint8Array.of(21, 3, 3, 0, 2, 2, description)
 const alerts = { decodeError: 50, internalError: 80, unrecognizedName: 112, noProtocol: 120 }
+const tooManyHandshakes = 'too many handshakes are in progress'
+const notAllowed = "the route's ipAllowList lacks the client"
+const maxSubjectLength = 200
 const noBytes = new Uint8Array(0)
 
 /**
@@ -70,6 +77,7 @@ export class EntryConnection implements StreamHandler {
   readonly #cleanups: (() => void)[] = []
   #cancelSilence: (() => void) | null = null
   #isCounted = false
+  #serverName = ''
   /** The client has sent PostgreSQL's SSLRequest, and has been answered. */
   #isPostgres = false
 
@@ -96,7 +104,9 @@ export class EntryConnection implements StreamHandler {
       this.#cleanups.push(this.#cancelSilence)
     }
     this.#cleanups.push(
-      clock.after(timeoutMs, () => (this.#length > 0 ? this.reset() : this.onEnd())),
+      clock.after(timeoutMs, () =>
+        this.#length > 0 ? this.#abort('the handshake timed out') : this.onEnd(),
+      ),
     )
     this.#socket.setHandler(this)
     this.#socket.resume()
@@ -168,16 +178,17 @@ export class EntryConnection implements StreamHandler {
   }
 
   #readClientHello(): void {
-    if (!this.#isCounted && !this.#countHandshake()) return this.reset()
+    if (!this.#isCounted && !this.#countHandshake()) return this.#abort(tooManyHandshakes)
     const result = parseClientHello(this.#buffer.subarray(0, this.#length))
     if (result.kind === 'incomplete') this.#neededBytes = result.neededBytes
-    else if (result.kind === 'invalid') this.#refuse(alerts.decodeError)
+    else if (result.kind === 'invalid')
+      this.#refuse(alerts.decodeError, 'the ClientHello is malformed')
     else this.#routeTls(result)
   }
 
   #countHandshake(): boolean {
     const leave = this.#deps.handshakes.enter(this.clientHost, () => {
-      this.reset()
+      this.#abort(tooManyHandshakes)
       return true
     })
     if (leave !== null) this.#cleanups.push(leave)
@@ -187,6 +198,7 @@ export class EntryConnection implements StreamHandler {
 
   #routeTls(hello: ClientHello): void {
     const { serverName, protocols } = hello
+    this.#serverName = serverName
     const { acceptors, credentials } = this.#deps
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
     const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
@@ -196,16 +208,18 @@ export class EntryConnection implements StreamHandler {
     const isPassthrough = tcp?.route.tls === 'passthrough'
     const fallback = this.#routes.matchFallback(serverName, isChallenge && !isPassthrough)
     if (fallback !== undefined) return this.#relay(fallback)
-    if (this.#isPostgres && tcp === undefined) return this.#refuse(alerts.unrecognizedName)
+    if (this.#isPostgres && tcp === undefined)
+      return this.#refuse(alerts.unrecognizedName, 'no TCP route has this name')
     // A task behind a passthrough route may order its own certificates.
     if (isPassthrough) return this.#relay(tcp)
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
-    if (isChallenge) return this.#refuse(alerts.unrecognizedName)
-    if (tcp?.admits(this.clientHost) === false) return this.reset()
+    if (isChallenge) return this.#refuse(alerts.unrecognizedName, 'no ACME challenge is pending')
+    if (tcp?.admits(this.clientHost) === false) return this.#abort(notAllowed)
     const { requirements } = this.#routes
     const requirement = tcp ? requirements.ofRoute(tcp.route) : requirements.ofHost(serverName)
     const acceptor = acceptors.forName(serverName, requirement)
-    if (acceptor === null) this.#refuse(alerts.internalError)
+    if (acceptor === null)
+      this.#refuse(alerts.internalError, 'no usable certificate or TLS options')
     else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
     else this.#terminateTcp(acceptor, protocols, tcp)
   }
@@ -228,7 +242,8 @@ export class EntryConnection implements StreamHandler {
     const { serverName, protocols: offered } = hello
     const protocol = [...httpProtocols, 'http/1.0'].find((each) => offered.includes(each)) ?? null
     // RFC 7301 §3.2. It keeps a client of another protocol from being redirected to HTTP.
-    if (protocol === null && offered.length > 0) return this.#refuse(alerts.noProtocol)
+    if (protocol === null && offered.length > 0)
+      return this.#refuse(alerts.noProtocol, 'the client offers no HTTP protocol')
     this.#terminate(acceptor, protocol, (stream) => {
       const { version, cipher, certificates } = stream.describe()
       stream.tls = { version, cipher, certificates, serverName, protocols: offered, optionsId }
@@ -256,13 +271,18 @@ export class EntryConnection implements StreamHandler {
         this.#finish()
         onEstablished(stream)
       },
-      onHandshakeFailed: () => this.onClosed(),
+      onHandshakeFailed: (reason, refused) => {
+        const subject = refused && quote(subjectOf(refused).slice(0, maxSubjectLength))
+        this.#report(reason.replace(/^\S+ alert /, 'the client sent the alert: '), subject)
+        this.onClosed()
+      },
     })
   }
 
   #relay({ route, admits }: CompiledTcpRoute): void {
     this.#finish()
     if (!admits(this.clientHost)) {
+      this.#report(notAllowed)
       this.#socket.reset()
       return this.#handler.onClosed(true)
     }
@@ -270,7 +290,20 @@ export class EntryConnection implements StreamHandler {
     this.#handler.onTcp(this.#rewind(), route, handshake)
   }
 
-  #refuse(description: number): void {
+  /** Says why a connection fails, if it has begun a handshake. */
+  #report(Reason: string, Detail = ''): void {
+    if (!this.#isCounted) return
+    const ends = { Target: this.#serverName, Client: this.clientHost }
+    this.#deps.onHandshakeFailed({ Status: 'TLS', Reason, Detail, ...ends })
+  }
+
+  #abort(reason: string): void {
+    this.#report(reason)
+    this.reset()
+  }
+
+  #refuse(description: number, reason: string): void {
+    this.#report(reason)
     const alert = alertOf(description)
     this.#socket.send(this.#deps.loop.wrap(alert), 0, alert.length)
     this.onEnd()

@@ -14,6 +14,7 @@ import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { applyRouteDelta } from '#wire/tables/route-delta.ts'
 import { firstTunnelMs, tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
+import { ErrorTable, type IngressErrorEvent } from '#wire/ingress-errors.ts'
 import { failingServersOf, listenerKey, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
 import { hostRemedies } from '#model/remedies.ts'
@@ -124,6 +125,7 @@ export class IngressWorker {
   readonly #stalls: StalledDownloads
   readonly #accessLog: AccessLog
   readonly #accessFile: LineQueue
+  readonly #errors = new ErrorTable()
   readonly #warningThrottle: LogThrottle
   /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
   readonly #gatewayErrorThrottle: LogThrottle
@@ -207,6 +209,7 @@ export class IngressWorker {
       writeAccessLine: (line) => this.#accessFile.add(line),
       load: this.load,
       onGatewayError: (error) => this.#warnGatewayError(error),
+      onErrorResponse: (error) => this.#recordError(error),
       buckets: deps.buckets,
       spool: deps.spool,
       keyAuthorizationOf: (token) => this.#credentials.keyAuthorizationOf(token),
@@ -297,6 +300,7 @@ export class IngressWorker {
       peers: this.#peerStats.counts(),
       networks: this.#overlay.counts(),
       load: this.load.report(),
+      ...this.#errors.take(),
       ...failingServersOf(this.#health.failures),
     }
     this.#deps.send({ kind: 'counters', counts })
@@ -472,6 +476,7 @@ export class IngressWorker {
       credentials: this.#credentials,
       acceptors: this.#acceptors,
       handshakes: new ConcurrencyLimiter(this.#deps.handshakeLimits ?? edgeHandshakeLimits),
+      onHandshakeFailed: (error: IngressErrorEvent) => this.#onHandshakeFailed(error),
       onRejected: (remoteHost: string, reason: string) =>
         this.#warn('refused at a published port', remoteHost, reason),
       onExhausted: (resource: ResourceExhaustion) => this.#warnExhausted(resource),
@@ -619,6 +624,19 @@ export class IngressWorker {
     const { service, port, reason, detail } = error
     if (!this.#gatewayErrorThrottle.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
     this.#deps.send({ kind: 'warning', message: 'HTTP request failed', fields: { ...error } })
+  }
+
+  #recordError(error: IngressErrorEvent): void {
+    this.#errors.add({ Count: 1, LastAtMs: this.#deps.clock.nowMs(), ...error })
+  }
+
+  /** Logs only refused client certificates, because scanners cause the other failures all day. */
+  #onHandshakeFailed(error: IngressErrorEvent): void {
+    this.#recordError(error)
+    const { Target: host, Client: client, Reason: reason, Detail: subject } = error
+    if (subject === '' || !this.#gatewayErrorThrottle.shouldLog(reason)) return
+    const fields = { host, client, reason, subject }
+    this.#deps.send({ kind: 'warning', message: 'refused a client certificate', fields })
   }
 
   #warnRouteError(route: string, error: string): void {

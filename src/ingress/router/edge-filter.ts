@@ -42,6 +42,7 @@ interface FilterContext {
 
 /** A request head may grow by this size in the middlewares. The codecs have room for it. */
 const maxAddedBytes = 128 * 1024
+const maxHostBytes = 253
 
 const requests = new ObjectPool(() => new EdgeRequest(), 512)
 /** The thread's only one. A response head is encoded before the next one arrives. */
@@ -101,6 +102,18 @@ export class EdgeFilter {
   /** The request with its normalised path, until `run`. Null if the path is malformed. */
   get normalised(): RequestHead | null {
     return this.#resolved === edgeReplies.malformedPath ? null : this.#request
+  }
+
+  /** For the operator: the site and the route of a request that the edge has not forwarded, or else null. */
+  describeRefusal(): [site: string, detail: string] | null {
+    const request = this.#request
+    if (request === null || this.#action !== null || this.normalised === null) return null
+    const { fields, hostFrom, domainTo, isTls } = request
+    const host = fields.text(hostFrom, Math.min(domainTo, hostFrom + maxHostBytes))
+    const site = `${isTls ? 'https' : 'http'}://${host}`
+    const route = this.#resolved
+    if (route instanceof CompiledRoute) return [site, `route ${route.config.name}`]
+    return [site, route === edgeReplies.noRoute ? this.#context.edge.explainMiss(request) : '']
   }
 
   /** Runs the remaining middlewares. The handler may be called before this returns. */

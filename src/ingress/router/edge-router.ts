@@ -127,7 +127,7 @@ function checkResponseFields({ middlewares, action }: HttpRoute): void {
 
 /** The routes of one entry point, either with or without TLS. */
 class RouteSet {
-  readonly #index = new HostIndex<CompiledRoute>()
+  readonly index = new HostIndex<CompiledRoute>()
   readonly #guards: PathGuards<CompiledRoute>
 
   constructor(routes: RouteIndex) {
@@ -136,13 +136,13 @@ class RouteSet {
 
   /** Routes must be added in the order of their rank. */
   add(route: CompiledRoute): void {
-    this.#index.add(route, route.config.matcher)
+    this.index.add(route, route.config.matcher)
     this.#guards.add(route)
   }
 
   /** If the route keeps paths, `request` gets back the path of `head`, from which it was loaded. */
   find(request: EdgeRequest, head: RequestHead): CompiledRoute | DirectResponse | null {
-    const matched = this.#index.find(request)
+    const matched = this.index.find(request)
     const route = this.#guards.review(request, matched)
     if (route === 'refused') return edgeReplies.escapedSeparator
     if (route?.config.keepsPath !== true) return route
@@ -150,7 +150,7 @@ class RouteSet {
     if (path === request.path) return route
     request.setPath(path)
     const isSafe =
-      this.#index.find(request) === matched && this.#guards.admitsUnsanitised(request, route)
+      this.index.find(request) === matched && this.#guards.admitsUnsanitised(request, route)
     return isSafe ? route : edgeReplies.ambiguousPath
   }
 }
@@ -256,6 +256,16 @@ export class EdgeRouter {
     const secure = this.#indexes.get(httpsEntryPoint)?.tls.find(request, head)
     if (isPing(request) && !secure) return this.pingReply
     return redirectToScheme(request, { scheme: 'https', port, isPermanent: true })
+  }
+
+  /** Names a route that would take an unrouted request on another entry point or scheme. Empty if none would. */
+  explainMiss(request: EdgeRequest): string {
+    for (const [entryPoint, { tls, cleartext }] of this.#indexes) {
+      const route = (tls.index.find(request) ?? cleartext.index.find(request))?.config
+      if (route)
+        return `route ${route.name} serves ${route.isTls ? 'HTTPS' : 'HTTP'} on ${entryPoint}`
+    }
+    return ''
   }
 
   /** Whether a request has no TLS although its host requires a certificate. A trusted proxy's word is none. */

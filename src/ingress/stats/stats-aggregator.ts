@@ -2,6 +2,7 @@ import { versionSeriesId } from '#model/traffic/figures.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { IngressCounts, LoadCounts, RefusalCount } from '#wire/ingress-counts.ts'
+import { ErrorTable } from '#wire/ingress-errors.ts'
 import {
   edgeUpstreamKey,
   failingServersOf,
@@ -31,6 +32,7 @@ export class StatsAggregator {
   readonly #loads = new SeriesAggregator<SeriesOf<'loads'>>(maxSeries.loads)
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
+  readonly #errors = new ErrorTable()
   #retiredRefusals: readonly RefusalCount[] = []
   /** Each worker reports the gauges of the whole node, so the last report counts. */
   #load: LoadCounts | undefined
@@ -60,6 +62,7 @@ export class StatsAggregator {
     this.#loads.report(worker, counts.loads ?? [])
     this.#failingServers.set(worker, counts.failingServers ?? [])
     this.#refusals.set(worker, counts.load?.refusals ?? [])
+    for (const error of counts.errors ?? []) this.#errors.add(error)
     this.#load = counts.load ?? this.#load
   }
 
@@ -86,6 +89,7 @@ export class StatsAggregator {
     )
   }
 
+  /** Returns the totals, and the errors since the previous call. */
   sum(): IngressCounts {
     const networks = this.#networks.sum()
     const routes = this.#routes.sum()
@@ -103,6 +107,7 @@ export class StatsAggregator {
       ...(versions.length > 0 && { versions }),
       ...(loads.length > 0 && { loads }),
       ...(this.#load && { load: { ...this.#load, refusals } }),
+      ...this.#errors.take(),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
     }
   }

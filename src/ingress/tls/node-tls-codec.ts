@@ -142,6 +142,10 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
     return this.#socket.alpnProtocol || null
   }
 
+  get refusedCertificate(): Uint8Array | undefined {
+    return this.#certificates[0]
+  }
+
   describe(): NegotiatedTls {
     const version = this.#socket.getProtocol() ?? ''
     const cipher = this.#socket.getCipher()?.standardName ?? ''

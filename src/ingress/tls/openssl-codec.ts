@@ -75,6 +75,10 @@ class OpenSslCodec implements TlsCodec, TlsCodecState {
     return this.hasCloseNotify ? null : this.#session.error
   }
 
+  get refusedCertificate(): Uint8Array | undefined {
+    return this.#session.refusedCertificate
+  }
+
   describe(): NegotiatedTls {
     const { version, cipher, peerCertificates } = this.#session
     // Each is a view of a much larger buffer, which the connection would keep.

@@ -1,4 +1,5 @@
-import { constants } from 'node:crypto'
+import { constants, X509Certificate } from 'node:crypto'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { getCACertificates } from 'node:tls'
 import type { NegotiatedTls } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
@@ -21,6 +22,8 @@ export const edgeTlsPolicy: TlsPolicy = {
 
 /** The cryptography of one TLS connection, without I/O. Methods take ownership of their slabs. */
 export interface TlsCodec {
+  /** After a failed handshake: the peer's certificate in DER, if it did not pass the verification. */
+  readonly refusedCertificate: Uint8Array | undefined
   /** Plaintext that has been accepted, and has not come out as ciphertext yet. */
   readonly backlogBytes: number
   /** The protocol that ALPN selected. */
@@ -89,3 +92,9 @@ let defaultCaPem: string | undefined
 
 /** Returns the public root certificates that Node trusts. */
 export const publicCaPem = (): string => (defaultCaPem ??= getCACertificates().join('\n'))
+
+/** Returns the subject of a certificate in DER as in RFC 4514, which has the attributes in reverse order. */
+export function subjectOf(certificate: Uint8Array | undefined): string {
+  const subject = certificate && orNull(() => new X509Certificate(certificate).subject)
+  return (subject ?? '').split('\n').toReversed().join(',')
+}

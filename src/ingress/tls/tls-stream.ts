@@ -14,7 +14,7 @@ export interface HandshakeObserver {
   /** The stream is paused, and needs a handler now. */
   onEstablished(): void
   /** The transport has been closed. */
-  onHandshakeFailed(reason: string): void
+  onHandshakeFailed(reason: string, refusedCertificate?: Uint8Array): void
 }
 
 /** `send` returns false while the codec holds this much plaintext. */
@@ -167,7 +167,7 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     if (this.#isDetached) return
     const observer = this.#observer
     if (observer !== null) {
-      if (error !== null) return this.#failHandshake(error)
+      if (error !== null) return this.#failHandshake(error, this.#codec.refusedCertificate)
       if (!isEstablished)
         return hasCloseNotify ? this.#failHandshake('closed by the peer') : undefined
       this.#observer = null
@@ -233,11 +233,11 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     handler.onClosed(this, cause)
   }
 
-  #failHandshake(reason: string): void {
+  #failHandshake(reason: string, refusedCertificate?: Uint8Array): void {
     const observer = this.#observer
     // The flush lets the peer read the alert.
     this.resetAfterFlush()
-    observer?.onHandshakeFailed(reason)
+    observer?.onHandshakeFailed(reason, refusedCertificate)
   }
 
   /** Returns false if the handler was already detached. */

@@ -18,6 +18,23 @@ export interface IngressReport {
   readonly Ports: readonly ApiIngressPort[]
   /** Absent unless the node's edge has had a request. */
   readonly Routes?: readonly ApiRouteTraffic[]
+  /** Only with `errors=true`, and not from version 0.7: the errors since the daemon started. */
+  readonly Errors?: readonly IngressError[]
+}
+
+/** Requests or TLS handshakes that have failed on one node in the same way. */
+export interface IngressError {
+  /** An HTTP status, or `TLS`. */
+  readonly Status: string
+  /** A constant of meshd or OpenSSL, without bytes of the client. */
+  readonly Reason: string
+  /** `SERVICE:PORT`, or the host that the client has named. No path is kept, because it may hold a token. */
+  readonly Target: string
+  readonly Detail: string
+  /** The address of the last client. */
+  readonly Client: string
+  readonly Count: number
+  readonly LastAtMs: number
 }
 
 /** The requests of one route of the edge on one node, since its ingress started. */

@@ -2,6 +2,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { LoadObservation, ProcessObservation } from '#model/diagnosis/observations.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
+import type { IngressError } from '#model/responses/extensions.ts'
 import type { GivenSetting } from '#model/responses/settings.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
@@ -24,6 +25,7 @@ export interface DiagnosticSources {
   readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
   /** Undefined until the ingress has reported. */
   readonly load?: () => LoadObservation | undefined
+  readonly errors?: () => readonly IngressError[]
   readonly probeGossipPorts: MeshNode['probeGossipPorts']
 }
 

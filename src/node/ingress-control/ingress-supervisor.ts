@@ -18,6 +18,7 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
 import { defaultHandoverTimeoutMs } from '#wire/ingress-handover.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '#wire/ingress-counts.ts'
+import { ErrorTable } from '#wire/ingress-errors.ts'
 import {
   defaultShutdownTimeoutMs,
   type BindState,
@@ -83,6 +84,8 @@ const stableUptimeMs = 5000
 export class IngressSupervisor {
   /** The recent log of the ingress, and of those that failed before it. */
   readonly logTail = new LogTail()
+  /** The failed requests and handshakes since the daemon started. */
+  readonly errors = new ErrorTable()
   readonly #options: IngressSupervisorOptions
   readonly #log: Log
   #link: IngressLink | null = null
@@ -562,6 +565,7 @@ export class IngressSupervisor {
   }
 
   #notifyCounts(link: IngressLink, counts: IngressCounts | null): void {
+    for (const error of counts?.errors ?? []) this.errors.add(error)
     for (const listener of this.#countsListeners) listener(link, counts)
   }
 

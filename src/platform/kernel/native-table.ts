@@ -130,6 +130,7 @@ export const nativeFunctions = {
     SSL_get0_alpn_selected: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
     SSL_get1_peer_certificate: { return: 'pointer', arguments: ['pointer'] },
     SSL_get_peer_cert_chain: { return: 'pointer', arguments: ['pointer'] },
+    SSL_get0_verified_chain: { return: 'pointer', arguments: ['pointer'] },
     OPENSSL_sk_num: { return: 'int32', arguments: ['pointer'] },
     OPENSSL_sk_value: { return: 'pointer', arguments: ['pointer', 'int32'] },
     BIO_s_mem: { return: 'pointer', arguments: [] },

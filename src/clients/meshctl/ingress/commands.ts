@@ -1,15 +1,22 @@
 import type { Command } from 'commander'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
-import { listIngress } from './ingress.ts'
+import { listErrors, listIngress } from './ingress.ts'
 
 /** Declares `ingress`. */
 export function addIngressCommands(program: Command, withSession: WithSession): void {
-  const ingress = program.command('ingress').description('Inspect published ports')
+  const ingress = program
+    .command('ingress')
+    .description('Inspect published ports and failed requests')
   ingress
     .command('ls')
     .description('List the published ports of every node, with any problems')
     .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
+  ingress
+    .command('errors')
+    .description('List why requests and TLS handshakes have failed in the last day, newest first')
+    .option('--format <format>', listFormatHelp)
+    .action(withSession(listErrors))
 }

@@ -1,4 +1,6 @@
 import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
+import { withCause } from '#model/diagnosis/report.ts'
+import { humanDuration } from '#model/formats/units.ts'
 import { showPortWarning } from '#model/node-errors.ts'
 import {
   printListing,
@@ -77,4 +79,32 @@ function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): Listin
     Warnings: reason,
   }
   return withDashes(fields, ['Port', 'Mode', 'Service', 'Tasks', 'Listening', 'ClientAddress'])
+}
+
+const errorColumns = {
+  Last: 'LAST',
+  Node: 'NODE',
+  Count: 'COUNT',
+  Status: 'STATUS',
+  Target: 'TARGET',
+  Client: 'LAST CLIENT',
+  Reason: 'REASON',
+}
+const maxErrorAgeMs = 86_400_000
+
+/** `ingress errors`: one row for equal errors of one node, and a warning for each node without a list. */
+export async function listErrors({ client, io }: Session, flags: ListingOptions): Promise<void> {
+  const nodes = await client.call('GET /mesh/ingress', { query: { errors: true } })
+  for (const { NodeName, Errors, Error: why = 'needs version 0.8 to list errors' } of nodes)
+    if (Errors === undefined) io.err(`warning: node ${NodeName} ${why}\n`)
+  const rows = nodes
+    .flatMap(({ NodeName, Errors = [] }) => Errors.map((error) => ({ ...error, Node: NodeName })))
+    .filter(({ LastAtMs }) => io.nowMs() - LastAtMs < maxErrorAgeMs)
+    .sort((left, right) => right.LastAtMs - left.LastAtMs)
+    .map(({ LastAtMs, Count, Reason, Detail, ...others }) => {
+      const Last = `${humanDuration(io.nowMs() - LastAtMs)} ago`
+      const fields = { ...others, Last, Count: String(Count), Reason: withCause(Reason, Detail) }
+      return withDashes(fields, ['Target'])
+    })
+  printListing(io, errorColumns, rows, flags)
 }

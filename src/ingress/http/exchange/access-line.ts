@@ -1,12 +1,11 @@
 // The lines of the edge's access log file, in the `common` and `json` formats of Traefik 3. The rules
 // of fail2ban and CrowdSec read them, so no byte of a client may end a field or a line.
-import { X509Certificate } from 'node:crypto'
 import QuickLRU from 'quick-lru'
 import { formatHostPort } from '#mesh/base/host-port.ts'
-import { orNull } from '#mesh/base/mesh-error.ts'
 import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import type { ClientTls } from '#platform/io/byte-stream.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
+import { subjectOf } from '../../tls/tls-codec.ts'
 import { ascii } from '../message/char-classes.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
 import type { HeaderFields, RequestHead } from '../message/message.ts'
@@ -168,7 +167,7 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     StartUTC: startedAt,
     TLSCipher: peer.tls?.cipher,
     TLSClientSubject:
-      peer.tls?.certificates[0] && subjects.getOrInsertComputed(peer.tls, subjectOf),
+      peer.tls?.certificates[0] && subjects.getOrInsertComputed(peer.tls, subjectOfClient),
     TLSVersion: peer.tls?.version.replace('TLSv', ''),
     entryPointName: request.entryPoint,
     level: 'info',
@@ -228,9 +227,5 @@ function secondOf(atMs: number): typeof lastSecond {
 }
 
 const subjects = new WeakMap<ClientTls, string>()
-
-/** RFC 4514, which has the attributes in reverse order. */
-function subjectOf({ certificates: [leaf] }: ClientTls): string {
-  const subject = leaf && orNull(() => new X509Certificate(leaf).subject)
-  return (subject ?? '').split('\n').toReversed().join(',').slice(0, maxBytes.field)
-}
+const subjectOfClient = ({ certificates: [leaf] }: ClientTls): string =>
+  subjectOf(leaf).slice(0, maxBytes.field)

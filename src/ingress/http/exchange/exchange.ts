@@ -4,6 +4,7 @@ import type { EntryPoint } from '#model/edge/route-model.ts'
 import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
+import { sentByTask } from '#wire/ingress-errors.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
@@ -122,6 +123,8 @@ export class Exchange
   /** The last failed dial and the cause of the last upstream reset, for the log. */
   #dialFailure: { readonly task: string; readonly cause: string } | null = null
   #resetDetail = ''
+  /** What the log has said about the local reply that is about to be sent. */
+  #replyDetail = ''
 
   constructor(downstream: DownstreamStream, listener: Listener, context: HttpContext) {
     this.#downstream = downstream
@@ -261,6 +264,7 @@ export class Exchange
     this.abort(reply.kind)
     if (this.#hasResponded) this.#downstream.reset()
     else this.#sendLocalReply(reply, reply.kind !== 'client-gone')
+    this.#replyDetail = ''
   }
 
   /** Cancels the upstream side of a request in flight, and counts the failure. */
@@ -678,6 +682,7 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
+    if (reply.status >= 400 && reply.reason !== '') this.#recordError(reply.status, reply.reason)
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true)
       return this.#downstream.restartTimeout()
     this.#record.recordStatus(reply.status)
@@ -724,6 +729,18 @@ export class Exchange
   #recordHostResponse(status: number): void {
     const { elapsedMs } = this.#record
     this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs)
+    if (status === 404 || (status >= 500 && status <= 504)) this.#recordError(status, sentByTask)
+  }
+
+  #recordError(status: number, Reason: string): void {
+    const { serviceName, port } = this.#route.upstream
+    const [Target, Detail] = this.#edge?.describeRefusal() ?? [
+      `${serviceName}:${port}`,
+      this.#replyDetail,
+    ]
+    this.#replyDetail = ''
+    const Client = this.#clientAddress
+    this.#context.deps.onErrorResponse?.({ Status: `${status}`, Reason, Target, Detail, Client })
   }
 
   #recordLoss(host: UpstreamHost): void {
@@ -750,6 +767,7 @@ export class Exchange
   ): void {
     const { serviceName: service, port, isRemoved } = this.#route.upstream
     if (isRemoved) return
+    this.#replyDetail = detail
     const error = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
     this.#context.deps.onGatewayError(error)
   }

@@ -3,6 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Loop } from '#platform/io/loop.ts'
+import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { NodeLoad } from '../../limits/node-load.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
@@ -30,6 +31,8 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly isSilent?: (node: NodeId) => boolean
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
   onGatewayError(error: GatewayError): void
+  /** Called for every error response of the ingress itself, and for a task's 404 and 5xx. */
+  readonly onErrorResponse?: (error: IngressErrorEvent) => void
 }
 
 /** The log fields of a 502, 503 or 504. They contain no bytes of the request or response. */

@@ -129,7 +129,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/edge': { query: Stale & { brief?: Flag }; response: EdgeSettings }
   'POST /mesh/edge': { body: requests.EdgeChange; response: extensions.EdgeResult }
   'GET /mesh/routes': { query: Stale; response: extensions.ApiRouter[] }
-  'GET /mesh/ingress': { response: extensions.ApiIngress[] }
+  'GET /mesh/ingress': { query: { errors?: boolean }; response: extensions.ApiIngress[] }
   /** It needs no quorum, and no manager. */
   'GET /mesh/addresses': { response: readonly AddressReport[] }
   'POST /mesh/addresses': { body: requests.NewAddress; response: AddressResult }
@@ -219,7 +219,7 @@ export interface Endpoints extends DataEndpoints {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
-  'GET /mesh/ingress/self': { response: extensions.IngressReport }
+  'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
   'GET /mesh/programs/self': { response: ProgramProblems }
   'POST /mesh/prune/self': { query: { 'dry-run'?: Flag }; response: extensions.NodeCleanup }

@@ -17,6 +17,8 @@ export class TlsSession {
   error: string | null = null
   /** The peer has sent close_notify. That also sets `error`, but the session can still write. */
   hasCloseNotify = false
+  /** The peer's certificate in DER, if `error` is the result of its verification. */
+  refusedCertificate: Uint8Array | undefined
   readonly isServer: boolean
   readonly #calls: OpenSsl
   readonly #readBio: ReadBio
@@ -198,6 +200,10 @@ export class TlsSession {
   #describeError(session: bigint, reason: string): string {
     const calls = this.#calls
     if (reason !== 'certificate verify failed') return reason
+    // OpenSSL keeps a refused certificate only as the start of the chain that it has tried to build.
+    const chain = calls.SSL_get0_verified_chain(session)
+    const leaf = chain === 0n ? 0n : calls.OPENSSL_sk_value(chain, 0)
+    if (leaf !== 0n) this.refusedCertificate = this.#toDer(leaf)
     return calls.readString(
       calls.X509_verify_cert_error_string(calls.SSL_get_verify_result(session)),
     )

@@ -139,6 +139,13 @@ test('supports --quiet and --format json', async () => {
   )
 })
 
+test('ingress errors names the nodes whose errors it does not know', async () => {
+  await using cluster = await startThree()
+  const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'errors'])
+  assert.match(out, /^LAST +NODE .*REASON\n$/)
+  assert.match(err, /^warning: node n2 needs version 0\.8.*\nwarning: node n3 cannot be reached/)
+})
+
 test('a worker reports its own ports, but does not serve the list', async () => {
   await using server = await startApi({ ingressPorts: () => [web] })
   server.mesh.role = 'worker'
