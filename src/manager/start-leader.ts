@@ -1,6 +1,7 @@
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { probeTcpConnect } from '#mesh/transport/control/reachability.ts'
 import { manageCertificates } from './acme/certificate-manager.ts'
+import { resolveAddresses } from './acme/dns/name-addresses.ts'
 import { manageBackups, type BackupLoopDeps } from './backup/backup-loop.ts'
 import { recordHolders } from './leader/address-history.ts'
 import { manageTasks, type LeaderDeps } from './leader/leader-loop.ts'
@@ -38,7 +39,7 @@ export function startLeader(deps: StartLeaderDeps): RunningLeader {
   const tasks = scope.use(manageTasks(named('leader')))
   const traffic = scope.use(manageTraffic(named('traffic')))
   scope.use(clearOutboundOnlyMarks({ ...named('leader'), probeTcp: (at) => probeTcpConnect(at) }))
-  scope.use(manageCertificates(named('acme')))
+  scope.use(manageCertificates({ ...named('acme'), resolve: resolveAddresses }))
   scope.use(manageBackups(named('backup')))
   scope.use(startNotifier({ ...named('notify'), certificatePem, explanations }))
   return Object.assign(scope, {

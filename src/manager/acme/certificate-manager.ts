@@ -18,9 +18,9 @@ import { whileLeader, type LeaderTerm } from '../leader/while-leader.ts'
 import { AcmeSession } from './acme-session.ts'
 import { waitForReceipts, type ReceiptDeps } from './challenge-receipts.ts'
 import { keyGenerator } from './key-pairs.ts'
-import { OrderRun } from './order-run.ts'
+import { OrderRun, type OrderRunDeps } from './order-run.ts'
 
-export interface CertificateManagerDeps extends ReceiptDeps {
+export interface CertificateManagerDeps extends ReceiptDeps, Pick<OrderRunDeps, 'resolve'> {
   readonly node: Pick<
     MeshNode,
     'propose' | 'barrier' | 'watchLeader' | 'watchCatalog' | 'watchRecords'
@@ -124,6 +124,7 @@ class CertificateLoop {
     const run = new OrderRun(name, {
       catalog: () => view().catalog,
       write: (changes) => this.#write(changes),
+      resolve: this.#deps.resolve,
       waitForNodes: waitForReceipts.bind(null, this.#deps),
       clock,
       random,

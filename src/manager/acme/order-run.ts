@@ -21,6 +21,7 @@ import {
 import { challengeTypeFor, directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
 import { putCertificate, renewalTimeMs } from '#model/certificates/certificate.ts'
 import type { AcmeSession } from './acme-session.ts'
+import { describeAddresses } from './dns/name-addresses.ts'
 import { openDnsProvider } from './dns/open-provider.ts'
 import { challengeRecordName, waitForRecord } from './dns/propagation.ts'
 import { orderError } from './http-call.ts'
@@ -37,6 +38,8 @@ export interface OrderRunDeps extends DriverDeps {
   readonly write: (changes: readonly Change[]) => Promise<number>
   /** Resolves when every reachable node serves the challenge with this token. */
   readonly waitForNodes: (token: string, signal: AbortSignal) => Promise<void>
+  /** See `resolveAddresses`. */
+  readonly resolve: (name: string) => Promise<readonly string[] | null>
   readonly random: Random
   readonly signal: AbortSignal
 }
@@ -140,8 +143,15 @@ export class OrderRun {
           polledMs += waitMs
           break
         }
-        case 'fail':
-          throw orderError('rejected', step.message)
+        case 'fail': {
+          const isUnreached = type !== 'dns-01' && atCa.authorization?.status === 'invalid'
+          const found = isUnreached ? await this.#deps.resolve(Name) : null
+          const where = found && describeAddresses(Name, found, this.#deps.catalog())
+          throw orderError(
+            'rejected',
+            where ? `${where}; the CA says: ${step.message}` : step.message,
+          )
+        }
       }
     }
     throw orderError('rejected', 'the CA did not complete the order in time')

@@ -33,6 +33,8 @@ export class AcmeCluster implements AsyncDisposable {
   credentials: EdgeCredentials | null = null
   /** Everything that the manager has logged, as JSON. */
   readonly logged: string[] = []
+  /** The addresses of names. DNS gives no answer for the other names. */
+  readonly dns = new Map<string, string[]>()
   readonly silentNodes = new Set<NodeId>()
   readonly #scope = new AsyncDisposableStack()
   readonly #recordListeners = new Set<(records: readonly DiscoveryRecord[]) => void>()
@@ -74,7 +76,10 @@ export class AcmeCluster implements AsyncDisposable {
     const record = (fields: object, message: string): void =>
       void this.logged.push(JSON.stringify([message, fields]))
     const log = { ...silentLog, debug: record, info: record, warn: record, error: record }
-    this.#scope.use(manageCertificates({ node, view: mesh.view, clock, random: systemRandom, log }))
+    const resolve = (name: string) => Promise.resolve(this.dns.get(name) ?? null)
+    this.#scope.use(
+      manageCertificates({ node, view: mesh.view, clock, random: systemRandom, log, resolve }),
+    )
     const store = {
       get view() {
         return mesh.view()

@@ -11,8 +11,8 @@ const maxAliases = 8
 const maxNameServers = 8
 const maxWaitMs = 5 * 60_000
 
-/** @param servers - The system's resolvers are used if it is empty. */
-function createResolver(servers: readonly string[] = []): Resolver {
+/** Returns a resolver with short timeouts. Without `servers`, it uses those of the system. */
+export function createResolver(servers: readonly string[] = []): Resolver {
   const resolver = new Resolver({ timeout: 2000, tries: 2 })
   if (servers.length > 0) resolver.setServers(servers)
   return resolver

@@ -112,6 +112,25 @@ test('requests a validation only when every live node has the challenge', async 
   assert.doesNotMatch(cluster.logged.join(), /n3|PRIVATE KEY/)
 })
 
+test('a failed validation says where the name points', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  ca.validate = () => false
+  cluster.dns
+    .set('a.test', [])
+    .set('b.test', ['127.0.0.1', '2001:db8::1'])
+    .set('c.test', ['127.0.0.2'])
+  await cluster.route('web', ...cluster.dns.keys())
+  const nodes = 'the nodes have 127.0.0.1, 127.0.0.2 and 127.0.0.3'
+  for (const [name, where] of Object.entries({
+    'a.test': `has no address in DNS, and ${nodes}`,
+    'b.test': `points to 2001:db8::1, but ${nodes}`,
+    'c.test': 'points to this cluster (127.0.0.2), where the CA must reach ports 80 and 443',
+  }))
+    await cluster.waitFor(name, {
+      LastError: `${name} ${where}; the CA says: unauthorized: wrong response`,
+    })
+})
+
 test('a name that fails backs off, shows its error, and affects no other name', async (t) => {
   const { clock, ca, cluster } = await setUp(t)
   ca.validate = ({ name }) => name !== 'bad.test'
