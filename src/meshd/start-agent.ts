@@ -29,6 +29,7 @@ import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskById, tasksOfNode } from '#model/task.ts'
 import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
+import { readTaskSockets } from '#node/network/tasks/task-sockets.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
@@ -129,6 +130,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       log: options.log.child('agent'),
       engine,
       ...(engine.kind === 'docker' && { secrets, findProcess }),
+      readListeners: async (pid, address) => (await readTaskSockets(pid, address))?.listeners,
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''

@@ -150,3 +150,15 @@ export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((rec
   }
   return { targets, closed: new Set(parsePortList(record.closedPorts ?? '')) }
 })
+
+/**
+ * Reads a task's error if it is the warning of `PortReadiness`. Both parts hold only numbers, so
+ * they may become part of an alert.
+ *
+ * @returns A port list, and where the task listens instead (`80, 127.0.0.1:3000`) if that is known.
+ */
+export function readPortWarning(error = ''): { closed: string; listeners: string } | null {
+  const [, closed] = /^target ports? ([\d,-]*\d)\S* (?:is|are) closed: /.exec(error) ?? []
+  const [, listeners = ''] = /; it listens on ([\d.:,[\] ]{1,200})$/.exec(error) ?? []
+  return closed === undefined ? null : { closed, listeners }
+}

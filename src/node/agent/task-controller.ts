@@ -41,6 +41,8 @@ export interface TaskServices extends DriverDeps {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
+  /** Returns `TaskSockets.listeners` of a container's process, which has the IPv4 `address`. */
+  readonly readListeners?: (pid: number, address: string) => Promise<readonly string[] | undefined>
   /** Finds the main process of a running container; null if it is not visible. */
   readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
   /** Absent if the engine ignores networks. */
@@ -64,6 +66,8 @@ export interface TaskControllerDeps extends TaskServices {
 }
 
 const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
+/** Listing a task's sockets costs milliseconds, so only every tenth failed probe does it. */
+const probesPerListing = 10
 const drainMarginMs = 5_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
 const retryMs = 2_000
@@ -504,7 +508,7 @@ export class TaskController {
   async #probe(): Promise<void> {
     if (this.#isProbing) return
     this.#isProbing = true
-    while (this.#machine.shouldProbe && !this.#isClosed) {
+    for (let round = 0; this.#machine.shouldProbe && !this.#isClosed; round++) {
       const accepted: number[] = []
       const refused: number[] = []
       const probes = this.#machine.probeTargets.map(async ([port, address]) => {
@@ -512,7 +516,10 @@ export class TaskController {
         else refused.push(port)
       })
       await Promise.all(probes)
-      this.#step({ kind: 'probed', accepted, refused })
+      const { readListeners } = this.#deps
+      const owner = refused.length > 0 && round % probesPerListing === 0 && this.#machine.ownNetwork
+      const listeners = owner && readListeners ? await readListeners(...owner) : undefined
+      this.#step({ kind: 'probed', accepted, refused, listeners })
       const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
       if (this.#machine.shouldProbe) await this.#sleep(pauseMs)
     }

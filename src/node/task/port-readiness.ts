@@ -20,6 +20,8 @@ const rangeNeighbors = 3
  * in passive FTP. Such a port must accept twice in a row, and `stopProbingRanges` ends its probes.
  */
 export class PortReadiness {
+  /** Where the task was last seen to listen; see `TaskSockets.listeners`. */
+  listeners: readonly string[] = []
   /** In the order in which they are probed next. */
   readonly #closed: Set<number>
   /** Closed ports that are no longer probed. */
@@ -64,16 +66,19 @@ export class PortReadiness {
     return [...this.#closed].filter((port) => !this.#onDemand.has(port)).slice(0, maxBatchSize)
   }
 
-  /** Names the closed ports for the operator; empty if there are none. */
+  /** Names the closed ports for the operator; empty if there are none. `readPortWarning` parses it. */
   get warning(): string {
     if (this.#closed.size === 0) return ''
     const list = this.closedPorts
+    // A port may have opened between its probe and the look at the sockets.
+    const others = this.listeners.filter((it) => !this.#closed.has(Number(it)))
+    const instead = others.length > 0 ? `; it listens on ${others.join(', ')}` : ''
     if (this.#closed.size === 1) {
-      return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}`
+      return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}${instead}`
     }
     const cut = list.lastIndexOf(',', maxListedLength)
     const listed = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
-    return `target ports ${listed} are closed: nothing in the task listens on them`
+    return `target ports ${listed} are closed: nothing in the task listens on them${instead}`
   }
 
   /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */

@@ -40,6 +40,8 @@ export type TaskInput =
       readonly kind: 'probed'
       readonly accepted: readonly number[]
       readonly refused: readonly number[]
+      /** Where the task listens, if that was read anew. */
+      readonly listeners?: readonly string[] | undefined
     }
   /** The published ports changed in a way that needs no new container. */
   | {

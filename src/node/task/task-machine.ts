@@ -142,6 +142,13 @@ export class TaskMachine {
     return this.#ports.batch.map((port) => [port, this.#container?.targets[port]])
   }
 
+  /** The container's process and address. Null on the host's network, which has the sockets of other programs. */
+  get ownNetwork(): [pid: number, address: string] | null {
+    const { pid = 0, subnets, targets = {} } = this.#container ?? {}
+    const address = Object.values(targets)[0]?.split(':')[0]
+    return subnets && address ? [pid, address] : null
+  }
+
   /** How long to wait before the next probes. */
   probePauseMs(nowMs: number): number {
     return this.#ports.pauseMs(nowMs - this.#startedAtMs)
@@ -198,6 +205,7 @@ export class TaskMachine {
       case 'probed':
         if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
+        if (input.listeners) this.#ports.listeners = input.listeners
         return this.#checkPorts(nowMs)
       case 'ports-changed':
         this.#ports.retain(input.probedPorts, input.awaitedPorts)

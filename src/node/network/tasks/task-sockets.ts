@@ -9,12 +9,15 @@ import { readProcFile } from '#platform/kernel/syscalls.ts'
 export interface TaskSockets {
   /** The TCP and UDP ports that other containers can reach, without ephemeral ones. Ascending. */
   readonly ports: readonly number[]
+  /** For the operator: the first TCP ports, as `80`, or `127.0.0.1:80` if only the task reaches the port. */
+  readonly listeners?: readonly string[]
   /** TCP connections to those ports. One that is not open has ended within the last minute. */
   readonly connections: readonly { readonly client: string; readonly isOpen: boolean }[]
 }
 
 /** Each table is read up to this size, about 7,000 sockets. Listening ones come first. */
 const maxTableBytes = 1024 * 1024
+const maxListeners = 8
 /** The start of Linux's `ip_local_port_range`. A port above it differs from task to task. */
 const minEphemeralPort = 32_768
 /** States from the kernel's `tcp_states.h`. An unconnected UDP socket is in `TCP_CLOSE`. */
@@ -52,7 +55,14 @@ export function parseSockets(tcp: string, udp: string): TaskSockets {
   const connections = tcpRows
     .filter(({ state, port }) => !boundStates.has(state) && ports.has(port))
     .map(({ remote, state }) => ({ client: ipv4Of(remote), isOpen: openStates.has(state) }))
-  return { ports: [...ports].sort((left, right) => left - right), connections }
+  const listening = tcpRows
+    .filter(({ state, port }) => boundStates.has(state) && port < minEphemeralPort)
+    .sort((left, right) => left.port - right.port)
+    .map(({ local, port }) =>
+      isLoopback(local) ? `${ipv4Of(local).replace(/^0.*/, '[::1]')}:${port}` : `${port}`,
+    )
+  const listeners = [...new Set(listening)].slice(0, maxListeners)
+  return { ports: [...ports].sort((left, right) => left - right), listeners, connections }
 }
 
 function rowsOf(table: string): { local: string; port: number; remote: string; state: string }[] {

@@ -5,7 +5,11 @@ import { test } from 'node:test'
 import type { Json } from '#mesh/base/json.ts'
 import { DrainAcks, type Gossip } from '#node/network/tasks/drain-acks.ts'
 import { drainTask, attachmentsOf, waitForPorts } from '#node/network/tasks/task-drain.ts'
-import { readTaskSockets, type TaskSockets } from '#node/network/tasks/task-sockets.ts'
+import {
+  parseSockets,
+  readTaskSockets,
+  type TaskSockets,
+} from '#node/network/tasks/task-sockets.ts'
 import { reserveAddressBlock } from '#test/support/daemon.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { endpoint, network, peer, self, table } from './test-network.ts'
@@ -155,4 +159,16 @@ test("reads a process's ports and clients, without loopback listeners", async ()
   )
   assert.ok(sockets?.connections.some((each) => each.isOpen && each.client === `${block}.9`))
   assert.equal(await readTaskSockets(process.pid, '192.0.2.77'), null)
+})
+
+test("names the TCP listeners, also on loopback, but not the engine's DNS server", () => {
+  const locals = [
+    '0100007F:0BB8',
+    '00000000:0050',
+    '0B00007F:A000',
+    `${'0'.repeat(24)}01000000:1F90`,
+  ]
+  const tcp = locals.map((local, at) => `${at}: ${local} 00000000:0000 0A `).join('\n')
+  const { listeners } = parseSockets(tcp, '0: 00000000:0035 00000000:0000 07 ')
+  assert.deepEqual(listeners, ['80', '127.0.0.1:3000', '[::1]:8080'])
 })
