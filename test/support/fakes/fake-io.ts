@@ -25,6 +25,8 @@ export interface FakeIoOptions {
   /** The content of standard input. */
   readonly input?: string | Uint8Array
   readonly interrupt?: AbortSignal
+  /** Called at each pause, such as between two polls. */
+  readonly onSleep?: () => void
   /** Receives standard error while the command runs. */
   readonly onError?: (text: string) => void
   /** Receives standard output while the command runs. */
@@ -65,7 +67,10 @@ export async function meshctl(
     isTerminal,
     columns: 80,
     nowMs: () => startedMs + (Date.now() - startedMs) * speedup,
-    sleep: (ms) => sleep(ms / speedup),
+    sleep: (ms) => {
+      options.onSleep?.()
+      return sleep(ms / speedup)
+    },
     ...(options.hasVirtualTime && {
       nowMs: () => virtualMs,
       sleep: async (ms) => void (virtualMs += ms),

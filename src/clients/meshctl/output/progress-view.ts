@@ -4,7 +4,7 @@ import type { ApiTask } from '#model/responses/objects.ts'
 import { escapeControls } from './control-characters.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session/session.ts'
-import type { ServiceProgress } from './progress.ts'
+import { routineWaitOf, repetitionKey, type ServiceProgress } from './progress.ts'
 import { taskName } from './task-listing.ts'
 
 /** Displays the progress of a service while it converges. */
@@ -25,10 +25,11 @@ export function createProgressView(io: CliIo): ProgressView {
   return io.isTerminal ? new BarsView(io) : new LinesView(io)
 }
 
-/** For logs and CI: prints one line whenever a task changes state. */
+/** For logs and CI: prints one line whenever a task changes state, but each error and each state of a crash loop once. */
 class LinesView implements ProgressView {
   readonly #io: CliIo
   readonly #seen = new Map<string, string>()
+  readonly #printed = new Set<string>()
   #notes: readonly string[] = []
 
   constructor(io: CliIo) {
@@ -44,7 +45,12 @@ class LinesView implements ProgressView {
       const line = stateLine(task, nodes)
       if (this.#seen.get(task.ID) === line) continue
       this.#seen.set(task.ID, line)
-      this.#io.out(`${oneLine(line)}\n`)
+      const { Err = '' } = task.Status
+      const hasError = Err !== '' && line.endsWith(Err)
+      const key = repetitionKey(hasError ? Err : line)
+      const mayRecur = hasError || task.Restarts !== undefined
+      if (!mayRecur || !this.#printed.has(key)) this.printLine(line)
+      this.#printed.add(key)
     }
     for (const note of notes) if (!this.#notes.includes(note)) this.printLine(note)
     this.#notes = notes
@@ -123,7 +129,7 @@ function barLine(task: ApiTask, width: number, nodes: ReadonlyMap<string, string
   const { State, Err = '' } = task.Status
   const name = taskName(task).padEnd(width)
   const stage = Math.min(stages.indexOf(State), stages.indexOf('running'))
-  if (stage < 0 || Err !== '') return `${name}  ${State.padEnd(10)} ${Err}`
+  if (stage < 0 || Err !== '') return `${name}  ${State.padEnd(10)} ${routineWaitOf(task) ?? Err}`
   const filled = Math.round((stage / stages.indexOf('running')) * barWidth)
   const bar = `${'='.repeat(Math.max(0, filled - 1))}${filled > 0 ? '>' : ''}`.padEnd(barWidth)
   return `${name}  ${State.padEnd(10)} [${bar}] ${nodeNameOf(task, nodes)}`.trimEnd()
@@ -133,7 +139,10 @@ function stateLine(task: ApiTask, nodes: ReadonlyMap<string, string>): string {
   const { State, Err = '' } = task.Status
   const node = nodeNameOf(task, nodes)
   const on = node === '' ? '' : ` on ${node}`
-  return `${taskName(task)}: ${State}${on}${Err === '' ? '' : `: ${Err}`}`
+  // The caller explains why a service's task has no node, and warns of the error of a running task.
+  const isSaidLater = task.JobIteration === undefined && (node === '' || State === 'running')
+  const note = routineWaitOf(task) ?? (isSaidLater ? '' : Err)
+  return `${taskName(task)}: ${State}${on}${note && `: ${note}`}`
 }
 
 const nodeNameOf = ({ NodeID = '' }: ApiTask, nodes: ReadonlyMap<string, string>): string =>

@@ -1,5 +1,6 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
+import { readPortWarning } from '#model/task-ports.ts'
 import { slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
@@ -92,3 +93,19 @@ function bySlot(left: ApiTask, right: ApiTask): number {
   if ((left.Slot ?? 0) !== (right.Slot ?? 0)) return (left.Slot ?? 0) - (right.Slot ?? 0)
   return slotOf(left) < slotOf(right) ? -1 : 1
 }
+
+/** The scheduler's reasons that are part of a healthy deploy, and end by themselves. */
+const routineReason =
+  /^no suitable node \((looking for existing data of volume \S+|volume \S+ (?:gets its home|is being moved)[^)]*)\)/
+
+/** Returns what a task waits for, if its error is such a wait, or else null. */
+export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask): string | null {
+  if (NodeID === undefined) return routineReason.exec(Err)?.[1] ?? null
+  const { closed, listeners } = readPortWarning(Err) ?? {}
+  if (closed === undefined || State !== 'starting') return null
+  return `waiting for port ${closed}${listeners ? `; it listens on ${listeners}` : ''}`
+}
+
+/** Returns a line without what differs when an error recurs: ids, and the prefix of a restart. */
+export const repetitionKey = (line: string): string =>
+  line.replaceAll(/\b(?=[a-z]*\d)[a-z\d]{25,}|restarting: /g, '')

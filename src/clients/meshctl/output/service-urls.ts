@@ -1,33 +1,38 @@
-import type { ApiNode, ApiService } from '#model/responses/objects.ts'
+import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
+import { listOf } from '#model/diagnosis/report.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
-import { readLabel } from '#model/labels/service-labels.ts'
+import { isStopped, readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
 import { showHostError } from '#model/node-errors.ts'
+import { parsePortList } from '#model/port-list.ts'
+import { readPortWarning } from '#model/task-ports.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
 const maxUrls = 10
 
 /**
  * Prints a URL for each site and for each published port on each ready node, and warns of ports that
- * are not bound. A host-mode port is open only on the nodes that run a task.
+ * are not bound or not served. A host-mode port is open only on the nodes of `tasks`.
  */
 export async function printUrls(
   session: Session,
   service: ApiService,
   nodes: readonly ApiNode[],
+  tasks: readonly ApiTask[] = [],
 ): Promise<void> {
+  if (isStopped(service.Spec.Labels) || service.Spec.Mode?.Replicated?.Replicas === 0) return
   const { io } = session
   const all = bindingsOf(service, nodes)
-  const filters = { service: [service.ID], 'desired-state': ['running'] }
-  const tasks = all.some(({ isHostMode }) => isHostMode)
-    ? await session.client.call('GET /tasks', { query: { filters } })
-    : []
   const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
   const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
-  const urls = [
-    ...(await siteUrls(session, service)),
-    ...new Set(bindings.flatMap((binding) => (binding.conflict === undefined ? binding.urls : []))),
-  ]
+  const closed = tasks.map(({ Status }) => parsePortList(readPortWarning(Status.Err)?.closed ?? ''))
+  const isClosed = ({ tcpTarget = 0 }: Destination): boolean =>
+    closed.length > 0 && closed.every((ports) => ports?.includes(tcpTarget))
+  const bound = bindings.filter(({ conflict }) => conflict === undefined)
+  const destinations = [...(await sitesOf(session, service)), ...bound]
+  const urls = [...new Set(destinations.flatMap((it) => (isClosed(it) ? [] : it.urls)))]
+  const unserved = destinations.filter(isClosed).flatMap((it) => it.urls)
+  if (unserved.length > 0) io.err(`warning: no task serves ${listOf(unserved)}\n`)
   if (urls.length > 0) io.out('reachable at:\n')
   for (const url of urls.slice(0, maxUrls)) io.out(`  ${url}\n`)
   if (urls.length > maxUrls) io.out(`  … and ${urls.length - maxUrls} more\n`)
@@ -37,13 +42,18 @@ export async function printUrls(
   }
 }
 
-async function siteUrls({ client }: Session, { Spec }: ApiService): Promise<string[]> {
+/** Leaves out a route that is closed or inactive, of which the API has warned. */
+async function sitesOf({ client }: Session, { ID, Spec }: ApiService): Promise<Destination[]> {
   const routes = readLabel(Spec.Labels, routeLabel)
   if (routes === null) return []
   const settings = await client.call('GET /mesh/edge', { query: { brief: true } })
   if (!settings.Enabled) return []
   const port = httpsPortOf(settings) === 443 ? '' : `:${httpsPortOf(settings)}`
-  return routes.map(({ host, prefix }) => `https://${host}${port}${prefix}`)
+  const routers = await client.call('GET /mesh/routes')
+  const broken = routers.filter(({ ServiceID, State }) => ServiceID === ID && State !== 'active')
+  return routes
+    .filter(({ host, prefix }) => !broken.some(({ Name }) => Name?.startsWith(`${host}${prefix}@`)))
+    .map((it) => ({ urls: [`https://${it.host}${port}${it.prefix}`], tcpTarget: it.port }))
 }
 
 /** Formats the published ports that nodes could not bind, with the reasons. */
@@ -57,7 +67,7 @@ export function unboundPortLines(service: ApiService, nodes: readonly ApiNode[])
 function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding[] {
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   return (service.Endpoint?.Ports ?? []).flatMap(
-    ({ PublishedPort: port, Protocol, PublishMode }) => {
+    ({ PublishedPort: port, TargetPort, Protocol, PublishMode }) => {
       if (port === undefined) return []
       const isUdp = Protocol === 'udp'
       const scheme = isUdp ? 'udp' : port === 443 ? 'https' : 'http'
@@ -67,6 +77,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
         node: nodeName(node),
         nodeId: node.ID,
         port: name,
+        tcpTarget: isUdp ? undefined : TargetPort,
         isHostMode: PublishMode === 'host',
         urls: hostsOf(node, listen).map((host) => `${scheme}://${host}:${port}`),
         conflict: node.Mesh?.PortConflicts?.[name],
@@ -75,13 +86,18 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
   )
 }
 
-interface PortBinding {
+/** The URLs that lead to one port of the tasks. */
+interface Destination {
+  readonly urls: readonly string[]
+  readonly tcpTarget: number | undefined
+}
+
+interface PortBinding extends Destination {
   readonly node: string
   readonly nodeId: string
   readonly isHostMode: boolean
   /** `80`, or `53/udp`. */
   readonly port: string
-  readonly urls: readonly string[]
   /** Why the node could not bind the port. */
   readonly conflict: string | undefined
 }

@@ -3,7 +3,7 @@ import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
-import type { ServiceProgress } from '../output/progress.ts'
+import { routineWaitOf, type ServiceProgress } from '../output/progress.ts'
 import { printUrls } from '../output/service-urls.ts'
 import { loadNodeNames } from '../output/task-listing.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
@@ -142,6 +142,7 @@ class ServiceWatcher {
     const isNew = explanation.Lines.join('\n') !== this.#explanation.Lines.join('\n')
     if (explanation.Lines.length === 0 || !isNew) return
     this.#explanation = explanation
+    if (progress.tasks.some((task) => task.NodeID === undefined && routineWaitOf(task))) return
     this.#view.printLine('tasks are waiting for a node:')
     for (const line of explanation.Lines) this.#view.printLine(` * ${line}`)
     if (explanation.Hint !== '') this.#view.printLine(`hint: ${explanation.Hint}`)
@@ -155,7 +156,7 @@ class ServiceWatcher {
     if (this.#options.isQuiet) return
     io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
-      await printUrls(this.#session, service, await client.call('GET /nodes'))
+      await printUrls(this.#session, service, await client.call('GET /nodes'), running)
   }
 
   /** A step without a time has begun, which only another `service promote` ends. */

@@ -8,6 +8,7 @@ import { CommandError, exitCodes, formatError, toCommandError } from '../session
 import { CanaryWatch } from '../rollout/canary-watch.ts'
 import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../rollout/wait.ts'
 import { LiveLines } from '../output/progress-view.ts'
+import { repetitionKey } from '../output/progress.ts'
 import { printUrls } from '../output/service-urls.ts'
 import { type Session } from '../session/session.ts'
 import { failedState, stateOf, timedOutState, type StackServiceState } from './service-state.ts'
@@ -79,6 +80,7 @@ class Rollout {
   readonly #options: RolloutOptions
   readonly #entries: ReadonlyMap<string, Entry>
   readonly #routeWarnings: [Entry, string][] = []
+  readonly #printed = new Set<string>()
   readonly #live: LiveLines | null
 
   constructor(
@@ -127,8 +129,9 @@ class Rollout {
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
-    for (const { service } of entries)
-      if (service !== null) await printUrls(this.#session, service, nodes)
+    for (const { service, state } of entries)
+      if (service !== null)
+        await printUrls(this.#session, service, nodes, state?.convergence?.progress.tasks)
   }
 
   /** Prints those that still hold. A later service of the stack may define a missing middleware. */
@@ -254,9 +257,13 @@ class Rollout {
         )
       return this.#live.render(visible.slice(0, maxLiveLines).flatMap(linesOf))
     }
+    const isOver = entries.every(isSettled)
     for (const entry of entries) {
-      const text = this.#linesOf(entry).join('; ')
-      if (text !== entry.printedText) this.#session.io.out(`${entry.step.spec.Name}: ${text}\n`)
+      const text = `${entry.step.spec.Name}: ${this.#linesOf(entry).join('; ')}`
+      // A crash loop passes through the same states again and again. Only the outcome is repeated.
+      if (isOver ? text === entry.printedText : this.#printed.has(repetitionKey(text))) continue
+      this.#session.io.out(`${text}\n`)
+      this.#printed.add(repetitionKey(text))
       entry.printedText = text
     }
   }

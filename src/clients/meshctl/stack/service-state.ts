@@ -1,6 +1,7 @@
 // How far one service of a stack has come, from one poll.
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { taskStates } from '#model/docker.ts'
+import { routineWaitOf } from '../output/progress.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import {
   convergenceOf,
@@ -38,7 +39,9 @@ export function stateOf(
   )
   const stateWith = (convergence: Convergence, text: string): StackServiceState => {
     const { isDone, failure, progress } = convergence
-    const [error] = job && isDone ? [] : errorsOf(progress.tasks)
+    const waits = progress.tasks.flatMap((task) => routineWaitOf(task) ?? [])
+    const others = progress.tasks.filter((task) => routineWaitOf(task) === null)
+    const [error] = job && isDone ? [] : [...errorsOf(others), ...waits]
     const line = error ? `${text}: ${error}` : text
     return { text: line, hasStarted: hasStarted || isDone, convergence, failure }
   }

@@ -1,0 +1,65 @@
+// What `service create` and `stack deploy` print while a task passes through given states.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Json } from '#mesh/base/json.ts'
+import { explainVolume, formatPendingError } from '#manager/scheduler/explain.ts'
+import type { Task } from '#model/docker.ts'
+import { startApi } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+
+type Step = readonly [State: Task['Status']['State'], Err?: string, Restarts?: number]
+
+const commands = {
+  service: 'service create --name web --route a.test:8080 -p 81:8080 -p 82:80 i',
+  stack: 'stack deploy -c - s',
+}
+const input = `services:
+  web: {image: i, ports: ["81:8080", "82:80"], deploy: {labels: {mesh.route: "a.test:8080"}}}`
+
+/** Runs a command, and lets its task take one step between two polls. */
+async function deploy(command: string, steps: Step[]): Promise<{ out: string; err: string }> {
+  await using server = await startApi()
+  const { mesh, socketPath } = server
+  await meshctl(socketPath, ['edge', 'enable'])
+  const reason = 'looking for existing data of volume v'
+  const pending = formatPendingError(explainVolume({ filter: 'volume', reason, hint: 'wait' }, 3))
+  mesh.pendingServices.set('web', pending).set('s_web', pending)
+  const onSleep = (): void => {
+    const [task] = mesh.view().catalog.list('task')
+    const [State, Err, Restarts] = steps.shift() ?? []
+    if (task === undefined || State === undefined) return
+    const fields = { NodeID: mesh.self, Restarts, Status: { State, Err, Timestamp: '' } }
+    const body = JSON.parse(JSON.stringify({ ...(task.body as object), ...fields })) as Json
+    mesh.apply([{ kind: 'update', object: { ...task, body }, ifVersion: task.version }])
+  }
+  const result = await meshctl(socketPath, command.split(' '), { input, onSleep })
+  assert.equal(result.code, 0, result.err)
+  return result
+}
+
+for (const [name, command] of Object.entries(commands)) {
+  test(`${name}: a crash loop is told once, and the search for a volume is no error`, async () => {
+    const loop = [1, 2, 3].flatMap((count): Step[] => [
+      ['failed', `container ${'0'.repeat(64)} exited`, count],
+      ['ready', `restarting: container ${String(count).repeat(64)} exited`, count],
+      ['starting', '', count],
+    ])
+    const { out } = await deploy(command, [...loop, ['running', '', 3]])
+    assert.equal(out.match(/exited/g)?.length, 1, out)
+    assert.match(out, /: looking for existing data of volume v\n/)
+    assert.doesNotMatch(out, /no suitable node/)
+    assert.match(out, /running.*\n.* converged\nreachable at:\n {2}https:\/\/a.test\n/)
+  })
+
+  test(`${name}: a closed target port is not called reachable`, async () => {
+    const closed = 'target port 8080 is closed: x; it listens on 80'
+    const { out, err } = await deploy(command, [
+      ['starting', closed],
+      ['running', closed],
+    ])
+    assert.match(out, /waiting for port 8080; it listens on 80\n/)
+    assert.equal((out + err).match(/is closed/g)?.length, 1)
+    assert.match(out, /reachable at:\n( {2}http:\S+:82\n){3}$/)
+    assert.match(err, /warning: no task serves https:\/\/a.test, http:\/\/127.0.0.1:81/)
+  })
+}
