@@ -133,8 +133,16 @@ function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Findin
   )
   return [...Map.groupBy(problems, ({ text }) => text)].map(([text, affected]) => {
     const names = namesOf(affected)
-    const { why, hint } = readDataError(text, 'check the secret, and the route to the target')
-    return { severity: 'warning', nodes: names, what: `on ${listOf(names)}, ${why}`, hint }
+    const target = backupTargetsOf(catalog).find((it) =>
+      text.startsWith(`backup target ${it.Name} `),
+    )
+    const store = target && nodes.find(({ id }) => id === target.StoreNode)?.name
+    const fallback = store
+      ? `check that node ${store} runs, and has the disk with the backups`
+      : 'check the route to the target, and its secret if it has one'
+    const { why, hint } = readDataError(text, fallback)
+    const where = store ? { nodes: [store], followsOutage: true } : { nodes: names }
+    return { severity: 'warning', ...where, what: `on ${listOf(names)}, ${why}`, hint }
   })
 }
 

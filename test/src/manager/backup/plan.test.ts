@@ -317,6 +317,25 @@ describe('doctor', () => {
     )
   })
 
+  test('points to the node of a target that cannot be reached, and not to a secret', () => {
+    const cluster = backedUp()
+    cluster.addTarget('spare', { StoreNode: cluster.node(2) })
+    const base = examinationOf({ view: cluster.mesh.view(), nowMs: cluster.nowMs })
+    const observation = { backupProblems: ['backup target spare cannot be reached: timeout'] }
+    const nodes = [
+      {
+        id: cluster.node(0),
+        name: 'n1',
+        role: 'manager',
+        result: { kind: 'observed', observation },
+      },
+      { id: cluster.node(2), name: 'n3', result: { kind: 'silent' } },
+    ] as unknown as typeof base.nodes
+    const finding = backupsCheck.findings({ ...base, nodes }, null as never).at(-1)
+    assert.deepEqual([finding?.nodes, finding?.followsOutage], [['n3'], true])
+    assert.match(finding?.hint ?? '', /^check that node n3 runs/)
+  })
+
   test('reports a failed trial restore', () => {
     const cluster = backedUp()
     cluster.request('verify', 'data')
