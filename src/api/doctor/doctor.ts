@@ -32,6 +32,7 @@ import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
 import { figureSchema, loadCountsSchema } from '#wire/ingress-counts.ts'
+import { ingressErrorsSchema } from '#wire/ingress-errors.ts'
 import { programProblemsSchema } from '../backup/programs.ts'
 import { examineRoutes } from '../edge/route-list.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -92,6 +93,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   }),
   firewall: firewallSchema.optional(),
   load: loadCountsSchema.optional(),
+  gatewayErrors: ingressErrorsSchema.optional(),
   disks: z.array(
     z.object({
       use: z.enum(['meshd', 'engine']),

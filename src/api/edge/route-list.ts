@@ -25,7 +25,7 @@ import {
 } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
-import type { RouteExamination } from '#model/diagnosis/observations.ts'
+import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observations.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, servingById, servingOf, type ServiceView } from '#model/service.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
@@ -53,16 +53,21 @@ export const listRoutes: ApiHandler<'GET /mesh/routes'> = async (context, reques
 
 type ServerFailures = ReadonlyMap<string, string>
 
+const targetsOf = (
+  view: ClusterView,
+): { serving: ServingTasks; containers: ServingContainers } => ({
+  serving: (id) => servingTasksOf(view, id, (node) => observedHealth(view.observed, node)),
+  containers: servingContainersOf(view, (node) => observedHealth(view.observed, node)),
+})
+
 /** The entries are rendered on demand, because there may be thousands. */
 function routeEntries(view: ClusterView, failures: ServerFailures): (() => ApiRouter)[] {
   const compiled = servedEdgeOf(view)
   if (compiled === null) return []
-  const serving: ServingTasks = (id) =>
-    servingTasksOf(view, id, (node) => observedHealth(view.observed, node))
-  const containers = servingContainersOf(view, (node) => observedHealth(view.observed, node))
+  const targets = targetsOf(view)
   return [
     ...compiled.routers.map(
-      (linked) => () => renderRouter(linked, compiled.settings, { serving, containers }, failures),
+      (linked) => () => renderRouter(linked, compiled.settings, targets, failures),
     ),
     ...withOwners(compiled, serviceProblems(view.catalog, compiled)).map(
       ([owner, problems]) =>
@@ -130,7 +135,22 @@ export function examineRoutes(
     trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: listingProblemsOf(view),
+    unserved: unservedRoutes(view, compiled),
   }
+}
+
+function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedRoute[] {
+  const { serving, containers } = targetsOf(view)
+  return routers.flatMap((linked) => {
+    const { target, router } = linked
+    if (target.kind !== 'forward' || stateOf(linked) !== 'active') return []
+    const { open, closed } = endpointsOf(target.upstream, serving, containers)
+    if (open.length > 0 || target.upstream.servers?.length) return []
+    const unserved = { route: router.name, closedTarget: closed[0]?.targetPort ?? null }
+    return target.upstream.members.flatMap(({ serviceName, isIdle }) =>
+      isIdle ? [] : { ...unserved, service: serviceName },
+    )
+  })
 }
 
 const ownerOf = ({ service }: LinkedRouter): string =>

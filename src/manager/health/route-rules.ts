@@ -1,4 +1,5 @@
 import { fallbackSuffix } from '#model/edge/fallback.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
@@ -6,11 +7,19 @@ import {
   type Examination,
   type RouteExamination,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { mergeProblems, type DoctorCheck } from './check.ts'
+import {
+  asArgument,
+  distinct,
+  gapOf,
+  mergeProblems,
+  ofEachNode,
+  type DoctorCheck,
+} from './check.ts'
 import type { Condition } from './condition.ts'
+import { unservedFindings } from './unserved-rules.ts'
 
 const maxBrokenRoutes = 10
 const selectNodes =
@@ -21,7 +30,19 @@ const finding = (what: string, hint: string): Finding => ({ severity: 'warning',
 /** Reports routes of the edge that reach no target or are in conflict, and labels that the edge does not read. */
 export const routesCheck: DoctorCheck = {
   name: 'routes',
-  findings: (examination) => [...checkRoutes(examination), ...checkAccessLogs(examination)],
+  findings: (examination, { down }) => [
+    ...unservedFindings(examination, down.size > 0, 'route'),
+    ...checkRoutes(examination),
+    ...checkResponses(examination),
+    ...checkAccessLogs(examination),
+  ],
+  gaps({ routes, activeServices, hasQuorum }, findings) {
+    // A worker does not know which services are stopped, and `published-ports` may have the finding.
+    const unserved = routes?.unserved?.filter(
+      (it) => hasQuorum === null || activeServices.includes(it.service),
+    )
+    return findings.length > 0 ? [] : gapOf('', distinct(unserved ?? [], 'route'), 'no task')
+  },
   summary({ routes, hasQuorum, nodes, self }) {
     if (!routes) return { skipped: 'the edge is disabled' }
     const edgeNodes = namesOf(routes.selection?.nodes ?? [])
@@ -67,6 +88,22 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
       : `only ${listOf(names)} can, by ${constraints}`
   const hint = names.length === 0 ? selectNodes : `bring such a node back, ${selectNodes}`
   return [{ severity: 'error', what: 'no running node serves the edge', why, hint }]
+}
+
+/** Reports targets that look usable but fail, such as a task that has closed its port again, or speaks TLS. */
+function checkResponses(examination: Examination): Finding[] {
+  const explained = new Set(examination.routes?.unserved?.map(({ service }) => service))
+  const problems = ofEachNode(examination, ({ observation: { gatewayErrors = [] } }) =>
+    gatewayErrors.slice(-maxBrokenRoutes).flatMap(({ Target, Reason, Detail }) => {
+      const name = Target.replace(/:\d+$/, '')
+      if (explained.has(name)) return []
+      const what = `requests to ${asArgument(name, 'a target')} have failed in the last minute`
+      const hint =
+        "read its log, and check the route's port and scheme; `meshctl ingress errors` counts them"
+      return { ...finding(what, hint), why: quote(withCause(Reason, Detail)) }
+    }),
+  )
+  return mergeProblems(problems)
 }
 
 function checkAccessLogs(examination: Examination): Finding[] {

@@ -1,13 +1,14 @@
 // The rules for services: whether the tasks that should run do.
 import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
-import { nodesOfServices, observedNodes, type Examination } from '#model/diagnosis/observations.ts'
+import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
-import { countOf, type Finding } from '#model/diagnosis/report.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { hasProcess, taskPausedMessage, taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
+import { portsOfTask, readPortWarning } from '#model/task-ports.ts'
 import {
   holdsSlot,
   hasEndedByItself,
@@ -85,7 +86,9 @@ export const servicesCheck: DoctorCheck = {
       const isOverdue = problemsOfJob(catalog, service, examination.nowMs)?.overdue
       return isOverdue ? [] : (unknownNode(catalog, service) ?? [])
     })
-    return [...failingServices(examination), ...dangling]
+    // The finding about a port or a route without a task names the cause.
+    const unserved = new Set(unservedOf(examination).map(({ service }) => service))
+    return [...failingServices(examination).filter((it) => !unserved.has(it.subject)), ...dangling]
   },
   gaps({ view }) {
     const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))
@@ -108,11 +111,9 @@ function isConfirmed({ catalog, observed }: ClusterView, service: ServiceView): 
   return wanted.every((task) => hasProcess(observed, task))
 }
 
-/** Leaves out a service whose ports are reported as unserved, and a service that waits for its volume. */
-function failingServices(examination: Examination): Finding[] {
-  const { view, nowMs, self } = examination
-  const ports = observedNodes(examination).find(({ id }) => id === self)?.observation.ports ?? []
-  const unserved = new Set(ports.flatMap(({ service, tasks }) => (tasks === 0 ? service : [])))
+/** Lists the services whose tasks fail or cannot be placed, except those that wait for a volume. */
+export function failingServices(examination: Examination): Condition[] {
+  const { view, nowMs } = examination
   const withoutVolume = new Set(
     reportVolumes(view, findVolumeProblem).flatMap(({ Problems, Services }) =>
       Problems.some(({ Severity }) => Severity === 'error') ? Services : [],
@@ -123,7 +124,7 @@ function failingServices(examination: Examination): Finding[] {
     unknownNode(view.catalog, service) === null ? explainPending(view, service) : null,
   )
   return lastingServices(view).flatMap((service) => {
-    if (isScaledToZero(service) || unserved.has(service.name)) return []
+    if (isScaledToZero(service)) return []
     const tasks = slotTasksOf(view, service)
     const missing = withoutVolume.has(service.name) ? null : unplaced(context, service, tasks)
     return [
@@ -145,16 +146,19 @@ export function* serviceConditions(facts: ServiceFacts): Generator<Verdict[]> {
     if (isScaledToZero(service)) continue
     const problems = problemsOfJob(view.catalog, service, nowMs)
     const tasks = slotTasksOf(view, service)
-    yield problems === null
-      ? [
-          failedUpdate(service),
-          heldCanary(view, service),
-          lostContainer(context, service),
-          failing(context, service, tasks),
-          unplaced(context, service, tasks),
-          notListening(view, service, tasks),
-        ].filter((it) => it !== null)
-      : jobConditions(service, problems, tasks)
+    if (problems !== null) {
+      yield jobConditions(service, problems, tasks)
+      continue
+    }
+    const causes = [failing(context, service, tasks), unplaced(context, service, tasks)]
+    const isExplained = causes.some((it) => it !== null && isCondition(it))
+    yield [
+      failedUpdate(service),
+      heldCanary(view, service),
+      lostContainer(context, service),
+      ...causes,
+      notServing(context, service, tasks, isExplained),
+    ].filter((it) => it !== null)
   }
 }
 
@@ -274,27 +278,51 @@ function pausedTask(
   }
 }
 
-/** A program without a health check may take minutes to open its port. */
+/** A task may take minutes to get its image, to become healthy or to open its port. */
 const maxListenDelayMs = 5 * 60_000
 
-function notListening(
-  { observed }: ClusterView,
+/** The hint for a target port that is closed. */
+export const correctTargetPort =
+  'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
+
+/** Says where the tasks of a service with a closed target port do listen. Empty if that is not known. */
+export function describeListeners({ catalog, observed }: ClusterView, name: string): string {
+  const task = tasksOfService(catalog, serviceByName(catalog, name)?.id ?? '').find(isUp)
+  const listeners = task && readPortWarning(taskRecordOf(observed, task)?.err)?.listeners
+  return listeners ? `they listen on ${listeners}` : ''
+}
+
+/** @param isExplained - Another alert says why the service lacks tasks. */
+function notServing(
+  { view, heldServices }: ServiceContext,
   { id, name }: ServiceView,
   tasks: readonly TaskView[],
+  isExplained: boolean,
 ): Verdict | null {
-  const [closed, ...others] = tasks
-    .filter(isUp)
-    .map((it) => taskRecordOf(observed, it)?.closedPorts)
-  if (!closed || others.some((ports) => ports !== closed)) return null
-  return {
+  const about = {
     kind: 'port-closed',
     id,
     subject: name,
-    severity: 'warning',
-    what: `no task of service ${name} listens on port ${closed}`,
-    hint: 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1',
+    severity: 'error',
     holdMs: maxListenDelayMs,
+  } as const
+  const running = tasks.filter(isUp)
+  if (running.length === 0) {
+    const isWanted = tasks.some((it) => it.isRunnable && portsOfTask(it.body).targetPorts.size > 0)
+    if (!isWanted) return null
+    if (isExplained || heldServices.has(name)) return undecided('port-closed', id)
+    const what = `service ${name} has no ready task for its ports and routes`
+    return { ...about, what, hint: `see why in ${listTasks(name)}` }
   }
+  const [closed, ...others] = running.map((it) => taskRecordOf(view.observed, it)?.closedPorts)
+  if (!closed || others.some((ports) => ports !== closed)) return null
+  const why = describeListeners(view, name)
+  const what = `no task of service ${name} listens on port ${closed}`
+  const condition = { ...about, what, why, hint: correctTargetPort }
+  // A range may be opened on demand, as in passive FTP.
+  if (closed.includes('-')) return { ...condition, severity: 'warning' }
+  // A program that listens elsewhere has finished its start.
+  return why === '' ? condition : { ...condition, holdMs: defaultHoldMs }
 }
 
 function healthOfSlot(

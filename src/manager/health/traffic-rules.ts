@@ -2,7 +2,6 @@
 import {
   countObserved,
   hasBrokenEngine,
-  nodesOfServices,
   nodesWhere,
   nodesWithout,
   observedNodes,
@@ -32,6 +31,7 @@ import { closedBridgesRemedy, openPortsCommand } from './firewall-remedies.ts'
 import { checkLoad } from './load-rules.ts'
 import { checkBridgeMtu } from './mtu-rules.ts'
 import { routingProblem } from './routing-rules.ts'
+import { unservedFindings } from './unserved-rules.ts'
 
 /** Checks every published port, and the load of the ingress, on every node. */
 export const publishedPortsCheck: DoctorCheck = {
@@ -78,7 +78,7 @@ function checkPublishedPorts(examination: Examination, { down }: Reachability): 
   return [
     ...mergeProblems(problems),
     ...portsWithoutAddress(examination),
-    ...portsWithoutTasks(examination, down.size > 0),
+    ...unservedFindings(examination, down.size > 0, 'port'),
   ]
 }
 
@@ -155,36 +155,6 @@ function* portProblems(
       hint: 'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
     }
   }
-}
-
-/** Reports ports without a task, once for the cluster, because every node routes to the same tasks. */
-function portsWithoutTasks(examination: Examination, hasOutage: boolean): Finding[] {
-  const own = observedNodes(examination).find(({ id }) => id === examination.self)
-  const active = new Set(examination.activeServices)
-  // No port of a task on a rootless engine seems open.
-  const hasRootless = observedNodes(examination).some(
-    ({ observation }) => observation.engine?.defect === 'rootless',
-  )
-  const idle = (own?.observation.ports ?? []).filter(
-    ({ service, tasks, closedTarget }) =>
-      tasks === 0 && active.has(service) && !(hasRootless && closedTarget !== null),
-  )
-  return [...Map.groupBy(idle, ({ closedTarget }) => closedTarget !== null)].map(
-    ([isListenerMissing, ports]) => {
-      const services = listOf(ports.map(({ service }) => service))
-      const targets = listOf(ports.map(({ closedTarget }) => String(closedTarget)))
-      const why = isListenerMissing
-        ? `the tasks of ${services} do not listen on port ${targets}`
-        : `there is no ready task of ${services}`
-      const hint = isListenerMissing
-        ? 'correct the target port, and let the program listen on all addresses, not on 127.0.0.1'
-        : `${hasOutage ? 'bring the missing nodes back, or ' : ''}see why in \`meshctl service ps --no-trunc ${ports[0]?.service}\``
-      const what = `nothing serves ${listOf(ports.map(({ port }) => port))}`
-      const names = ports.map(({ service }) => service)
-      const nodes = isListenerMissing ? [] : nodesOfServices(examination, names)
-      return { severity: 'error', nodes, what, why, hint, followsOutage: true }
-    },
-  )
 }
 
 /** Reports the published ports that a node cannot open. A node whose ingress does not run is reported as down. */

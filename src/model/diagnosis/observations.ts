@@ -7,6 +7,7 @@ import type { Node } from '../docker.ts'
 import type { ManagerInventory } from '../images/report.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, DiskFault, DiskPressure } from '../observed.ts'
+import type { IngressError } from '../responses/extensions.ts'
 import type { ApiImage } from '../responses/images.ts'
 import { servicesOf } from '../service.ts'
 import { tasksOfService } from '../task.ts'
@@ -256,6 +257,8 @@ export interface NodeObservation {
   readonly accessLog?: AccessLogObservation | undefined
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
+  /** The edge's own 502 and 504 responses of the last minute. */
+  readonly gatewayErrors?: readonly IngressError[] | undefined
   readonly routingFaults?: readonly RoutingFault[]
 }
 
@@ -326,6 +329,15 @@ export interface RouteExamination {
   /** The servers outside the cluster that fail the health checks of the coordinator. */
   readonly failingServers: readonly string[]
   readonly listings: readonly ListingProblem[]
+  /** The routes without a task that accepts connections, once for each of their services. */
+  readonly unserved?: readonly UnservedRoute[]
+}
+
+/** `closedTarget` is the port on which the running tasks do not listen, or null if no task runs. */
+export interface UnservedRoute {
+  readonly route: string
+  readonly service: string
+  readonly closedTarget: number | null
 }
 
 /** Why stand-alone containers or a node lack routes, whatever the labels are. */
@@ -435,3 +447,10 @@ export function nodesOfServices({ view }: Examination, names: readonly string[])
 /** Whether a defect of the engine explains why a node's containers cannot be reached. */
 export const hasBrokenEngine = ({ engine }: MachineObservation): boolean =>
   engine?.defect === 'rootless' || engine?.defect === 'rules-flushed'
+
+/** Lists the published ports and the routes for which the examining node knows no task. */
+export function unservedOf(examination: Examination): (PortObservation | UnservedRoute)[] {
+  const own = observedNodes(examination).find(({ id }) => id === examination.self)
+  const ports = own?.observation.ports?.filter(({ tasks }) => tasks === 0) ?? []
+  return [...ports, ...(examination.routes?.unserved ?? [])]
+}

@@ -101,7 +101,7 @@ export const redactObject = ({ kind, id, version, body }: StoredObject): Redacte
 })
 
 const knownCauses =
-  /\bE(?:NOENT|ACCES|PERM|NOSPC|NOMEM|CONNREFUSED|NOTFOUND|TIMEDOUT)\b|no such file or directory|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|timed out after \d\w*|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
+  /\bE(?:NOENT|ACCES|PERM|NOSPC|NOMEM|CONNREFUSED|NOTFOUND|TIMEDOUT)\b|no such file or directory|bind source path does not exist|executable file not found|permission denied|no space left on device|address already in use|port is already allocated|connection refused|no such image|manifest unknown|pull access denied|unauthorized|out of memory|unhealthy|timed out after \d\w*|non-zero exit \(\d+\)|insufficient resources|scheduling constraints not satisfied/gi
 
 const firstWords = /^[A-Z]?[a-z ,']*(?=$|[:(;])|^[A-Z]?[a-z]*(?= )/
 

@@ -1,8 +1,10 @@
 import { readFile } from 'node:fs/promises'
 import type { IngressPrivileges } from '#model/diagnosis/observations.ts'
+import type { IngressError } from '#model/responses/extensions.ts'
 import { permittedCapabilities } from '#platform/kernel/sandbox/credentials.ts'
 import { hasSeccompFilter } from '#platform/kernel/syscalls.ts'
-import type { DiagnosticSources } from './node-parts.ts'
+import { sentByTask } from '#wire/ingress-errors.ts'
+import type { DiagnosticSources, ObservedParts } from './node-parts.ts'
 
 /**
  * Reads the privileges of the ingress from the kernel. For Landlock, which `/proc` does not show,
@@ -26,4 +28,12 @@ export async function observeIngress(parts: DiagnosticSources): Promise<IngressP
     hasRestrictedRings: hasFilter && confinement?.rings !== undefined,
     error: confinement?.error ?? null,
   }
+}
+
+/** Returns the edge's own 502 and 504 responses of the last minute, for targets that still have a route. */
+export function observeGatewayErrors({ errors, routes, clock }: ObservedParts): IngressError[] {
+  const targets = new Set(routes()?.edgeUpstreams?.map((it) => `${it.serviceName}:${it.port}`))
+  return (errors?.() ?? [])
+    .filter(({ Status, Reason }) => ['502', '504'].includes(Status) && Reason !== sentByTask)
+    .filter(({ Target, LastAtMs }) => targets.has(Target) && clock.nowMs() - LastAtMs < 60_000)
 }

@@ -27,7 +27,7 @@ import { probeHostPorts } from './host-port-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
-import { observeIngress } from './observe-ingress.ts'
+import { observeGatewayErrors, observeIngress } from './observe-ingress.ts'
 import { probeOverlays } from './overlay-probes.ts'
 import {
   maxProbedPorts,
@@ -84,6 +84,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     firewall,
     routingFaults,
     programs: await programs,
+    gatewayErrors: observeGatewayErrors(parts),
     load: parts.load?.(),
     ...(parts.processes && { processes: await parts.processes() }),
     accessLog: parts.ingressProcess()?.accessLog,

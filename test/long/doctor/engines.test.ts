@@ -134,11 +134,11 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
   })
 
   test('a task does not listen on its target port, and another cannot be placed', async () => {
-    await createService(fixture, 'deaf', ['-p', '18402:81'])
+    await createService(fixture, 'deaf', ['-p', '18402:81'], fixture.web)
     await createService(fixture, 'nowhere', ['-p', '18403:80', '--constraint', 'node.id==none'])
     await expect(
-      /^published-ports error: nothing serves 18402\/tcp: .* deaf do not listen on port 81/,
-      /^published-ports error: nothing serves 18403\/tcp: there is no ready task of nowhere/,
+      /^published-ports error: nothing serves 18402\/tcp: .* deaf do not listen on port 81; they listen on 80$/,
+      /^published-ports error: nothing serves 18403\/tcp: (there is no ready task of|service) nowhere/,
     )
     await ok(n1, 'service', 'stop', '-d', 'deaf', 'nowhere')
     await expect()

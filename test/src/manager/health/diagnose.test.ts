@@ -241,6 +241,25 @@ const certificate = (days: number, fields: Partial<CertificateReport>): Certific
 }
 const acme = { Source: 'acme', OrderedNames: ['a.test'] } as const
 
+const oneRoute = {
+  count: 1,
+  broken: [],
+  conflicts: [],
+  trust: [],
+  failingServers: [],
+  listings: [],
+}
+const gatewayErrors = [
+  {
+    Status: '502',
+    Reason: 'reset',
+    Target: 'web:80',
+    Detail: '',
+    Client: '',
+    Count: 1,
+    LastAtMs: 0,
+  },
+]
 const webPort = {
   port: '80/tcp',
   service: 'web',
@@ -325,6 +344,18 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
       },
     },
     /^engine error: n1: the engine is rootless/,
+  ],
+  'a service without a task behind both a port and a route': [
+    {
+      activeServices: ['web'],
+      routes: { ...oneRoute, unserved: [{ route: 'site', service: 'web', closedTarget: null }] },
+      observations: { n1: { ports: [{ ...webPort, tasks: 0 }] } },
+    },
+    /^published-ports error: nothing serves 80\/tcp and route site: there is no ready task of web$/,
+  ],
+  'a target that looks ready, but for which two nodes answer 502': [
+    { routes: oneRoute, observations: { n1: { gatewayErrors }, n2: { gatewayErrors } } },
+    /^routes warning: n1 and n2: requests to web have failed in the last minute: "reset"$/,
   ],
   'a path that loses large packets, so that its node cannot be checked': [
     { results: { n2: silent }, observations: { n1: lossyTo('n2'), n3: lossyTo('n2') } },

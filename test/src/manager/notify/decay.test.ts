@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { doctorChecks } from '#api/doctor/checks.ts'
+import { examineRoutes } from '#api/edge/route-list.ts'
 import { diagnose } from '#manager/health/diagnose.ts'
 import { expiriesOf } from '#manager/notify/expiries.ts'
 import { edgeId } from '#model/cluster/edge.ts'
@@ -193,6 +194,53 @@ test('a target port that no task opens is reported, but not a slow start', async
   await expectEvents(cluster)
   await cluster.run(120)
   await expectEvents(cluster, /^No task of service web listens on port 80$/)
+})
+
+test('a route without a task is one error with its cause, unless the service is meant to have none', async () => {
+  const cluster = new NotifiedCluster()
+  const findings = (...activeServices: string[]): string[] => {
+    const { view, nowMs } = cluster
+    const routes = examineRoutes(view, new Map(), idOf('n1'))
+    return diagnose(doctorChecks, examinationOf({ view, nowMs, routes, activeServices }))
+      .Findings.filter(({ Check }) => Check === 'routes' || Check === 'services')
+      .map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
+  }
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' } })
+  await cluster.run(10)
+  assert.deepEqual(findings('web'), [])
+  patchTasks(cluster, { closedPorts: '80', err: 'target port 80 is closed: x; it listens on 3000' })
+  assert.deepEqual(findings('web'), [
+    'error: nothing serves route a.test@mesh: the tasks of web do not listen on port 80; they listen on 3000',
+  ])
+  assert.deepEqual(findings(), [])
+  await expectEvents(cluster, /^No task of service web listens on port 80$/)
+
+  cluster.failingImages.add('broken')
+  const TaskTemplate = { ContainerSpec: { Image: 'broken' } }
+  cluster.addService('api', { Labels: { 'mesh.route': 'b.test:80' }, TaskTemplate })
+  await cluster.run(300)
+  assert.match(
+    findings('api').join('\n'),
+    /^error: nothing serves route b.test@mesh: service api (keeps|cannot).*$/,
+  )
+  await expectEvents(cluster, /^Service api (keeps|cannot)/)
+})
+
+test('a task that never becomes ready is reported after minutes, if a port leads to it', async (t) => {
+  const cluster = new NotifiedCluster()
+  const report = cluster.report.bind(cluster)
+  const stuck: typeof report = (task, state) =>
+    report(task, state === 'running' ? 'starting' : state)
+  t.mock.method(cluster, 'report', stuck)
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' } })
+  cluster.addService('worker')
+  await cluster.run(120)
+  await expectEvents(cluster)
+  await expectEvents(cluster, /^Service web has no ready task/)
+  t.mock.restoreAll()
+  await expectEvents(cluster, /^Resolved: /)
 })
 
 test('a paused task is reported', async () => {
