@@ -12,9 +12,11 @@ import { valueOf } from './field-value.ts'
 const bucketCookie = 'mesh-canary'
 const bucketPattern = new RegExp(`(?:^|;)\\s*${bucketCookie}=(\\d{1,2})\\s*(?:;|$)`)
 const previewPattern = new RegExp(`(?:^|;)\\s*${previewName}=(\\w+)`)
+const pageType = /\b(?:text\/html|application\/xhtml\+xml)\b/i
 
 const cookieName = ascii('cookie')
 const previewHeaderName = ascii(previewName)
+const acceptName = ascii('accept')
 const contentTypeName = ascii('content-type')
 const setCookieName = new FieldName('Set-Cookie')
 /** The thread's only one. A response head is encoded before the next one arrives. */
@@ -31,13 +33,25 @@ export function requestedBucket(head: RequestHead, { previews }: TrafficSplit): 
   return digits === undefined ? null : Number(digits)
 }
 
+/** Whether a request asks for HTML by name, as a browser does only when it loads a page. */
+export const isPageRequest = (head: RequestHead): boolean =>
+  pageType.test(valueOf(head, acceptName))
+
 /**
- * Adds the cookie to an HTML response. Other clients get none, so that the errors of a single program
+ * Adds the cookie to a page. Other clients get none, so that the errors of a single program
  * hit both versions. The result is valid until the next call.
+ *
+ * @param wantsPage - The result of `isPageRequest`. It decides if the response has no type. A 304 need
+ *   not have the type of the cached page (RFC 9110 §15.4.5).
  */
-export function withBucketCookie(head: ResponseHead, bucket: number): ResponseHead {
-  if (bucket === previewBucket || !/^text\/html\b/i.test(valueOf(head, contentTypeName)))
-    return head
+export function withBucketCookie(
+  head: ResponseHead,
+  bucket: number,
+  wantsPage: boolean,
+): ResponseHead {
+  const type = valueOf(head, contentTypeName)
+  const isPage = pageType.test(type) || (wantsPage && (type === '' || head.status === 304))
+  if (bucket === previewBucket || !isPage) return head
   response.load(head)
   const cookie = `${bucketCookie}=${bucket}; Path=/; HttpOnly; SameSite=Lax`
   response.fields.add(setCookieName, ascii(cookie))

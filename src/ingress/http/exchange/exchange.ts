@@ -8,7 +8,7 @@ import { sentByTask } from '#wire/ingress-errors.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
-import { requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
+import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
 import {
@@ -98,6 +98,7 @@ export class Exchange
   #edge: EdgeFilter | null = null
   /** Null unless the service has a canary. */
   #outcome: OutcomeReader | null = null
+  #wantsPage = false
   #stream: UpstreamStream | null = null
   /** Null unless a request is in flight. */
   #head: EncodedHead | null = null
@@ -176,6 +177,7 @@ export class Exchange
     if (rejection !== null) return this.#reject(rejection)
     const { control } = this.#route.upstream
     this.#connector.bucket = control?.split ? requestedBucket(head, control.split) : null
+    this.#wantsPage = control?.split ? isPageRequest(head) : false
     const asleepReply = control?.sleep ? asleepReplyOf(head, control.sleep) : null
     this.#outcome = control?.split ? new OutcomeReader(head, this.#connector) : null
     this.#connector.isTraffic = asleepReply === null
@@ -440,7 +442,7 @@ export class Exchange
     this.#recordResponse(head.status)
     const { task } = this.#requireHost()
     const { bucket } = this.#connector
-    const sent = bucket === null ? head : withBucketCookie(head, bucket)
+    const sent = bucket === null ? head : withBucketCookie(head, bucket, this.#wantsPage)
     const format = this.#edge?.sendHead(sent, task) ?? this.#downstream.sendHead(sent)
     this.#downstream.restartTimeout()
     return format

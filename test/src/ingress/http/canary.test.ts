@@ -53,6 +53,18 @@ test('a browser stays on the version of its page, and moves only when the share 
   assert.equal(await versionFor('Cookie: mesh-canary=50'), 'new')
 })
 
+for (const head of ['304 X', '304 X\r\nContent-Type: text/plain', '200 X\r\nContent-Length: 0']) {
+  test(`a page that is not declared as HTML sets the cookie: ${JSON.stringify(head)}`, async () => {
+    const task = await proxy.tasks.serve((socket) =>
+      socket.on('data', () => socket.write(`HTTP/1.1 ${head}\r\n\r\n`)),
+    )
+    split({ old: task, new: task }, 50)
+    const accepting = (types: string) => sendRaw(proxy, get('GET / HTTP/1.1', `Accept: ${types}`))
+    assert.match(await accepting('text/html,*/*;q=0.8'), /^Set-Cookie: mesh-canary=/m)
+    assert.doesNotMatch(await accepting('*/*'), /Set-Cookie/)
+  })
+}
+
 test('at 0 % only a preview reaches the canary, and is not judged', async () => {
   split({ old: await serve('old'), new: await serve('new') }, 0)
   assert.equal(await versionFor('Cookie: mesh-canary=0'), 'old')
