@@ -1,6 +1,7 @@
 import { isInRanges, parseIpRange, type IpRange } from '#mesh/base/ip-address.ts'
 import type { IpAllowListMiddleware, IpStrategy } from '#model/edge/middleware.ts'
 import { forwardedNames, type EdgeRequest } from '../http/message/edge-request.ts'
+import { forwardedAddressOf } from '../http/message/forwarding.ts'
 import type { MiddlewareStep } from './middleware-step.ts'
 
 /** Traefik's `ipallowlist`. */
@@ -21,7 +22,7 @@ export function compileIpStrategy(strategy?: IpStrategy): (request: EdgeRequest)
   if (depth === 0 && excluded.length === 0) return ({ peerAddress }) => peerAddress
   return ({ fields }) => {
     const entries = fields.values(forwardedNames.for).join(',').split(',')
-    const hops = entries.map((entry) => entry.trim())
+    const hops = entries.map(forwardedAddressOf)
     return (depth > 0 ? hops.at(-depth) : hops.findLast((hop) => !isInRanges(hop, excluded))) ?? ''
   }
 }

@@ -1,7 +1,7 @@
 // What the proxy knows about the origin of a request: the input for the Forwarded, X-Forwarded-*,
 // Via and X-Request-Id headers, and what it reads from those of earlier proxies.
 import { isIP } from 'node:net'
-import { formatHostPort } from '#mesh/base/host-port.ts'
+import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { ClientStream, ClientTls } from '#platform/io/byte-stream.ts'
 import { ascii, isTokenByte } from './char-classes.ts'
 import { ClientAffinity } from './client-affinity.ts'
@@ -85,12 +85,18 @@ export function resolveClientAddress(fields: HeaderFields, peer: DownstreamPeer)
     if (fields.code(index) !== field.xForwardedFor) continue
     const value = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
     for (const element of Buffer.from(value).toString('latin1').split(',').toReversed()) {
-      const address = element.trim()
+      const address = forwardedAddressOf(element)
       if (isIP(address) === 0 || !peer.trustedProxies.has(client)) return client
       client = address
     }
   }
   return client
+}
+
+/** Returns an element of X-Forwarded-For without the port or brackets that some proxies write. */
+export function forwardedAddressOf(element: string): string {
+  const text = element.trim()
+  return parseHostPort(text)?.host ?? text.replace(/^\[(.*)\]$/, '$1')
 }
 
 /** Whether a Via field already contains the pseudonym `via`, which means that the request is looping. */

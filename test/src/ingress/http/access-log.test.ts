@@ -47,15 +47,23 @@ const waitForLines = (count: number): Promise<readonly AccessLine[]> =>
     return proxy.accessLines
   })
 
-test('logs the client that a trusted proxy reports', async () => {
-  await serve((_, res) => res.end())
-  proxy.route({ a: addressOf(server) }, { accessLogEvery: 1, trust: ['127.0.0.0/8'] })
-  const headers = { 'X-Forwarded-For': '6.6.6.6, 192.0.2.7' }
-  const [res] = await once(request({ host, port: proxy.port, headers }).end(), 'response')
-  res.resume()
-  const [line] = await waitForLines(1)
-  assert.equal(line?.client, '192.0.2.7')
-})
+for (const [hops, client] of Object.entries({
+  '192.0.2.7': '192.0.2.7',
+  '192.0.2.7:50123, 127.0.0.9:80': '192.0.2.7',
+  '[2001:db8::7]:50123': '2001:db8::7',
+  '[2001:db8::7]': '2001:db8::7',
+  '2001:db8::7:80': '2001:db8::7:80',
+})) {
+  test(`logs the client that a trusted proxy reports as ${hops}`, async () => {
+    await serve((_, res) => res.end())
+    proxy.route({ a: addressOf(server) }, { accessLogEvery: 1, trust: ['127.0.0.0/8'] })
+    const headers = { 'X-Forwarded-For': `6.6.6.6, ${hops}` }
+    const [res] = await once(request({ host, port: proxy.port, headers }).end(), 'response')
+    res.resume()
+    const [line] = await waitForLines(1)
+    assert.equal(line?.client, client)
+  })
+}
 
 test('logs a request with its outcome and without its query', async () => {
   let seenId = ''

@@ -191,12 +191,16 @@ test('headers answers a CORS preflight, and allows only the listed origins', asy
   assert.equal((await from('https://z.test'))['access-control-allow-origin'], undefined)
 })
 
-const proxiedStatus = (middleware: Middleware, trust: string[]): Promise<number> => {
+const proxiedStatus = (
+  middleware: Middleware,
+  trust: string[],
+  hops = '192.0.2.1, 10.0.0.1',
+): Promise<number> => {
   edge.route({
     http: [httpRoute('a.test', 'app', { middlewares: [middleware] })],
     options: { trust },
   })
-  return edge.statusOf('/', { headers: { 'x-forwarded-for': '192.0.2.1, 10.0.0.1' } })
+  return edge.statusOf('/', { headers: { 'x-forwarded-for': hops } })
 }
 
 test('ipallowlist believes X-Forwarded-For only with a strategy and from a trusted proxy', async () => {
@@ -214,6 +218,7 @@ test('ipallowlist believes X-Forwarded-For only with a strategy and from a trust
   assert.equal(await proxiedStatus(depth(2), proxy), 200)
   assert.equal(await proxiedStatus(depth(3), proxy), 403)
   assert.equal(await proxiedStatus(excluding, proxy), 200)
+  assert.equal(await proxiedStatus(excluding, proxy, '192.0.2.1:50123, 10.0.0.1:443'), 200)
 })
 
 test('ratelimit answers 429 after the burst of each source, also after a new table', async () => {
