@@ -18,6 +18,7 @@ import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
+import { requireVersion } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
 
 const maxReceivers = 16
@@ -61,6 +62,8 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
   const Format = formatOf(url, wanted.Format)
+  if (Format === 'email' && url.searchParams.has('helo'))
+    requireVersion(catalog, 'the parameter helo', { version: '0.8', role: 'manager' })
   const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
   if (renewed !== null) {
     const { ID: id, Name, Address } = renewed

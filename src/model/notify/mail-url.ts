@@ -12,6 +12,8 @@ export interface MailTarget {
   readonly login: { readonly user: string; readonly pass: string } | null
   readonly from: string
   readonly to: string
+  /** The name with which to greet the server, or empty for the default. */
+  readonly helo: string
 }
 
 /** What is wrong with a URL. It quotes no part of it. */
@@ -29,6 +31,7 @@ type UrlParts = Readonly<
 >
 
 const form = 'write it as smtp://USER:PASSWORD@HOST:PORT?to=ADDRESS'
+const parameters = new Set(['to', 'from', 'helo'])
 const address = /^[\w.!#$%&'*+/=?^`{|}~-]+@[\w.-]+$/
 
 /** Whether the scheme is `smtp` or `smtps`. */
@@ -39,8 +42,8 @@ export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
   const query = orNull(() => parseQuery(url.search))
   const names = query?.map(([name]) => name) ?? []
   const hasRest = url.pathname.length > 1 || url.hash !== ''
-  if (!query || !url.hostname || hasRest || names.some((it) => it !== 'to' && it !== 'from')) {
-    const why = 'it must have a host, no path, and no other parameters than to and from'
+  if (!query || !url.hostname || hasRest || names.some((it) => !parameters.has(it))) {
+    const why = 'it must have a host, no path, and no other parameters than to, from and helo'
     return { why, hint: `${form}; in a password, write / ? # and % as %2F %3F %23 and %25` }
   }
   const valueOf = (name: string): string =>
@@ -59,6 +62,9 @@ export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
     }
   if ((user === '') !== (url.password === ''))
     return { why: 'it needs both a user and a password, or neither', hint: form }
+  const helo = valueOf('helo')
+  if (!/^(?:[a-z\d.-]{0,253}|\[[\w.:]+\])$/i.test(helo))
+    return { why: 'its parameter helo is not a host name', hint: 'write it as helo=n1.example.com' }
   const isImplicitTls = url.protocol === 'smtps:'
   return {
     host: withoutBrackets(url.hostname),
@@ -67,6 +73,7 @@ export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
     login: user === '' ? null : { user, pass: decodeURIComponent(url.password) },
     from,
     to,
+    helo,
   }
 }
 

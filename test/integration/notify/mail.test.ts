@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
+import { hostname } from 'node:os'
 import { createInterface } from 'node:readline'
 import { after, test } from 'node:test'
+import { greetingName } from '#manager/notify/send-mail.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
@@ -79,9 +81,12 @@ test('a message arrives by STARTTLS with a login, and each refusal is named', as
     /^receiver email works; nothing needs to be done/m,
   ])
     assert.match(mail, line)
-  assert.match(await send('me:MARKER', 'ops@example.com'), /refused the login \(535\)/)
+  assert.match(await send('me:MARKER', 'ops@example.com'), /refused the login \(535 5.7.8\)/)
   assert.match(await send('', 'ops@example.com'), /requires a login/)
-  assert.match(await send(login, 'ops@example.org'), /refused the recipient's address \(550\)/)
+  assert.match(
+    await send(login, 'ops@example.org'),
+    /refused the recipient's address \(550 5.1.0\)/,
+  )
   assert.equal(await server.count(), 1)
 })
 
@@ -104,16 +109,10 @@ test('a password goes to no other machine in clear or unverified, but a relay ne
   assert.match(await sendVia('127.0.0.1', 1), /ECONNREFUSED/)
 })
 
-test('a relay that fails at STARTTLS gets the message, unless there is a login', async () => {
-  // The replies of Postfix 3.7 without its certificate and without SASL. Mailpit cannot give them.
-  const replies: Record<string, string> = {
-    EHLO: '250-relay\r\n250 STARTTLS',
-    STARTTLS: '454 4.7.0 TLS not available due to local problem',
-    AUTH: '503 5.5.1 Error: authentication not enabled',
-    DATA: '354 End data with <CR><LF>.<CR><LF>',
-  }
+/** A server that gives these replies by command, and 250 to other commands. */
+async function startRelay(replies: Readonly<Record<string, string>>) {
   const commands: string[] = []
-  await using relay = createServer((socket) => {
+  const relay = createServer((socket) => {
     socket.write('220 relay\r\n')
     createInterface(socket)
       .on('error', () => {})
@@ -126,9 +125,48 @@ test('a relay that fails at STARTTLS gets the message, unless there is a login',
   })
   const port = await freePort()
   relay.listen(port, '127.0.0.1')
+  return Object.assign(relay, { port, commands })
+}
+
+test('a relay that fails at STARTTLS gets the message, unless there is a login', async () => {
+  // The replies of Postfix 3.7 without its certificate and without SASL. Mailpit cannot give them.
+  const replies: Record<string, string> = {
+    EHLO: '250-relay\r\n250 STARTTLS',
+    STARTTLS: '454 4.7.0 TLS not available due to local problem',
+    AUTH: '503 5.5.1 Error: authentication not enabled',
+    DATA: '354 End data with <CR><LF>.<CR><LF>',
+  }
+  await using relay = await startRelay(replies)
+  const { port, commands } = relay
   assert.match(await sendVia(`${login}@${remoteHost}`, port), /refused STARTTLS/)
   assert.deepEqual(commands, ['EHLO', 'STARTTLS'])
-  assert.match(await sendVia(`${login}@127.0.0.1`, port), /refused the login \(503\)/)
+  assert.match(await sendVia(`${login}@127.0.0.1`, port), /refused the login \(503 5.5.1\)/)
   assert.equal(await sendVia(remoteHost, port), accepted)
   assert.equal(commands.filter((command) => command === 'DATA').length, 1)
+})
+
+test('greets with a public name, its own address, or the parameter helo', async () => {
+  for (const name of ['n1', 'pi.local', 'localhost.localdomain', '10.0.0.1'])
+    assert.equal(greetingName(name, '192.0.2.7'), '[192.0.2.7]')
+  assert.equal(greetingName('n1', '2001:db8::7'), '[IPv6:2001:db8::7]')
+  assert.equal(greetingName('n1.example.com', '192.0.2.7'), 'n1.example.com')
+  const port = await freePort()
+  using server = await startMailpit('--smtp', `[::1]:${port}`)
+  const greeting = async () => /^Received: from (\S+)/m.exec(await server.latest())?.[1]
+  await sendVia('[::1]', port)
+  assert.equal(await greeting(), greetingName(hostname(), '::1'))
+  await sendSample(`smtp://[::1]:${port}?to=a@example.com&helo=out.example.com`)
+  assert.equal(await greeting(), 'out.example.com')
+})
+
+test("names a refused greeting or relay, without the server's text", async () => {
+  for (const [replies, reason] of [
+    [{ EHLO: '421 4.7.0 MARKER' }, /refused the greeting \(421 4.7.0\); add &helo=/],
+    [{ EHLO: '550 MARKER', HELO: '550 MARKER' }, /refused the greeting \(550\)/],
+    [{ RCPT: '450 4.7.1 <MARKER>: Helo command rejected' }, /refused the greeting/],
+    [{ RCPT: '454 4.7.1 <MARKER>: Relay access denied' }, /does not relay .*4.7.1\); add a login/],
+  ] as const) {
+    await using relay = await startRelay(replies)
+    assert.match(await sendVia(remoteHost, relay.port), reason)
+  }
 })

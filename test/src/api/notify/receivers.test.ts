@@ -107,6 +107,7 @@ test('a wrong URL of a mail server is refused with the reason, and is not quoted
     'smtp://me:12/MARKER@host?to=a@b.test': /%2F/,
     'smtp://me:a#MARKER@host?to=a@b.test': /%23/,
     'smtp://MARKER@host?to=a@b.test': /both a user and a password/,
+    'smtp://host?to=a@b.test&helo=a%20MARKER': /helo is not a host name/,
     'smtp://host?to=a@b.test&secure=MARKER': /no other parameters/,
   }
   for (const [url, reason] of Object.entries(reasons)) {
