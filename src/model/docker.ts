@@ -226,6 +226,8 @@ export interface Task {
    * and has no effect on the next task of that slot.
    */
   readonly IsVacated?: true
+  /** Extension: when a task that had to wait got its node. An update's deadline starts again then. */
+  readonly AssignedAt?: string
   /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
   /** Extension: where its image has anonymous volumes that its spec lacks, as its node first reported. */

@@ -258,12 +258,15 @@ export function fillCanary(
 ): void {
   const step = stepOf(canary, service)
   if (step === undefined || slots.size === 0) return
-  const wanted = Math.max(1, Math.ceil((step.percent * slots.size) / 100))
+  // Where the old version finds no node, the new version would miss its deadline for the same reason.
+  const placed = [...slots].filter(([, tasks]) => tasks.some((it) => it.isRunnable && it.node))
+  const usable = placed.length > 0 ? placed : [...slots]
+  const wanted = Math.max(1, Math.ceil((step.percent * usable.length) / 100))
   const own = tasksOfCanary(changeSet, service, canary).filter(
     ({ isRunnable, body }) => isRunnable && body.IsLost !== true,
   )
   const taken = new Set(own.map(({ slot }) => slot))
-  const free = [...slots].filter(([slot]) => !taken.has(slot)).sort(([a], [b]) => a - b)
+  const free = usable.filter(([slot]) => !taken.has(slot)).sort(([a], [b]) => a - b)
   for (const [slot, history] of free.slice(0, Math.max(0, wanted - taken.size))) {
     if (changeSet.isFull) break
     createTask(changeSet, service, { slot, start: { kind: 'now' }, isUpdate: true, history })

@@ -10,6 +10,7 @@ import type { ChangeSet } from './change-set.ts'
 import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
+import { skipUnavailableSlots } from './unavailable-slots.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
@@ -26,7 +27,7 @@ export function reconcileGlobal(
   service: ServiceView,
   scheduler: Scheduler,
 ): Explanation | null {
-  const slots = slotsOf(changeSet, service, scheduler)
+  const slots = skipUnavailableSlots(changeSet, slotsOf(changeSet, service, scheduler))
   const after = advanceUpdate(
     changeSet,
     service,
@@ -53,7 +54,7 @@ export function reconcileGlobal(
       const task = createTask(changeSet, after, { ...options, ...resumed, slot: 0, startsAfter })
       return scheduler.assign(task, node)
     }
-    if (slot.isBlocked === true && rejection !== null) missing.push(rejection)
+    if (slot.isBlocked === true && old !== undefined && rejection !== null) missing.push(rejection)
     reconcileSlot(changeSet, after, slot, { mayReplace: mayReplace.has(slot), create })
   }
   return missing.length > 0 ? explain(missing) : explainNoEligibleNode(changeSet.nodes(), after)

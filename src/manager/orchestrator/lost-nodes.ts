@@ -101,7 +101,7 @@ const needsEviction = (task: TaskView): boolean =>
  * How long a task waits for its node: `Infinity` if it is never replaced for the node's absence, and
  * null for the cluster's default.
  */
-function rescheduleAfterMs(changeSet: ChangeSet, task: TaskView): number | null {
+export function rescheduleAfterMs(changeSet: ChangeSet, task: TaskView): number | null {
   if (isAtHome(changeSet, task)) return Infinity
   return changeSet.versionOf(task)?.mesh.rescheduleMs ?? null
 }
@@ -208,7 +208,11 @@ function settle(
   const record = changeSet.recordOf(task)
   const isConfirmed = record !== undefined && record.isUnconfirmed !== true
   const isKept = hasReturned && (isConfirmed || successors.length === 0)
-  if (isKept || rescheduleAfterMs(changeSet, task) === Infinity) changeSet.unmarkLost(task)
+  if (!isKept && rescheduleAfterMs(changeSet, task) !== Infinity) return
+  changeSet.unmarkLost(task)
+  // A successor that has found no node is dropped, so that an update replaces the task in its turn.
+  for (const other of changeSet.tasksOf(task.serviceId))
+    if (other.slot === task.slot && other.node === null) stopTask(changeSet, other, 'superseded')
 }
 
 /**

@@ -15,6 +15,7 @@ import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
 import { createTask, removeTask, stopTask, vacateTask } from './task-lifecycle.ts'
+import { skipUnavailableSlots } from './unavailable-slots.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { isUpdating, slotProgress } from './update-progress.ts'
 import { advanceUpdate, isUpdateSuspended } from './update.ts'
@@ -146,10 +147,11 @@ function reconcileBothVersions(
 /** Returns no slots if all are settled, which is the usual case. */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
   if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
-  return [...occupied].map(([number, tasks]) => {
+  const slots = [...occupied].map(([number, tasks]) => {
     const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
     return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
   })
+  return skipUnavailableSlots(changeSet, slots)
 }
 
 /** Whether a slot has just one task, which needs no replacement and has no part in an update. */

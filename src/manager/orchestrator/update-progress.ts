@@ -129,7 +129,9 @@ function pendingSince(
     return { task: newest, sinceMs: Math.max(newest.updatedAtMs, startedAtMs(service)) }
   }
   if (hasStarted && successor !== null && successor.state !== 'running') {
-    return { task: successor, sinceMs: successor.createdAtMs }
+    // The update may have skipped the slot for longer than the deadline.
+    const sinceMs = parseRfc3339(successor.body.AssignedAt ?? '') ?? successor.createdAtMs
+    return { task: successor, sinceMs: Math.max(sinceMs, startedAtMs(service)) }
   }
   const [first] = dirty
   if (!isBlocked || first === undefined || successor !== null) return null

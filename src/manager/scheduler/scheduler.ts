@@ -222,6 +222,7 @@ export class Scheduler {
     const KeptVolumes = this.#store.bindVolumes(task, node)
     const assigned = this.#store.patchTask(task, {
       NodeID: node,
+      ...(task.state === 'pending' && { AssignedAt: this.#store.timestamp }),
       ...(KeptVolumes.length > 0 && { KeptVolumes }),
       ...this.#claimGenericResources(task, node),
       ...(Addresses.length > 0 && { Addresses }),

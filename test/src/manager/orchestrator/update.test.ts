@@ -583,3 +583,73 @@ for (const Mode of [{ Replicated: { Replicas: 2 } }, { Global: {} }]) {
     assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['rollback_completed', 0])
   })
 }
+
+const onePerNode = {
+  TaskTemplate: { ContainerSpec: { Image: 'v1' }, Placement: { MaxReplicas: 1 } },
+}
+
+function loseFirstNode(cluster: FakeCluster): FakeCluster {
+  cluster.setMember('n1', 'dead')
+  cluster.converge()
+  cluster.advance(15_000)
+  cluster.converge()
+  return cluster
+}
+
+for (const [name, spec] of Object.entries<Partial<ServiceSpec>>({
+  'one replica per node': onePerNode,
+  'start-first': { ...onePerNode, UpdateConfig: { ...rollsBack, Order: 'start-first' } },
+  global: { Mode: { Global: {} } },
+  'tasks that wait for their node': { Labels: { 'mesh.reschedule': 'none' } },
+})) {
+  test(`an update goes on without a lost node, which follows when it returns: ${name}`, () => {
+    const cluster = loseFirstNode(running(3, rollsBack, spec))
+    cluster.setImage('web', 'v2')
+    finish(cluster)
+    assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 2])
+    cluster.advance(3_600_000)
+    cluster.setMember('n1', 'alive')
+    finish(cluster)
+    assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['completed', 3])
+    assert.equal(cluster.runnable.length, 3)
+  })
+
+  test(`a node that returns late in a slow update does not fail it: ${name}`, () => {
+    const UpdateConfig = { ...spec.UpdateConfig, Delay: 3600 * second }
+    const cluster = loseFirstNode(running(3, {}, { ...spec, UpdateConfig }))
+    cluster.setImage('web', 'v2')
+    cluster.converge()
+    cluster.advance(1_800_000)
+    cluster.setMember('n1', 'alive')
+    cluster.converge()
+    assert.equal(state(cluster), 'updating')
+  })
+}
+
+test('beside a lost node, a spec that fits nowhere still fails', () => {
+  const cluster = loseFirstNode(running(3, {}, onePerNode))
+  const before = runningOf(cluster, 'v1')
+  const Resources = { Reservations: { MemoryBytes: 2 ** 50 } }
+  cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources } })
+  for (const ms of [0, 1000, 600_000]) {
+    cluster.advance(ms)
+    cluster.converge()
+  }
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v1')], ['paused', before])
+})
+
+test('an update is not complete while no slot has a node', () => {
+  const Placement = { Constraints: ['node.hostname==n1'] }
+  const cluster = running(1, {}, { TaskTemplate: { ContainerSpec: { Image: 'v1' }, Placement } })
+  loseFirstNode(cluster).setImage('web', 'v2')
+  assert.throws(() => finish(cluster, 30_000), /still updating/)
+})
+
+test('a canary uses the slots that have a node', () => {
+  const cluster = running(3, {}, { ...onePerNode, Labels: { 'mesh.canary': '100%' } })
+  loseFirstNode(cluster).setImage('web', 'v2')
+  cluster.converge()
+  cluster.advance(600_000)
+  cluster.converge()
+  assert.deepEqual([state(cluster), runningOf(cluster, 'v2')], ['updating', 2])
+})
