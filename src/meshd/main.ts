@@ -25,6 +25,11 @@ const program = createDaemonProgram({
   dev: async (flags: DevFlags) => (await import('./dev/run-dev.ts')).runDev(flags),
 })
 
+process.stdout.on('error', ({ code }: NodeJS.ErrnoException) => {
+  // A reader such as `head` may close the pipe early, which is not a failure.
+  if (code !== 'EPIPE' && code !== 'ECONNRESET') process.exitCode = 1
+})
+
 // Every user of the machine can read a process's command line, so hide the join token.
 process.title = process.argv.join(' ').replace(/SWMTKN-[^@\s]*/g, 'SWMTKN-…')
 
