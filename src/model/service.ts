@@ -243,3 +243,12 @@ export function validateServiceName(name: string): string | null {
 
 const isClaimed = (port: PortConfig): boolean =>
   (port.PublishMode || 'ingress') === 'ingress' && (port.PublishedPort ?? 0) > 0
+
+/** Returns a spec that replaces every task, as `docker service update --force` does. */
+export const withForcedUpdate = ({
+  TaskTemplate: template,
+  ...spec
+}: ServiceSpec): ServiceSpec => ({
+  ...spec,
+  TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
+})

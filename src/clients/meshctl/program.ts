@@ -95,6 +95,13 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
       addCommands(program, withSession, { io, connection })
     }
   }
+  // Docker and Compose have `logs`, `ps` and `restart` at the top level.
+  const meant = program.commands
+    .filter((noun) => ['service', 'stack'].includes(noun.name()))
+    .filter(({ commands }) => commands.some((verb) => verb.name() === name))
+    .map((noun) => `\`meshctl ${noun.name()} ${name}\``)
+  if (meant.length > 0)
+    program.showSuggestionAfterError(false).showHelpAfterError(`try: ${meant.join(' or ')}`)
   program.helpInformation = () => overview
   addDockerAliases(program)
   addConnectionFlags(program, connection)

@@ -29,9 +29,9 @@ export class LogFollower implements Disposable {
   out = ''
   err = ''
 
-  constructor({ daemon }: Machine, service: string) {
+  constructor({ daemon }: Machine, name: string, noun = 'service') {
     const meshctl = join(import.meta.dirname, '../../../bin/meshctl')
-    const args = ['service', 'logs', '--follow', '--tail', '2', service]
+    const args = [noun, 'logs', '--follow', '--tail', '2', name]
     this.#child = spawn(meshctl, ['-H', `unix://${daemon.socketPath}`, ...args])
     this.#child.stdout?.on('data', (chunk: Buffer) => (this.out += chunk.toString()))
     this.#child.stderr?.on('data', (chunk: Buffer) => (this.err += chunk.toString()))
@@ -97,6 +97,27 @@ export const logScenarios: readonly Scenario[] = [
       const [task = ''] = await lines(first.daemon, 'service', 'ps', '-q', '--no-trunc', 'chat')
       const variants = [['--details'], ['-t', '--tail', '1'], ['--no-task-ids', '--no-resolve']]
       for (const flags of variants) assert.match(await docker(...flags, task), /tick \d \d+\n/)
+    },
+  },
+  {
+    name: 'stack logs prints and follows the services of one stack',
+    async run(fixture) {
+      const [first] = fixture.machines
+      const names = ['talk_a', 'talk_b']
+      for (const name of names)
+        await createService(
+          fixture,
+          name,
+          ['--label', 'com.docker.stack.namespace=talk'],
+          chattyTask,
+        )
+      {
+        using follower = new LogFollower(first, 'talk', 'stack')
+        await follower.waitForOutput(/talk_a[^]*talk_b[^]*talk_a/)
+      }
+      const last = await ok(first, 'stack', 'logs', '--tail', '5', 'talk')
+      assert.deepEqual([...new Set(last.match(/^\w+(?=\.\d@n\d +\| )/gm))], names)
+      await removeServices(fixture, ...names)
     },
   },
   {

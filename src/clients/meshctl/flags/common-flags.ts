@@ -36,3 +36,15 @@ export const withOptions = (command: Command, options: readonly Option[]): Comma
   for (const option of options) command.addOption(option)
   return command
 }
+
+/** Adds the flags that `service logs` and `stack logs` share. */
+export const withLogFlags = (command: Command): Command =>
+  command
+    .option('-f, --follow', 'Keep streaming new output, including that of new tasks')
+    .option('-n, --tail <lines>', 'Print only this many final lines of each task (default all)')
+    .option(
+      '--since <time>',
+      'Skip lines before this time (a timestamp, or a duration such as 10m)',
+    )
+    .option('--until <time>', 'Skip lines after this time')
+    .option('-t, --timestamps', 'Prefix each line with its timestamp')

@@ -10,13 +10,14 @@ import {
   inspectServices,
   listServiceTasks,
   removeServices,
+  restartServices,
   rollBackService,
   runJob,
   scaleServices,
   updateService,
 } from './service.ts'
 import { setServicesState, wakeServices } from './start-stop.ts'
-import { withInspectFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import { withInspectFlags, withLogFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
 import { withSpecFlags } from '../flags/service-spec.ts'
 import type { WithSession } from '../session/session.ts'
@@ -39,17 +40,8 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
     withSession(listServiceTasks),
   )
-  service
-    .command('logs <service|task>')
+  withLogFlags(service.command('logs <service|task>'))
     .description('Print the logs of a service or task')
-    .option('-f, --follow', 'Keep streaming new output, including that of new tasks')
-    .option('-n, --tail <lines>', 'Print only this many final lines of each task (default all)')
-    .option(
-      '--since <time>',
-      'Skip lines before this time (a timestamp, or a duration such as 10m)',
-    )
-    .option('--until <time>', 'Skip lines after this time')
-    .option('-t, --timestamps', 'Prefix each line with its timestamp')
     .option('--details', 'Include the attributes added by the log driver')
     .option('--raw', 'Print lines unchanged, without the task prefix')
     .option('--no-resolve', 'Print IDs instead of names')
@@ -90,6 +82,9 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
     .action(withSession(runJob))
+  withWaitFlags(service.command('restart <service...>'))
+    .description('Replace the tasks of services in a rolling update, as `update --force` does')
+    .action(withSession(restartServices))
   withWaitFlags(service.command('start <service...>'))
     .description('Start services that were stopped')
     .action(withSession(setServicesState.bind(null, 'start')))

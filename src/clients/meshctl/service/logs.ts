@@ -2,16 +2,21 @@ import { StringDecoder } from 'node:string_decoder'
 import type { TimeRange } from '#model/responses/endpoints/requests.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { LogSubject } from '../../api-client/mesh-client.ts'
-import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
+import { invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
+import { noSuchService } from './service.ts'
 
-interface LogFlags extends TimeRange {
+/** The values of `withLogFlags`. */
+export interface LogSelection extends TimeRange {
   readonly follow?: boolean
   readonly timestamps?: boolean
-  readonly details?: boolean
   readonly tail?: string
+}
+
+interface LogFlags extends LogSelection {
+  readonly details?: boolean
   readonly raw?: boolean
   readonly resolve: boolean
   readonly taskIds: boolean
@@ -74,8 +79,7 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
     return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
   }
   const task = await client.call('GET /tasks/{}', reference).catch(nullIfNotFound)
-  if (task === null)
-    throw new CommandError(exitCodes.notFound, { what: `no such task or service: ${reference}` })
+  if (task === null) throw await noSuchService(client, reference, 'task or service')
   const hasTerminal = task.Spec.ContainerSpec.TTY === true
   return { kind: 'task', id: task.ID, hasTerminal, padding: String(task.Slot ?? 0).length }
 }

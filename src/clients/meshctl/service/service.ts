@@ -2,7 +2,9 @@
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { withReplicas } from '#model/service.ts'
+import { nearMatch } from '#model/formats/did-you-mean.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
+import { withForcedUpdate, withReplicas } from '#model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { FlagValues } from '../flags/flag-values.ts'
@@ -125,9 +127,21 @@ export async function findService(
     .call('GET /services/{}', name, { query: { insertDefaults: insertDefaults && 'true' } })
     .catch(nullIfNotFound)
   if (service !== null) return service
-  throw new CommandError(exitCodes.notFound, {
-    what: `no such service: ${name}`,
-    hint: 'list the services with `meshctl service ls`',
+  throw await noSuchService(client, name)
+}
+
+/** The error for an unknown name. It suggests services, because a stack's prefix is easily left out. */
+export async function noSuchService(
+  client: Session['client'],
+  name: string,
+  noun = 'service',
+): Promise<CommandError> {
+  const names = (await client.services().catch(() => [])).map(({ Spec }) => Spec.Name).sort()
+  const inStacks = names.filter((it) => it.endsWith(`_${name}`) || it.startsWith(`${name}_`))
+  const similar = inStacks.slice(0, 5).join(' or ') || nearMatch(name, names)
+  return new CommandError(exitCodes.notFound, {
+    what: `no such ${noun}: ${name}`,
+    hint: similar ? `did you mean ${similar}?` : 'list the services with `meshctl service ls`',
   })
 }
 
@@ -175,6 +189,24 @@ export async function runJob(session: Session, name: string, flags: WaitFlags): 
     await session.client.call('POST /services/{}/run', ID)
     return { Warnings: null }
   })
+}
+
+/** `service restart`: one service after the other, in the order given. */
+export async function restartServices(
+  session: Session,
+  names: readonly string[],
+  flags: WaitFlags,
+): Promise<void> {
+  // A failure or Ctrl-C ends the command, so that no further service loses its tasks.
+  for (const name of names) {
+    await submitAndWait(session, name, flags, ({ ID, Version, Spec }) => {
+      if (isStopped(Spec.Labels)) {
+        const hint = `start it with \`meshctl service start ${name}\``
+        throw new CommandError(exitCodes.conflict, { what: `service ${name} is stopped`, hint })
+      }
+      return session.client.updateService(ID, Version.Index, { spec: withForcedUpdate(Spec) })
+    })
+  }
 }
 
 /** `service rm`. */

@@ -1,6 +1,12 @@
 import type { Command, Option } from 'commander'
 import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
-import { listFormatHelp, withListFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import {
+  listFormatHelp,
+  withListFlags,
+  withLogFlags,
+  withOptions,
+  withPsFlags,
+} from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, planOptions, removeOptions } from './flags.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
 
@@ -36,6 +42,9 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
   withPsFlags(stack.command('ps <stack>').description('List the tasks of a stack')).action(
     lazy(async () => (await import('./stacks.ts')).listStackTasks),
   )
+  withLogFlags(stack.command('logs <stack>'))
+    .description('Print the logs of all services of a stack')
+    .action(lazy(async () => (await import('./stacks.ts')).showStackLogs))
   withWaitFlags(stack.command('start <stack...>'))
     .description('Start stacks that were stopped')
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'start')))

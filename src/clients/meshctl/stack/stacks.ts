@@ -1,4 +1,4 @@
-// `stack ls`, `ps`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
+// `stack ls`, `ps`, `logs`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
 import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
@@ -11,6 +11,7 @@ import { dataKinds } from '#model/secrets/data-object.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { listServices } from '../service/list.ts'
+import { showLogs, type LogSelection } from '../service/logs.ts'
 import { listServiceTasks } from '../service/service.ts'
 import { setServicesState } from '../service/start-stop.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -60,6 +61,22 @@ export async function listStackTasks(
 ): Promise<void> {
   const ids = (await servicesOfStack(session, stack)).map(({ ID }) => ID)
   await listServiceTasks(session, ids, flags)
+}
+
+/** `stack logs`: one service after the other, or with `--follow` all at once. */
+export async function showStackLogs(
+  session: Session,
+  stack: string,
+  flags: LogSelection,
+): Promise<void> {
+  const services = await servicesOfStack(session, stack)
+  const show = ({ ID, Spec }: ApiService): Promise<void> => {
+    const raw = Spec.TaskTemplate.ContainerSpec.TTY === true
+    return showLogs(session, ID, { ...flags, raw, resolve: true, taskIds: false, trunc: true })
+  }
+  services.sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
+  if (flags.follow === true) await Promise.all(services.map(show))
+  else for (const service of services) await show(service)
 }
 
 /** `stack start|stop`. A job without a schedule is not started, because it would run again. */

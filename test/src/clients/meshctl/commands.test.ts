@@ -322,3 +322,25 @@ test('create and update print the warning that start-first falls back', async ()
   const updated = await meshctl(server.socketPath, ['service', 'update', '-d', '--force', 'a'])
   for (const { err } of [created, updated]) assert.match(err, /^warning: start-first falls back/)
 })
+
+test('service restart forces an update, and leaves a stopped service alone', async () => {
+  await using server = await startApi()
+  const run = (...args: string[]) => meshctl(server.socketPath, ['service', ...args])
+  for (const name of ['web', 'api']) await run('create', '--detach', '--name', name, 'img')
+  assert.equal((await run('restart', '--detach', 'web', 'api')).out, 'web\napi\n')
+  const format = '{{.Spec.TaskTemplate.ForceUpdate}}'
+  assert.equal((await run('inspect', '--format', format, 'web', 'api')).out, '1\n1\n')
+  await run('stop', '--detach', 'web')
+  assert.match((await run('restart', 'web')).err, /is stopped\n.*service start web/)
+})
+
+test('suggests the full name of a service, and the noun of a command', async () => {
+  await using server = await startApi()
+  const errorOf = async (...args: string[]) => (await meshctl(server.socketPath, args)).err
+  await errorOf('service', 'create', '-d', '--name', 'shop_web', 'img')
+  for (const verb of ['logs', 'restart']) {
+    for (const name of ['web', 'shop', 'shop-web'])
+      assert.match(await errorOf('service', verb, name), /did you mean shop_web\?/)
+  }
+  assert.match(await errorOf('logs', '-f', 'web'), /`meshctl service logs` or `meshctl stack logs`/)
+})
