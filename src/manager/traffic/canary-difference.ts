@@ -1,11 +1,13 @@
-// Finds a clear difference between the versions in the figures of a whole step. The sequential test
+// Finds a difference between the versions in the figures of a whole step. The sequential test
 // needs several windows under one leader, and does not look at redirects or at streams.
-import { pinnedRows } from '#model/traffic/client-groups.ts'
+import { alignLatencyBucket, pinnedRows } from '#model/traffic/client-groups.ts'
+import { latencyBuckets } from '#model/traffic/figures.ts'
 import { mayIgnoreClient } from './canary-doubt.ts'
 import {
   countMissing,
   countSent,
   describePair,
+  minRequests,
   outcomesOf,
   outcomesOfPair,
   type ClientRows,
@@ -20,6 +22,10 @@ interface Symptom {
   readonly text: string
   /** Only the new version gets credit for what ends late, because more of its requests are recent. */
   readonly shareOf: (outcomes: OutcomeCounts, isCanary: boolean) => Share
+  /** Replaces `minDifferences`. */
+  readonly minDifference?: number
+  /** `weakEvidence` in the figures of all clients is enough. */
+  readonly isSevere?: boolean
 }
 
 const symptoms: readonly Symptom[] = [
@@ -29,6 +35,7 @@ const symptoms: readonly Symptom[] = [
       outcomes.errors + (isCanary ? countMissing(outcomes) : outcomes.noResponse),
       countSent(outcomes),
     ],
+    isSevere: true,
   },
   {
     text: 'the new version left more responses unfinished than the old one',
@@ -45,6 +52,15 @@ const symptoms: readonly Symptom[] = [
     text: 'the new version redirected more requests than the old one',
     shareOf: ({ redirected, responses }) => [redirected, responses],
   },
+  {
+    text: 'the new version responded with 4xx more often than the old one',
+    shareOf: ({ rejected, responses }) => [rejected, responses],
+  },
+  {
+    text: 'most responses of the new version were much slower than those of the old one',
+    shareOf: ({ slow, responses }) => [responses < minRequests ? 0 : slow, responses],
+    minDifference: 0.75,
+  },
 ]
 
 /**
@@ -54,35 +70,59 @@ const symptoms: readonly Symptom[] = [
 const minDifferences = { byChance: 0.1, pinned: 0.3 }
 /** Fewer outcomes need the larger difference, because a failure of a few seconds explains them. */
 const minForSmallDifference = 8
+/** This many failures from only two clients are bursts of their own, and no weak evidence. */
+const minForBursts = 30
 const minOddsRatio = 3
 /** Log-likelihood ratios: that of the figures, and the one that must remain without any one client. */
-const minEvidence = { all: Math.log(1000), withoutClient: Math.log(20) }
+const clearEvidence = { all: Math.log(1000), withoutClient: Math.log(20) }
+/**
+ * A small site never has clear evidence, and a needless wait costs only a command. With these limits,
+ * fewer than 1 in 20 good versions wait (`test/sim/traffic`).
+ */
+const weakEvidence = { all: Math.log(15), shareWithoutClient: 0.5 }
 
 /**
  * Returns why a step must not end by itself, or null. No single client can cause a difference, and
  * none can hide one.
  *
  * @param singleClients - The result of `listSingleClients`.
+ * @param firstSlow - The result of `firstSlowBucket`. By default, no response is slow.
  */
 export function findDifference(
   counts: VersionPair,
   singleClients: readonly ClientRows[],
+  firstSlow: number = latencyBuckets,
 ): string | null {
-  const views = [pinnedRows, [], ...singleClients]
-  const found = symptoms.find(({ shareOf }) =>
-    views.some((leftOut) => {
-      const [part] = shareOf(outcomesOf(counts.canary, leftOut), true)
-      const isFair = leftOut === pinnedRows && part >= minForSmallDifference
-      const minDifference = isFair ? minDifferences.byChance : minDifferences.pinned
-      const evidenceWithout = (rows: ClientRows): number => {
-        const { stable, canary } = outcomesOfPair(counts, [...new Set([...leftOut, ...rows])])
-        return evidenceOf(shareOf(stable, false), shareOf(canary, true), minDifference)
-      }
-      const explains = (rows: ClientRows): boolean =>
-        evidenceWithout(rows) < minEvidence.withoutClient &&
-        mayIgnoreClient(counts, rows, { isPart: false })
-      return evidenceWithout([]) >= minEvidence.all && !singleClients.some(explains)
-    }),
+  const slowFrom = firstSlow < latencyBuckets ? alignLatencyBucket(firstSlow) : latencyBuckets
+  const shows = (symptom: Symptom, leftOut: ClientRows, isWeak = false): boolean => {
+    const { shareOf } = symptom
+    const [part] = shareOf(outcomesOf(counts.canary, leftOut), true)
+    const isFair = leftOut === pinnedRows && part >= minForSmallDifference
+    const { minDifference = isFair || isWeak ? minDifferences.byChance : minDifferences.pinned } =
+      symptom
+    const evidenceWithout = (rows: ClientRows): number => {
+      const without = [...new Set([...leftOut, ...rows])]
+      const { stable, canary } = outcomesOfPair(counts, without, slowFrom)
+      return evidenceOf(shareOf(stable, false), shareOf(canary, true), minDifference)
+    }
+    const evidence = evidenceWithout([])
+    if (evidence < (isWeak ? weakEvidence : clearEvidence).all) return false
+    const minRest = isWeak
+      ? evidence * weakEvidence.shareWithoutClient
+      : clearEvidence.withoutClient
+    const isOneOfTwo = (rows: ClientRows): boolean =>
+      isWeak &&
+      part >= minForBursts &&
+      singleClients.some((other) => evidenceWithout([...rows, ...other]) === 0)
+    const explains = (rows: ClientRows): boolean =>
+      (evidenceWithout(rows) < minRest || isOneOfTwo(rows)) &&
+      mayIgnoreClient(counts, rows, { isPart: false })
+    return !singleClients.some(explains)
+  }
+  const found = symptoms.find(
+    (symptom) =>
+      (symptom.isSevere === true && shows(symptom, [], true)) ||
+      [pinnedRows, [], ...singleClients].some((leftOut) => shows(symptom, leftOut)),
   )
   return found === undefined ? null : `${found.text} (${describePair(counts)})`
 }

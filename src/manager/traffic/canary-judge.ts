@@ -14,6 +14,7 @@ import {
 } from './canary-outcomes.ts'
 import {
   CanaryTest,
+  firstSlowBucket,
   type CanaryConditions,
   type CanaryFigures,
   type CanaryFinding,
@@ -43,6 +44,8 @@ export type CanaryResult = {
 const minWatchMs = 30_000
 /** A doubt that has lasted this long is reported without waiting for the end of the step. */
 const maxDoubtMs = 30_000
+/** In a shorter step, the cold start of a good version can make most responses slow. */
+const minLatencyWatchMs = 110_000
 
 /** A step that is older at its first round began under another leader. */
 const maxUnseenMs = 10_000
@@ -110,10 +113,11 @@ export class CanaryJudge {
     if (checks === 'none') return null
     if (lacksListener === true && totals.canary.requests === 0)
       return 'the new version listens on no port, and the old one does'
-    const { counts, isInherited } = this.#step
+    const { counts, isInherited, watchedMs } = this.#step
+    const judgesLatency = checks !== 'errors' && watchedMs >= minLatencyWatchMs
     const ofStep = percent === 100 ? { ...counts, stable: totals.stable } : counts
     return (
-      findDifference(ofStep, singleClients) ??
+      findDifference(ofStep, singleClients, judgesLatency ? firstSlowBucket(totals) : undefined) ??
       (isInherited ? findDifference(totals, singleClients) : null)
     )
   }

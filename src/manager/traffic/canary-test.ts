@@ -236,11 +236,7 @@ export class CanaryTest {
   #scoreWindow(round: TestRound, isWarm: boolean): void {
     const pair = withBaseline(this.#window.counts, round)
     this.#window = { counts: noCounts, durationMs: 0 }
-    const p90Ms = latencyQuantileMs(round.totals.stable, 0.9)
-    const firstSlow =
-      p90Ms === null
-        ? latencyBuckets
-        : latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
+    const firstSlow = firstSlowBucket(round.totals)
     const windows = [
       outcomesOfPair(pair, [], firstSlow),
       ...round.singleClients.map((rows) =>
@@ -257,7 +253,7 @@ export class CanaryTest {
     score(comparisons.errors, tolerances.errors)
     // More clients give up on a task that is still slow.
     score(comparisons.noResponse, isWarm ? tolerances.errors : tolerances.latency)
-    if (round.checks !== 'errors' && isWarm && p90Ms !== null)
+    if (round.checks !== 'errors' && isWarm && firstSlow < latencyBuckets)
       score(comparisons.latency, tolerances.latency)
   }
 
@@ -276,6 +272,13 @@ export class CanaryTest {
     const step = logLikelihoodRatio(stable, { ...canary, bad }, tolerance)
     return Math.min(maxStep, Math.max(-maxStep, step))
   }
+}
+
+/** Returns the first bucket of the latencies that counts as slow. It is past the last if that is not known. */
+export function firstSlowBucket({ stable }: VersionPair): number {
+  const p90Ms = latencyQuantileMs(stable, 0.9)
+  if (p90Ms === null) return latencyBuckets
+  return latencyBucketOf(Math.max(2 * p90Ms, p90Ms + minSlowdownMs)) + 1
 }
 
 /** At 100 % the stable version is idle, so its past stands in for it. */

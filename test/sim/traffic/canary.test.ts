@@ -1,4 +1,4 @@
-// The targets of the canary's judge, on seeded traffic. `docs/canaries.md` has the results.
+// The targets of the canary's judge, on seeded traffic. `docs/reference/traffic.md` has the results.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { maxFigure } from '#model/stats/sum-counts.ts'
@@ -40,6 +40,27 @@ for (const [name, situation] of Object.entries(goodSituations)) {
     assert.deepEqual([busy, busyHeld], [0, 0])
     assert.ok(quiet <= (name.includes('bursts') ? 0.04 : 0), `${quiet} at 5 requests/s`)
     assert.ok(quietHeld <= 0.02, `${quietHeld} held at 5 requests/s`)
+  })
+}
+
+/** About 25 requests reach each version in the second step. */
+const smallSiteRate = 0.4
+
+test('on a small site, fewer than 1 in 20 good releases wait', (t) => {
+  // So few other clients cannot show that the errors of one client are its own, so those steps do wait.
+  const outcomes = Object.entries(goodSituations)
+    .filter(([name]) => !/single clients|^one /.test(name))
+    .flatMap(([, situation]) => simulate(situation, smallSiteRate))
+  t.diagnostic(`held: ${heldShareOf(outcomes)} of ${outcomes.length}`)
+  assert.ok(heldShareOf(outcomes) < 0.05)
+  assert.equal(summarize(outcomes).share, 0)
+})
+
+for (const behaviour of [{ errorRate: 0.28 }, { rejectedRate: 0.6 }, { slowdown: 10 }]) {
+  test(`on a small site, most bad releases wait: ${JSON.stringify(behaviour)}`, (t) => {
+    const held = heldShareOf(simulate(badRelease(behaviour), smallSiteRate))
+    t.diagnostic(`held: ${held}`)
+    assert.ok(held >= 0.75, `${held}`)
   })
 }
 

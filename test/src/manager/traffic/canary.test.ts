@@ -373,6 +373,30 @@ for (const [name, stable, canary, decision] of pairs) {
   })
 }
 
+for (const [errors, decision] of [
+  [7, /waits.*28% errors/],
+  [1, /promoted/],
+] as const) {
+  test(`a small site whose new version fails ${errors} of 25 requests`, () => {
+    for (const [clients, isPinned] of [
+      [1, false],
+      [1, true],
+      [2, true],
+      [6, true],
+    ] as const) {
+      const cluster = inCanary('50%:24s')
+      cluster.run(6, () => {})
+      for (let at = 0; at < 25; at++) {
+        const row = clientRowOf(at % clients, isPinned)
+        cluster.counterOf('stable').addOutcome('ok', row, 1)
+        cluster.counterOf('canary').addOutcome(at < errors ? 'error' : 'ok', row, 1)
+      }
+      cluster.run(24, () => {})
+      assert.match(cluster.decisions.at(-1) ?? '', decision)
+    }
+  })
+}
+
 test('a version that listens on no port is held, although the ingress sees no traffic', () => {
   const cluster = inCanary('50%:10s')
   for (const { id, spec } of cluster.running) {
