@@ -1,4 +1,4 @@
-// Compares two service specs field by field.
+// Lists and compares the fields of service specs, without the values that may be passwords.
 import type { ServiceSpec, UpdateConfig } from './docker.ts'
 import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { withTaskDefaults } from './task-spec.ts'
@@ -30,11 +30,33 @@ export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChan
     const [old, next] = values
     if (old === next) return []
     const kind = old === undefined ? 'added' : next === undefined ? 'removed' : 'changed'
-    const isPublic = publicFields.test(field) || values.every((value) => typeof value !== 'string')
+    const isPublic = values.every((value) => isPublicValue(field, value))
     const shown = values.flatMap((value) => (value === undefined ? [] : formatValue(field, value)))
     return [{ field, kind, detail: isPublic ? shown.join(' → ') : null }]
   })
 }
+
+/** One field of a spec, named as in `SpecChange`. */
+export interface SpecField {
+  readonly field: string
+  /** Null if it may hold a password. */
+  readonly value: string | null
+}
+
+/** Lists the fields that are set or have a default, by name. */
+export function listSpecFields(spec: ServiceSpec): SpecField[] {
+  const fields = fieldsOf(spec)
+  foldItems(fields, new Map())
+  return [...fields]
+    .sort(([left], [right]) => (left < right ? -1 : 1))
+    .map(([field, value]) => {
+      if (value === field) return { field, value: '' }
+      return { field, value: isPublicValue(field, value) ? formatValue(field, value) : null }
+    })
+}
+
+const isPublicValue = (field: string, value: FieldValue | undefined): boolean =>
+  typeof value !== 'string' || publicFields.test(field)
 
 /** Matches the field that every secret, config and network has, and captures the path of that item. */
 const itemField = /^((?:Secrets|Configs)\..*)\.Content$|^(Networks\..*)\.Aliases$/
@@ -59,7 +81,7 @@ export const describeSpecChange = ({ kind, field, detail }: SpecChange): string 
 
 /** Variables, arguments, labels, commands and driver options are often interpolated from passwords. */
 const publicFields =
-  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$))/
+  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$))/
 
 const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
 

@@ -131,6 +131,7 @@ function summarizeTraffic(
   return {
     Traffic: {
       ...(Canary && { CanaryPercent: Canary.Percent, CanaryVersion: Canary.Version }),
+      ...(Canary?.Hold !== undefined && { IsCanaryHeld: true }),
       ...(IsAsleep && { IsAsleep }),
     },
   }

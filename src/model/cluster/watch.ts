@@ -84,6 +84,8 @@ export interface ServiceSummary {
     readonly CanaryPercent?: number
     /** The tasks of the new version have this as `Canary`. */
     readonly CanaryVersion?: number | undefined
+    /** The figures speak against the canary, so its step waits for an operator. */
+    readonly IsCanaryHeld?: true
     readonly IsAsleep?: true
   }
   readonly CanRollBack: boolean

@@ -60,7 +60,7 @@ const pages = [
   ['#/services/db', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing', 'failing', 'Task failing.1 failed'],
-  ['#/ingress', 'Ingress', 'self-signed'],
+  ['#/ingress', 'Edge and published ports', 'self-signed'],
   ['#/networks', 'Networks', '10.20.0.0/24'],
   ['#/volumes', 'Volumes', 'No kept volumes'],
   ['#/doctor', 'Doctor', 'published-ports'],

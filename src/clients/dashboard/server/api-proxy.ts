@@ -1,5 +1,5 @@
 // The API calls that a browser may make through the dashboard. No response on this list holds a
-// service's spec, so environment values stay out of the browser.
+// service's whole spec, so environment values stay out of the browser.
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { parseJsonObject } from '#mesh/base/json.ts'
@@ -10,7 +10,8 @@ import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import { withReplicas } from '#model/service.ts'
+import { withForcedUpdate, withReplicas } from '#model/service.ts'
+import { listSpecFields } from '#model/spec-changes.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 
@@ -41,6 +42,7 @@ export type ProxiedRead = (typeof documents)[number] | `GET /mesh/${'whoami' | '
 
 const documentPaths = anyOf(...documents.map((it) => it.slice('GET /'.length).replace('{}', name)))
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
+const specPath = anyOf(`services/(${name})/spec`)
 const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 
 /** More than two heartbeats of the watch stream. After it, the next manager is tried. */
@@ -91,6 +93,11 @@ export async function proxyApiCall(
       return sendValue(res, 200, summary)
     }
     if (path === '/mesh/doctor') return sendValue(res, 200, await client.call('GET /mesh/doctor'))
+    const [, specOf] = specPath.exec(path) ?? []
+    if (specOf !== undefined) {
+      const { Spec } = await client.call('GET /services/{}', specOf)
+      return sendValue(res, 200, listSpecFields(Spec))
+    }
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
@@ -142,7 +149,7 @@ function changeService(
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await client.call('GET /services/{}', reference)
     if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)
-    const spec = action === 'scale' ? scaled(Spec, replicas) : restarted(Spec)
+    const spec = action === 'scale' ? scaled(Spec, replicas) : withForcedUpdate(Spec)
     return client.updateService(ID, Version.Index, { spec })
   })
 }
@@ -156,9 +163,3 @@ function scaled(spec: ServiceSpec, replicas: unknown): ServiceSpec {
   const why = 'it is a global service, which runs one task on each node'
   throw refusal(400, 'bad-request', `service ${spec.Name} cannot be scaled`, why)
 }
-
-/** As `docker service update --force`. */
-const restarted = ({ TaskTemplate: template, ...spec }: ServiceSpec): ServiceSpec => ({
-  ...spec,
-  TaskTemplate: { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 },
-})

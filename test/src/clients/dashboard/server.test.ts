@@ -123,6 +123,22 @@ test('passes on only the listed calls', async () => {
   }
 })
 
+test('lists a spec without the values that may be passwords', async () => {
+  await using api = await startApi()
+  const Labels = { password: 'MARKER' }
+  const Healthcheck = { Test: ['CMD', 'MARKER'] }
+  const ContainerSpec = { Image: 'img', Env: ['A=MARKER'], Args: ['MARKER'], Labels, Healthcheck }
+  const TaskTemplate = { ContainerSpec, LogDriver: { Name: 'splunk', Options: Labels } }
+  await api.call('POST', '/services/create', { Name: 'web', Labels, TaskTemplate })
+  await using browser = await signedIn([api])
+  const { body } = await browser.call('/api/services/web/spec')
+  assert.partialDeepStrictEqual(JSON.parse(body), [
+    { field: 'Env.A', value: null },
+    { field: 'Image', value: 'img' },
+  ])
+  assert.doesNotMatch(body, /MARKER/)
+})
+
 test('scales, restarts and rolls back, and keeps the rest of the spec', async () => {
   await using api = await startApi()
   await api.call('POST', '/services/create', fullSpec)

@@ -59,6 +59,7 @@ export function healthOfService(
   if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
   if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
   if (Job !== undefined) return jobStates[Job.State]
+  if (service.Traffic?.IsCanaryHeld) return { tone: 'warn', text: 'Canary waits' }
   const canaryPercent = service.Traffic?.CanaryPercent
   if (canaryPercent !== undefined) return { tone: 'busy', text: `Canary ${canaryPercent}%` }
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
@@ -72,7 +73,8 @@ export function healthOfService(
   const hasError = tasks.some((task) => task.State === 'running' && isWanted(task) && task.Err)
   if (running < desired || hasError) return { tone: 'warn', text: 'Degraded' }
   if (desired === 0) return { tone: 'idle', text: 'No tasks' }
-  return { tone: 'good', text: update === 'rollback_completed' ? 'Rolled back' : 'Running' }
+  if (update === 'rollback_completed') return { tone: 'warn', text: 'Rolled back' }
+  return { tone: 'good', text: 'Running' }
 }
 
 const endStates = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])

@@ -4,7 +4,7 @@
 export const sections = [
   { name: 'cluster', title: 'Cluster', href: '#/' },
   { name: 'services', title: 'Services', href: '#/services' },
-  { name: 'ingress', title: 'Ingress', href: '#/ingress' },
+  { name: 'ingress', title: 'Edge', href: '#/ingress' },
   { name: 'networks', title: 'Networks', href: '#/networks' },
   { name: 'volumes', title: 'Volumes', href: '#/volumes' },
   { name: 'doctor', title: 'Doctor', href: '#/doctor' },

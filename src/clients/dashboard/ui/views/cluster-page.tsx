@@ -1,7 +1,7 @@
 // The first page: the cluster's totals, its nodes with their tasks, and its busiest services.
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
-import { countOf, formatNumber, formatPercent, formatThroughput } from '../logic/format.ts'
+import { countOf, formatNumber, formatThroughput } from '../logic/format.ts'
 import { isJobService } from '../logic/health.ts'
 import { activityOf, sumRequestTrends, sumTraffic } from '../logic/traffic.ts'
 import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } from '../store.ts'
@@ -9,7 +9,7 @@ import { BackupNotices } from './backup-panel.tsx'
 import { Figure, PageHeader, Panel, Sparkline, Status } from './elements.tsx'
 import { NodeGrid } from './node-grid.tsx'
 import { ReceiverNotices } from './notify-panel.tsx'
-import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
+import { ErrorRate, NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
 
 const maxListedServices = 8
 
@@ -73,7 +73,7 @@ function Totals(): JSX.Element {
       </Figure>
       <Figure
         label="Error rate"
-        value={formatPercent(traffic?.errorRate)}
+        value={<ErrorRate share={traffic?.errorRate} />}
         note="5xx or no response"
       />
     </div>

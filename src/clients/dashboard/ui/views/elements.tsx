@@ -99,7 +99,9 @@ export function Panel(props: Parent & { title: string; aside?: ComponentChildren
 }
 
 /** A large number with its name. */
-export function Figure(props: Parent & { label: string; value: string; note?: ComponentChildren }) {
+export function Figure(
+  props: Parent & { label: string; value: ComponentChildren; note?: ComponentChildren },
+) {
   return (
     <div class="figure">
       <div>

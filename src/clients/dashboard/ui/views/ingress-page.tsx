@@ -4,7 +4,7 @@ import type { ApiIngress, ApiIngressPort, ApiRouter } from '#model/responses/ext
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { showPortWarning } from '#model/node-errors.ts'
 import { countOf, formatNumber } from '../logic/format.ts'
-import { healthOfCertificate } from '../logic/health.ts'
+import { healthOfCertificate, type HealthLabel } from '../logic/health.ts'
 import { listLabelProblems } from '../logic/label-problems.ts'
 import { routeLink } from '../logic/links.ts'
 import { usePolled } from '../polling.ts'
@@ -40,7 +40,10 @@ export function IngressPage(): JSX.Element {
       : `Every node serves the published ports, and nodes with ${constraints} serve the edge.`
   return (
     <>
-      <PageHeader title="Ingress" note={`${served} Host-mode ports bypass the ingress.`} />
+      <PageHeader
+        title="Edge and published ports"
+        note={`${served} Host-mode ports bypass the ingress.`}
+      />
       {unreachable.length > 0 && (
         <Notice tone="warn" title="Some nodes did not report:">
           {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}
@@ -113,38 +116,42 @@ function Ports(props: { reports: readonly ApiIngress[]; hasEdgeNodes: boolean })
       </Empty>
     )
   }
-  const byNode = reports.map(({ NodeName, Ports, Error }): TableColumn<ApiIngressPort> => {
-    const ports = indexOf(Ports)
-    const isLeftOut = hasEdgeNodes && !Error && Ports.every(({ ServiceID }) => ServiceID !== '')
-    const cell = (row: ApiIngressPort): JSX.Element =>
-      isLeftOut && row.ServiceID === '' ? (
-        <Status tone="idle">not an edge node</Status>
-      ) : (
-        portState(ports.get(keyOfPort(row)))
-      )
-    return { title: NodeName, class: 'wrap', cell }
-  })
+  const byNode = reports.map(({ NodeName, Ports, Error }) => ({
+    name: NodeName,
+    ports: indexOf(Ports),
+    isLeftOut: hasEdgeNodes && !Error && Ports.every(({ ServiceID }) => ServiceID !== ''),
+  }))
+  /** A line for each state, because a column for each node fits neither a phone nor a large cluster. */
+  const statesOf = (row: ApiIngressPort): JSX.Element[] => {
+    const states = byNode
+      .filter(({ isLeftOut }) => !isLeftOut || row.ServiceID !== '')
+      .map(({ name, ports }) => ({ name, ...portState(ports.get(keyOfPort(row))) }))
+    return [...Map.groupBy(states, ({ text, note }) => text + note).values()].flatMap((same) => {
+      const names =
+        same.length === byNode.length ? 'every node' : same.map(({ name }) => name).join(', ')
+      return same.slice(0, 1).map(({ tone, text, note }) => (
+        <div>
+          <Status tone={tone}>{`${text} on ${names}`}</Status>
+          <div class="note">{note}</div>
+        </div>
+      ))
+    })
+  }
   const columns: TableColumn<ApiIngressPort>[] = [
     { title: 'Port', cell: (port) => <b>{keyOfPort(port)}</b> },
     serviceColumn,
     { title: 'Mode', class: 'wide', cell: ({ Mode }) => <span class="badge">{Mode}</span> },
-    ...byNode,
+    { title: 'State', class: 'wrap', cell: statesOf },
   ]
   rows.sort((a, b) => a.Port - b.Port)
-  return <Table label="Ports by node" columns={columns} rows={rows} keyOf={keyOfPort} />
+  return <Table label="Ports" columns={columns} rows={rows} keyOf={keyOfPort} />
 }
 
-function portState(port: ApiIngressPort | undefined): JSX.Element {
-  if (port === undefined) return <Status tone="idle">unknown</Status>
-  const { Bound, Warnings, Listening } = port
-  return (
-    <div title={Listening.join(', ')}>
-      <Status tone={!Bound ? 'bad' : Warnings.length > 0 ? 'warn' : 'good'}>
-        {Bound ? 'listening' : 'closed'}
-      </Status>
-      {Warnings.length > 0 && <div class="note">{Warnings.map(showPortWarning).join('; ')}</div>}
-    </div>
-  )
+function portState(port: ApiIngressPort | undefined): HealthLabel & { note: string } {
+  if (port === undefined) return { tone: 'idle', text: 'unknown', note: '' }
+  const note = port.Warnings.map(showPortWarning).join('; ')
+  if (!port.Bound) return { tone: 'bad', text: 'closed', note }
+  return { tone: note === '' ? 'good' : 'warn', text: 'listening', note }
 }
 
 const routeStates = {

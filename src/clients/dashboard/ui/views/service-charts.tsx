@@ -14,6 +14,7 @@ import {
 import { usePolled } from '../polling.ts'
 import { theme } from '../theme.ts'
 import { Empty, Figure, Loaded } from './elements.tsx'
+import { ErrorRate } from './service-table.tsx'
 
 const chartHeight = 150
 /** The distances between grid lines that give round numbers in KiB and MiB. */
@@ -149,9 +150,11 @@ function Chart(props: ChartProps): JSX.Element {
   const isNear = ({ atMs }: ChartMark): boolean =>
     Math.abs(atMs - pointedAtMs) <= stepSeconds * 1000
   const title = pointed === null ? undefined : props.marks.findLast(isNear)?.text
+  const value =
+    format === formatPercent ? <ErrorRate share={props.current} /> : format(props.current)
   return (
     <div class="card chart" title={title}>
-      <Figure label={label} value={format(props.current)} note={note} />
+      <Figure label={label} value={value} note={note} />
       <div class="plot" ref={container} role="img" aria-label={`${label}. ${peak}`} />
     </div>
   )

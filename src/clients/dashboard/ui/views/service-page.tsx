@@ -22,6 +22,7 @@ import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
 import { ServiceLogs } from './service-logs.tsx'
 import { PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
+import { SpecPanel } from './service-spec.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 import { ControlledTraffic } from './service-traffic.tsx'
@@ -111,6 +112,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
         <TaskHistory service={service} tasks={tasks} />
         <Events service={service} tasks={tasks} />
       </div>
+      <SpecPanel id={service.ID} />
     </>
   )
 }

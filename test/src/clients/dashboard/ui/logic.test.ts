@@ -156,6 +156,15 @@ test('the state of a service names its worst problem', () => {
   for (const [fields, text] of cases) assert.equal(healthOfService(service(fields)).text, text)
 })
 
+test('a canary that waits and a rollback are warnings', () => {
+  const UpdateStatus = { State: 'rollback_completed', StartedAt: '', Message: '' } as const
+  for (const fields of [
+    { UpdateStatus },
+    { Traffic: { CanaryPercent: 10, IsCanaryHeld: true as const } },
+  ])
+    assert.equal(healthOfService(service(fields)).tone, 'warn')
+})
+
 test('a certificate expires soon in its last 14 days, unless its renewal is still ahead', () => {
   const report = { ID: 'a', Names: [], OrderedNames: [], Source: 'own', Status: 'valid' } as const
   const stateOn = (day: string, renewal = {}): string =>
