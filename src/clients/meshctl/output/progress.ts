@@ -38,6 +38,12 @@ export function progressOf(
   const running = live.filter(
     (task) => task.Status.State === 'running' && upToDate.has(task.ID),
   ).length
+  // An update goes on without the replicas of a lost node that fit nowhere else, and so does a deploy.
+  const lostSlots = new Set(
+    tasks.filter((it) => it.IsLost && it.DesiredState === 'running').map(slotOf),
+  )
+  const skipped = live.filter((task) => task.NodeID === undefined && lostSlots.has(slotOf(task)))
+  const settled = running > 0 ? running + skipped.length : 0
   // Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
   const isComplete = finished.length > 0 && running + finished.length >= desired
   const restartCondition = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
@@ -45,7 +51,7 @@ export function progressOf(
     desired,
     running,
     tasks: [...live, ...finished, ...failed].sort(bySlot),
-    isDone: live.length === running && (running === desired || isComplete),
+    isDone: live.length === settled && (settled === desired || isComplete),
     hasFailedPermanently:
       restartCondition === 'none' && failed.length > 0 && live.length === running,
     isUnplaced: desired > 0 && live.every((task) => task.NodeID === undefined),

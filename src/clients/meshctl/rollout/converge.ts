@@ -150,6 +150,8 @@ class ServiceWatcher {
 
   async #report(service: ApiService): Promise<void> {
     const { io, client } = this.#session
+    const unplaced = this.#state?.progress.tasks.filter(({ NodeID }) => NodeID === undefined)
+    for (const error of errorsOf(unplaced)) io.err(`warning: not all replicas run: ${error}\n`)
     // A task that runs can have an error, such as a closed target port.
     const running = this.#state?.progress.tasks.filter(({ Status }) => Status.State === 'running')
     for (const error of errorsOf(running)) io.err(`warning: ${error}\n`)

@@ -54,6 +54,16 @@ test('counts one task per slot, preferring the one that is meant to run', () => 
   assert.equal(progressWith(serviceOf(1), all).isDone, false, 'a surplus task is still running')
 })
 
+test('does not wait for the replica of a lost node that fits nowhere, unless no other runs', () => {
+  const { NodeID: _, ...unplaced } = taskOf(1, 'pending')
+  const lost = taskOf(1, 'running', { IsLost: true })
+  const other = taskOf(2, 'running')
+  assert.equal(progressWith(serviceOf(2), [lost, unplaced, other]).isDone, true)
+  assert.equal(progressWith(serviceOf(2), [lost, taskOf(1, 'starting'), other]).isDone, false)
+  assert.equal(progressWith(serviceOf(2), [unplaced, other]).isDone, false)
+  assert.equal(progressWith(serviceOf(1), [lost, unplaced]).isDone, false)
+})
+
 test('does not count a task that is out of date', () => {
   const tasks = [taskOf(1, 'running'), taskOf(2, 'running')]
   const { running, isDone } = progressOf(serviceOf(2), tasks, new Set(['1-running']))
