@@ -7,6 +7,7 @@ import { formatClock, formatLatency, formatNumber, formatPercent } from '../logi
 import { usePolled } from '../polling.ts'
 import { Bar, Notice, Panel, Status, Table, WithCode, type TableColumn } from './elements.tsx'
 import { ServiceCharts, type ServiceChartsProps } from './service-charts.tsx'
+import { ErrorRate } from './service-table.tsx'
 
 const maxDecisions = 5
 
@@ -82,7 +83,11 @@ const shareColumn = (
 ): TableColumn<VersionRow> => ({
   title,
   class: 'number',
-  cell: (row) => formatPercent(row[whole] ? (row[part] ?? 0) / row[whole] : null),
+  cell: (row) => {
+    const share = row[whole] ? (row[part] ?? 0) / row[whole] : null
+    const isFailure = ['Errors', 'NoResponse', 'Refused'].includes(part)
+    return isFailure ? <ErrorRate share={share} /> : formatPercent(share)
+  },
 })
 
 const requestColumns: readonly TableColumn<VersionRow>[] = [
