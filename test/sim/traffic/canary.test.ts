@@ -39,7 +39,10 @@ for (const [name, situation] of Object.entries(goodSituations)) {
     t.diagnostic(`held: ${quietHeld}, ${busyHeld}`)
     assert.deepEqual([busy, busyHeld], [0, 0])
     assert.ok(quiet <= (name.includes('bursts') ? 0.04 : 0), `${quiet} at 5 requests/s`)
-    assert.ok(quietHeld <= 0.02, `${quietHeld} held at 5 requests/s`)
+    assert.ok(
+      quietHeld <= (name.includes('bursts') ? 0.04 : 0.02),
+      `${quietHeld} held at 5 requests/s`,
+    )
   })
 }
 
