@@ -281,6 +281,17 @@ describe('documents', () => {
     assert.ok(read('README.md').split(/\s+/).length <= 700)
   })
 
+  test('the guides have at most 45,000 words, and all pages of docs at most 80,000', () => {
+    const limits = { 'docs/*.md': 45_000, 'docs/**/*.md': 80_000 }
+    for (const [pattern, maxWords] of Object.entries(limits)) {
+      // Counted as by `wc -w`, with code and the bars of tables.
+      const { length } = globSync(pattern, { cwd: root }).flatMap((path) =>
+        read(path).trim().split(/\s+/),
+      )
+      assert.ok(length > 0 && length <= maxWords, `${pattern} has ${length} words`)
+    }
+  })
+
   test('a folder with four or more source files has a README, and none has over 30 lines', () => {
     const folders = Map.groupBy(productFiles, ({ path }) => `${dirname(path)}/README.md`)
     const offenders = [...folders].filter(([path, files]) =>
