@@ -137,6 +137,7 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   hidesClientAddress: z.boolean().exactOptional(),
   listen: z.array(z.string().refine((text) => canonicalIp(text) !== null, 'not an IP address')),
   trust: z.array(z.string()),
+  proxyProtocolTrust: z.array(z.string()).exactOptional(),
   connections: z
     .object({
       isHttp1Only: z.boolean().exactOptional(),

@@ -142,6 +142,11 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ['exposed-by-default', edge.ExposedByDefault, false],
       ['insecure-skip-verify', edge.InsecureSkipVerify, false],
       ['trust', edge.Trust.join(','), ''],
+      [
+        'trust-proxy-protocol',
+        (edge.ProxyProtocolTrust ?? edge.Trust).join(','),
+        edge.Trust.join(','),
+      ],
       ['access-log', AccessLogFormat ?? share, ''],
       ['network', edge.Network ?? '', ''],
       ['ping', edge.PingEntryPoint ?? '', ''],

@@ -13,6 +13,7 @@ import {
   findSettingOf08,
   isBuiltInEntryPoint,
   mergeDefaults,
+  trustedRangesOf,
   type EdgeSettings,
   type EntryPointSettings,
 } from '#model/edge/settings.ts'
@@ -42,6 +43,10 @@ import { createOrUpdate } from '../server/lookup.ts'
 
 const maxEntryPoints = 64
 
+const ranges = z
+  .array(z.string().refine((text) => parseIpRange(text) !== null, 'must be an address or a CIDR'))
+  .max(256)
+
 const changeSchema = z.strictObject({
   Enabled: z.boolean().exactOptional(),
   /** Added, or replacing those with the same names. */
@@ -61,10 +66,8 @@ const changeSchema = z.strictObject({
   TlsDefault: z.boolean().exactOptional(),
   ExposedByDefault: z.boolean().exactOptional(),
   InsecureSkipVerify: z.boolean().exactOptional(),
-  Trust: z
-    .array(z.string().refine((text) => parseIpRange(text) !== null, 'must be an address or a CIDR'))
-    .max(256)
-    .exactOptional(),
+  Trust: ranges.exactOptional(),
+  ProxyProtocolTrust: ranges.exactOptional(),
   AccessLogEvery: z.int().min(0).max(10_000_000).exactOptional(),
   /** It replaces `AccessLogEvery`, and that replaces it. */
   AccessLogFormat: z.enum(['common', 'json']).exactOptional(),
@@ -155,6 +158,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       change.DefaultRule ??
       change.ServiceConstraints ??
       change.RuleSyntax ??
+      change.ProxyProtocolTrust ??
       change.TraefikLabels
     const feature = isSet === undefined ? null : findSettingOf08(settings)
     if (feature !== null) requireVersion(catalog, feature, { version: '0.8' })
@@ -189,7 +193,7 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
       : []),
     ...vacancies(context.localView()),
     ...routeWarnings,
-    ...trustWarningsOf(context, change.Trust),
+    ...trustWarningsOf(context, trustedRangesOf(change)),
   ]
   sendJson(request, 200, { Settings, Nodes, Warnings })
 }

@@ -12,7 +12,7 @@ import {
 } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
-import { httpsEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
+import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/traefik/labels.ts'
 import { servedEdgeOf, withContainers } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
@@ -132,7 +132,7 @@ export function examineRoutes(
           : `${ownerOf(linked)}: route ${linked.router.name}: ${shorten(linked.conflict)}`,
       ),
     ],
-    trust: trustWarnings(compiled.settings.Trust, containerSourcesOf(view, self)),
+    trust: trustWarnings(trustedRangesOf(compiled.settings), containerSourcesOf(view, self)),
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: listingProblemsOf(view),
     unserved: unservedRoutes(view, compiled),

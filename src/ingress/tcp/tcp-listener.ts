@@ -55,6 +55,7 @@ export class TcpListener implements PortListener {
   #httpConnections = 0
   #options: ListenerOptions | null = null
   #trustedProxies = new TrustedProxies([])
+  #proxyProtocolSenders = this.#trustedProxies
   #keepAlive = keepAliveFor(defaultOutageTimeoutMs)
   readonly #onRelayFinished = (relay: Relay): void => {
     this.#relays.delete(relay)
@@ -92,6 +93,7 @@ export class TcpListener implements PortListener {
     const options = this.#deps.routes.listener(this.#port)?.options
     if (options === undefined || options === this.#options) return
     this.#trustedProxies = new TrustedProxies(options.trust)
+    this.#proxyProtocolSenders = new TrustedProxies(options.proxyProtocolTrust ?? options.trust)
     this.#options = options
     this.#keepAlive = keepAliveFor(options.outageTimeoutMs ?? defaultOutageTimeoutMs)
     // There is no idle timeout by default, because TCP keep-alive on both sockets finds dead peers.
@@ -135,7 +137,7 @@ export class TcpListener implements PortListener {
     const { host } = loop.remoteAddress(conn)
     // The client has already reset the connection, so the kernel no longer has its address.
     if (host === '') return null
-    const isProxy = this.#trustedProxies.has(host)
+    const isProxy = this.#proxyProtocolSenders.has(host)
     const admitted = isProxy ? null : this.#admit(host, listener)
     if (isProxy ? !this.#admitsProxy(host) : admitted === null) return null
     const traffic = listenerStats.of(listener.key)

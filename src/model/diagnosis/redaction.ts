@@ -24,7 +24,7 @@ const allowedFields = setOf(`
   AssignedAt ResumedAt ClockCorrectedAt SecondaryHost
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
-  Step AddressPools Pools EntryPoints Trust PingEntryPoint Failure KeptVolumes Home Services Device Setup
+  Step AddressPools Pools EntryPoints Trust ProxyProtocolTrust PingEntryPoint Failure KeptVolumes Home Services Device Setup
   FormerHost SilentNodes
   Transfer LastTransfer Id Resumed FirstId To Cause Phase HeldAt WaitingAt EndedAt Drain Tried RetryAt
 

@@ -22,6 +22,8 @@ export interface EdgeSettings {
   readonly InsecureSkipVerify: boolean
   /** Addresses or CIDRs of proxies that may state the client's address. */
   readonly Trust: readonly string[]
+  /** The proxies that may send a PROXY header; `Trust` then counts only for HTTP headers. Absent: `Trust`. */
+  readonly ProxyProtocolTrust?: readonly string[]
   /** One request in this many goes to the node's log. 0 or absent: none. */
   readonly AccessLogEvery?: number
   /** Every request goes to the node's access log file in this format. Absent: there is no file. */
@@ -115,6 +117,14 @@ export function mergeDefaults(
   return merged.length === 0 ? {} : { EntryPointDefaults: Object.fromEntries(merged) }
 }
 
+/** Lists the ranges of the proxies that may state a client's address, in either way. */
+export const trustedRangesOf = ({
+  Trust = [],
+  ProxyProtocolTrust = [],
+}: Pick<Partial<EdgeSettings>, 'Trust' | 'ProxyProtocolTrust'>): string[] => [
+  ...new Set([...Trust, ...ProxyProtocolTrust]),
+]
+
 /** Names a setting that a node of 0.7 would ignore, or returns null. */
 export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.EntryPointDefaults !== undefined) return 'a default of an entry point'
@@ -122,6 +132,8 @@ export function findSettingOf08(settings: EdgeSettings): string | null {
   if (settings.ServiceConstraints) return 'a constraint on services'
   if (settings.RuleSyntax) return "Traefik 3's rule syntax"
   if (settings.DefaultRule) return 'a default rule'
+  const { Trust, ProxyProtocolTrust = Trust } = settings
+  if (Trust.join() !== ProxyProtocolTrust.join()) return 'separate trust for the PROXY protocol'
   return Object.keys(settings.TraefikLabels ?? {}).length > 0 ? "keeping Traefik's labels" : null
 }
 

@@ -23,6 +23,8 @@ export interface IngressOptions {
    * their connections must begin with a PROXY header.
    */
   readonly trust: readonly string[]
+  /** Replaces `trust` for PROXY headers, on the edge. No label sets it. */
+  readonly proxyProtocolTrust?: readonly string[]
   /** From a servers transport of the edge. No label sets it. */
   readonly connections?: UpstreamConnections
   /** The timeout for connecting to a task. */

@@ -67,7 +67,13 @@ const optionsFor = memoize(({ Limits }: EdgeSettings) => {
 })
 
 const listenersOf = memoize((settings: EdgeSettings) => {
-  const { EntryPoints, Trust, AccessLogEvery } = settings
+  const {
+    EntryPoints,
+    Trust: trust,
+    ProxyProtocolTrust: proxyProtocolTrust,
+    AccessLogEvery,
+  } = settings
+  const proxies = { trust, ...(proxyProtocolTrust && { proxyProtocolTrust }) }
   const { limited, http } = optionsFor(settings)
   // The Swarm's Traefik keeps its other ports, and could not restart if the edge took one meanwhile.
   const opened = EntryPoints.filter(({ Name }) => !settings.Fallback || isBuiltInEntryPoint(Name))
@@ -78,7 +84,7 @@ const listenersOf = memoize((settings: EdgeSettings) => {
     serviceName: 'edge',
     options:
       Protocol === 'tcp'
-        ? { ...http, trust: Trust, accessLogEvery: AccessLogEvery || null }
+        ? { ...http, ...proxies, accessLogEvery: AccessLogEvery || null }
         : limited,
     endpoints: [],
     entryPoint: Name,

@@ -168,13 +168,12 @@ export class RouteDeriver {
 
   #withoutContainers({ view, self }: RouteInput, listener: ListenerConfig): ListenerConfig {
     const { options, serviceId } = listener
-    if (options.trust.length === 0) return listener
+    if (options.trust.length === 0 && !options.proxyProtocolTrust?.length) return listener
     this.#trusting.add(serviceId)
     this.#sources ??= containerSourcesOf(view, self)
-    return {
-      ...listener,
-      options: { ...options, trust: narrowTrust(options.trust, this.#sources) },
-    }
+    const narrowed = { ...options, trust: narrowTrust(options.trust, this.#sources) }
+    narrowed.proxyProtocolTrust &&= narrowTrust(narrowed.proxyProtocolTrust, this.#sources)
+    return { ...listener, options: narrowed }
   }
 
   #updateListeners(input: RouteInput, ids: ReadonlySet<string>, serving: ServingTasks): void {

@@ -75,6 +75,7 @@ export async function inspectEdge(
       'Limits',
       'Network',
       'PingEntryPoint',
+      'ProxyProtocolTrust',
       'RuleSyntax',
       'ServiceConstraints',
       'TraefikLabels',

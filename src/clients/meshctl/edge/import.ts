@@ -127,6 +127,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
     'service-constraints': settings.ServiceConstraints,
     network: settings.Network,
     trust: settings.Trust.join(','),
+    'trust-proxy-protocol': settings.ProxyProtocolTrust?.join(','),
     ping: settings.PingEntryPoint,
     'access-log': settings.AccessLogFormat,
     limits: Object.entries(Limits)
@@ -200,8 +201,9 @@ async function apply(session: Session, plan: ImportPlan, opens: boolean): Promis
     ]
   }
   try {
-    const { Trust, Constraints } = plan.settings
-    await changeEdge(session, { Enabled: true, Trust, ...(Constraints && { Constraints }) })
+    const { Trust, ProxyProtocolTrust = [], Constraints } = plan.settings
+    const repeated = { Trust, ProxyProtocolTrust, ...(Constraints && { Constraints }) }
+    await changeEdge(session, { Enabled: true, ...repeated })
   } catch (error) {
     const { exitCode, text } = toCommandError(error)
     if (exitCode !== exitCodes.conflict) throw error

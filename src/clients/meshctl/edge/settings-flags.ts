@@ -42,6 +42,10 @@ export const updateOptions = (): Option[] => [
     '--trust <cidr>',
     'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
   ),
+  repeatedOption(
+    '--trust-proxy-protocol <cidr>',
+    'Accept PROXY headers from these proxies instead of the proxies of --trust (none: from no proxy)',
+  ),
   valueOption(
     '--access-log <mode>',
     "Log requests to a file in Traefik's format (common, json), to the node's log (all, or a share such as 1/100), or not (none)",
@@ -130,7 +134,9 @@ const switches = {
 export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChange> {
   const flags = new FlagValues(options, io.env)
   const listOf = (flag: string) => flags.texts(flag)?.flatMap((list) => list.split(','))
-  const Trust = listOf('trust')?.filter((range) => !isUnset(range))
+  const [Trust, ProxyProtocolTrust] = ['trust', 'trust-proxy-protocol'].map((flag) =>
+    listOf(flag)?.filter((range) => !isUnset(range)),
+  )
   const Constraints = flags.texts('constraint')?.filter((text) => !isUnset(text))
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
@@ -151,6 +157,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     ...containerChangeOf(flags),
     ...(Constraints && { Constraints }),
     ...(Trust && { Trust }),
+    ...(ProxyProtocolTrust && { ProxyProtocolTrust }),
     ...(accessLog !== undefined && parseAccessLog(accessLog)),
     ...(await acmeChangeOf(flags)),
   }

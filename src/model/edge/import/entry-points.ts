@@ -13,12 +13,7 @@ import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
 
 /** The part of the settings that follows from the entry points. */
 export interface ImportedEntryPoints {
-  readonly settings: Required<
-    Pick<
-      EdgeSettings,
-      'EntryPoints' | 'EntryPointDefaults' | 'RedirectHttps' | 'TlsDefault' | 'Trust' | 'Limits'
-    >
-  >
+  readonly settings: Omit<EdgeSettings, 'Enabled' | 'ExposedByDefault' | 'InsecureSkipVerify'>
   /** The edge's name of each entry point that it gets, by Traefik's. */
   readonly names: ReadonlyMap<string, string>
   /** The routers and middlewares that stand for options, as labels. */
@@ -147,7 +142,7 @@ export function translateEntryPoints(
   const hasOthers = absent.length > 0 || names.has('traefik')
   const labels: Record<string, string> = {}
   const defaults = new Map<string, EntryPointDefaults>()
-  const trusted = new Set<string>()
+  const trusted = { forwardedheaders: new Set<string>(), proxyprotocol: new Set<string>() }
   const limits = new Map<string, number>()
   let resolver = ''
   for (const { name, Name, options, protocol, AsDefault } of kept) {
@@ -180,13 +175,13 @@ export function translateEntryPoints(
       RedirectTo:
         to === '' || isRouter || !/^\d+$/.test(port) ? '' : isSamePort ? target.Name : `:${port}`,
     })
-    for (const section of ['forwardedheaders', 'proxyprotocol']) {
+    for (const [section, ranges] of Object.entries(trusted)) {
       options.section(section)
-      for (const range of options.ranges(`${section}.trustedips`)) trusted.add(range)
+      for (const range of options.ranges(`${section}.trustedips`)) ranges.add(range)
       if (!options.flag(`${section}.insecure`)) continue
       // Without trust, the edge refuses the connections that begin with a PROXY header.
       remarks[section === 'proxyprotocol' ? 'failures' : 'notes'].push(
-        `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update --trust\``,
+        `entryPoints.${name}.${section}.insecure lets any client state its address, and is left out; name the proxies with \`meshctl edge update --trust${section === 'proxyprotocol' ? '-proxy-protocol' : ''}\``,
       )
     }
     for (const [path, limit] of Object.entries(limitByOption)) {
@@ -214,8 +209,8 @@ export function translateEntryPoints(
           `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
       ),
     )
-  if (trusted.size > 0)
-    remarks.notes.push('trustedIPs count on every entry point, and also for the PROXY protocol')
+  if (Object.values(trusted).some(({ size }) => size > 0))
+    remarks.notes.push('trustedIPs count on every entry point')
   const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
   const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
   if (RedirectHttps)
@@ -232,7 +227,8 @@ export function translateEntryPoints(
     EntryPointDefaults: Object.fromEntries(defaults),
     RedirectHttps,
     TlsDefault,
-    Trust: [...trusted],
+    Trust: [...trusted.forwardedheaders],
+    ProxyProtocolTrust: [...trusted.proxyprotocol],
     Limits: Object.fromEntries(Limits),
   }
   return { settings, names, labels, resolver }

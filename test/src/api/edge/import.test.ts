@@ -589,3 +589,16 @@ test('as in Traefik, users replace those of usersFile, and a missing certificate
     http: { middlewares: { a: { basicAuth: { users: [htpasswd, `ann${htpasswd.slice(4)}`] } } } },
   })
 })
+
+test('the trustedIPs of forwarded headers and of the PROXY protocol stay apart', async () => {
+  await using api = await startApi()
+  const trusted = () => [settingsOf(api).Trust, settingsOf(api).ProxyProtocolTrust]
+  const command = [...base, '--entrypoints.web.forwardedHeaders.trustedIPs=192.0.2.1']
+  await succeeded(runImport(api, composeWith({ command })))
+  assert.deepEqual(trusted(), [['192.0.2.1'], []])
+  command.push('--entrypoints.web.proxyProtocol.trustedIPs=192.0.2.2')
+  await succeeded(runImport(api, composeWith({ command })))
+  assert.deepEqual(trusted(), [['192.0.2.1'], ['192.0.2.2']])
+  await succeeded(meshctl(api.socketPath, ['edge', 'update', '--trust-proxy-protocol', 'none']))
+  assert.deepEqual(trusted(), [['192.0.2.1'], []])
+})

@@ -192,3 +192,17 @@ test('HTTPS to a task on another node, with a large response', async (t) => {
   remote.node.worker.receive({ kind: 'drain', task: 'app' })
   await waitFor('the task has no connection', () => remote.node.openConnections('app') === 0)
 })
+
+test('a proxy that is trusted only for HTTP headers cannot state a client by the PROXY protocol', async (t) => {
+  const edge = await EntryFixture.open(t)
+  const tcp = [{ ...tcpRoute('*', 'none', 'task'), allowLists: [['10.0.0.0/8']] }]
+  const tasks = { task: await edge.tasks.echo() }
+  const sendWith = async (trust: string[], proxyProtocolTrust: string[]) => {
+    await edge.route({ tcp, tasks, options: { trust, proxyProtocolTrust } })
+    const socket = edge.plain()
+    socket.write('PROXY TCP4 10.1.2.3 10.0.0.1 999 443\r\n')
+    return roundTrip(socket, 'plain')
+  }
+  await assert.rejects(sendWith(['127.0.0.0/8'], []))
+  assert.equal(await sendWith([], ['127.0.0.0/8']), 'plain')
+})

@@ -339,3 +339,10 @@ test("the edge dials a task's address on the labelled network, else on that of t
   assert.equal(subnet(), '10.2')
   assert.equal(tableOf(cluster).edgeUpstreams?.[0]?.endpoints[0]?.network, Networks[1]?.Target)
 })
+
+test('the senders of PROXY headers leave out containers too', () => {
+  const cluster = enable(createCluster(site))
+  cluster.addNetwork('back', '10.232.0.0/24')
+  change(cluster, { Trust: [], ProxyProtocolTrust: ['10.232.0.0/23'] })
+  assert.deepEqual(tableOf(cluster).listeners[0]?.options.proxyProtocolTrust, ['10.232.1.0/24'])
+})
