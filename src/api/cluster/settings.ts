@@ -151,6 +151,7 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ['network', edge.Network ?? '', ''],
       ['ping', edge.PingEntryPoint ?? '', ''],
       ['default-rule', edge.DefaultRule ?? '', ''],
+      ['service-constraints', edge.ServiceConstraints ?? '', ''],
       ['acme', edge.Acme !== undefined, false],
       ...(edge.Acme === undefined ? [] : acmeValues(edge.Acme)),
     ]),
@@ -161,9 +162,6 @@ function edgeRows(edge: EdgeSettings): ApiSetting[] {
       ? [edgeRow('fallback', "the Swarm's Traefik", true, 'update --fallback-rm')]
       : []),
     ...(edge.RuleSyntax ? [edgeRow('rule-syntax', edge.RuleSyntax, true, 'import')] : []),
-    ...(edge.ServiceConstraints
-      ? [edgeRow('service-constraints', edge.ServiceConstraints, true, 'import')]
-      : []),
     ...Object.entries(edge.EntryPointDefaults ?? {}).map(([name, defaults]) =>
       edgeRow(`entrypoint.${name}`, JSON.stringify(defaults), true, 'update --entrypoint-opt'),
     ),

@@ -97,7 +97,7 @@ export function compileEdge(
     if (service.hasTraefikLabels && !meetsConstraints(service, settings)) {
       report(
         service,
-        `its traefik.* labels have no effect, because it does not meet the imported constraints ${settings.ServiceConstraints}`,
+        `its traefik.* labels have no effect, because it does not meet the edge's --service-constraints ${settings.ServiceConstraints}`,
       )
     } else if (lacksEnableLabel(service, settings)) {
       report(service, 'its traefik.* labels have no effect without traefik.enable=true')

@@ -50,7 +50,8 @@ export async function importTraefik(
   const whole = isDryRun || !plan.containers ? plan : await withNode(session, engine, traefik, plan)
   // An edge that waits for Traefik's ports would take them at Traefik's next restart, without its sites.
   const opens = traefik.isInSwarm !== true || chosen.length > 0
-  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, whole, opens))]
+  const limited = isDryRun ? whole : await withoutNewServices(session, whole, traefik)
+  const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, limited, opens))]
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
@@ -59,13 +60,26 @@ export async function importTraefik(
 const isExposing = ([label, value]: [string, string]) =>
   /^traefik\.enable$/i.test(label) && parseGoBool(value.trim())
 
-/** Lists the services whose labels Traefik has ignored, and which the edge would begin to serve. */
-async function findNewlyExposed({ client }: Session, plan: ImportPlan): Promise<string[]> {
-  if (plan.readsServices) return []
-  if ((await client.call('GET /mesh/edge', { query: { brief: true } })).Enabled) return []
-  return (await client.services()).flatMap(({ Spec }) =>
+/**
+ * The edge reads the labels of services, but a Traefik without a Swarm provider has ignored them. So if a
+ * service has such labels, or may bring them from a Swarm, this adds a constraint that keeps its routes off.
+ */
+async function withoutNewServices(
+  { client, io }: Session,
+  plan: ImportPlan,
+  { isInSwarm }: FoundTraefik,
+): Promise<ImportPlan> {
+  if (plan.settings.ServiceConstraints !== undefined) return plan
+  if ((await client.call('GET /mesh/edge', { query: { brief: true } })).Enabled) return plan
+  const names = (await client.services()).flatMap(({ Spec }) =>
     Object.entries(Spec.Labels ?? {}).some(isExposing) ? Spec.Name : [],
   )
+  if (isInSwarm) names.push("the Swarm's services")
+  if (names.length === 0) return plan
+  io.err(
+    `warning: the edge ignores the traefik.* labels of ${listOf(names)}, because this Traefik has no Swarm provider; label a service edge=true to serve it, or serve all with \`meshctl edge update --service-constraints none\`\n`,
+  )
+  return { ...plan, settings: { ...plan.settings, ServiceConstraints: 'Label(`edge`,`true`)' } }
 }
 
 /**
@@ -193,12 +207,6 @@ async function apply(session: Session, plan: ImportPlan, opens: boolean): Promis
       'The settings are saved. Leave Traefik running, and continue with `meshctl import STACK`.\n',
     )
     return []
-  }
-  const exposed = await findNewlyExposed(session, plan)
-  if (exposed.length > 0) {
-    return [
-      `the settings are saved, but the edge stays off: it would serve the labels of ${listOf(exposed)}, and this Traefik has no Swarm provider; set traefik.enable=false there, or accept these routes with \`meshctl edge enable\``,
-    ]
   }
   try {
     const { Trust, ProxyProtocolTrust = [], Constraints } = plan.settings

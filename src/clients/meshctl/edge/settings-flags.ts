@@ -38,6 +38,10 @@ export const updateOptions = (): Option[] => [
     '--default-rule <template>',
     "Rule for routers without one, as Traefik's defaultRule",
   ),
+  valueOption(
+    '--service-constraints <expression>',
+    'Read traefik.* labels only of services that meet it, such as Label(`zone`,`public`) (none: of all)',
+  ),
   repeatedOption(
     '--trust <cidr>',
     'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
@@ -119,6 +123,13 @@ Examples:
   meshctl edge update --limit body-timeout=2h --limit max-body-size=
   meshctl edge update --acme-dns cloudflare --acme-dns-opt secret=dns-token`
 
+const textFlags = {
+  network: 'Network',
+  ping: 'PingEntryPoint',
+  'default-rule': 'DefaultRule',
+  'service-constraints': 'ServiceConstraints',
+} as const
+
 const switches = {
   'redirect-https': 'RedirectHttps',
   'tls-default': 'TlsDefault',
@@ -141,15 +152,14 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   const accessLog = flags.text('access-log')
   const limits = flags.texts('limit')?.map(parseLimit)
   const defaults = flags.texts('entrypoint-opt')
-  const [Network, PingEntryPoint, DefaultRule] = ['network', 'ping', 'default-rule'].map((flag) =>
+  const texts = Object.entries(textFlags).map(([flag, key]) => [
+    key,
     flags.text(flag)?.replace(/^none$/, ''),
-  )
+  ])
   return {
     ...(limits && { Limits: Object.fromEntries(limits) }),
     ...(defaults && { EntryPointDefaults: parseDefaults(defaults) }),
-    ...(DefaultRule !== undefined && { DefaultRule }),
-    ...(Network !== undefined && { Network }),
-    ...(PingEntryPoint !== undefined && { PingEntryPoint }),
+    ...Object.fromEntries(texts),
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],

@@ -18,8 +18,7 @@ interface ProviderOptions {
 
 /** The edge's settings for one Traefik, and the files that are still to be read. */
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
-  /** Traefik has a Swarm provider. The edge reads the labels of services in any case. */
-  readonly readsServices: boolean
+  /** `ServiceConstraints` is present only if Traefik has a Swarm provider. */
   readonly settings: Omit<EdgeSettings, 'Enabled' | 'Acme'> & { readonly Acme?: AcmeSettings }
   /** Present if Traefik routes to the stand-alone containers of its machine. */
   readonly containers?: ProviderOptions
@@ -86,10 +85,9 @@ export function translateTraefik(
       'response-timeout': timeoutOf('responseheadertimeout'),
     },
     ...(deployment.constraints.length > 0 && { Constraints: deployment.constraints }),
-    ...(services && { Network: services.Network }),
+    ...(services && { Network: services.Network, ServiceConstraints: services.Constraints }),
     ExposedByDefault: services?.ExposedByDefault ?? false,
     InsecureSkipVerify: options.flag('serverstransport.insecureskipverify'),
-    ServiceConstraints: services?.Constraints ?? '',
     DefaultRule,
     RuleSyntax: isSwarmMode || readsV2Rules(options, deployment) ? '' : 'v3',
     PingEntryPoint: (hasPing && ping) || '',
@@ -105,7 +103,6 @@ export function translateTraefik(
     ...remarks,
     ...resolvers,
     settings,
-    readsServices: services !== undefined,
     ...(containers && { containers }),
     ...(dynamic && { dynamic }),
   }

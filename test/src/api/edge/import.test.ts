@@ -491,13 +491,23 @@ test('the import does not open the services whose labels Traefik has not read', 
   })
   const importWith = (...flags: string[]) =>
     runImport(api, composeWith({ command: [...base, ...flags] }))
-  const { code, err } = await importWith()
-  assert.match(err, /edge stays off: .* labels of app, .* no Swarm provider/)
-  assert.deepEqual([code, settingsOf(api).Enabled], [1, false])
-  await succeeded(importWith('--providers.swarm'))
-  assert.equal(settingsOf(api).Enabled, true)
-  // The edge serves them by now, so a repeated import opens nothing.
+  const run = async (line: string) =>
+    (await succeeded(meshctl(api.socketPath, line.split(' ')))).out
+  const isServed = async () => (await run('route ls -q')) !== ''
+  assert.match((await succeeded(importWith())).err, /labels of app, .* no Swarm provider/)
+  assert.deepEqual([settingsOf(api).Enabled, await isServed()], [true, false])
   await succeeded(importWith())
+  assert.equal(await isServed(), false)
+  await run('service update -d --label-add edge=true app')
+  assert.equal(await isServed(), true)
+  await run('service update -d --label-rm edge app')
+  await run('edge update --service-constraints none')
+  // The edge serves them by now, so a repeated import closes nothing.
+  await succeeded(importWith())
+  assert.equal(await isServed(), true)
+  await run('edge update --service-constraints Label(`a`,`b`)')
+  await succeeded(importWith('--providers.swarm'))
+  assert.equal(await isServed(), true)
 })
 
 test('v2 rules stay in effect only if Traefik has read them', async () => {

@@ -105,7 +105,7 @@ test("a service that does not meet an imported Traefik's constraints gets no rou
   const services = { a: { ...site, zone: 'public' }, b: { 'r.b.rule': 'Host(`b.test`)' } }
   const compiled = compileLabels(services, { ServiceConstraints })
   assert.deepEqual(routesOf(compiled), ['a web,websecure plain forward'])
-  assert.match(problemsOf(compiled), /does not meet the imported constraints Label/)
+  assert.match(problemsOf(compiled), /does not meet the edge's --service-constraints Label/)
   assert.deepEqual(labelsNamedBy(ServiceConstraints), ['zone', 'tier'])
 })
 
