@@ -139,8 +139,9 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
-    const settings = applyChange(storedEdgeSettings(catalog), change, catalog)
-    const isChoice = !jsonEqual(settings.Containers, storedEdgeSettings(catalog).Containers)
+    const current = storedEdgeSettings(catalog)
+    const settings = applyChange(current, change, catalog)
+    const isChoice = !jsonEqual(settings.Containers, current.Containers)
     if (isChoice && !hasRole(catalog, request.caller, 'admin'))
       throw forbidden(
         'only an admin may choose the nodes whose containers get routes',
@@ -150,7 +151,6 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
     if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
-    const current = storedEdgeSettings(catalog)
     // A node of 0.7 that has joined since must not keep an admin from changing other settings.
     const isSet =
       change.EntryPointDefaults ??

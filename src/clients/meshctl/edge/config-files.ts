@@ -162,17 +162,3 @@ async function readThroughProcess(
   const isContainer = (await localFiles.read(`${folder}/cgroup`))?.includes(id)
   return isContainer ? localFiles.read(`${folder}/root${path}`) : null
 }
-
-/** Asks the second source for what the first cannot read. Without one, the first error stands. */
-export function withFallback(
-  first: ConfigFiles,
-  second: () => Promise<ConfigFiles | null>,
-): ConfigFiles {
-  const ask = <T>(call: (files: ConfigFiles) => Promise<T | null>): Promise<T | null> =>
-    call(first).catch(async (error: unknown) => {
-      const files = await second()
-      if (files === null) throw error
-      return call(files)
-    })
-  return { read: (path) => ask((it) => it.read(path)), list: (path) => ask((it) => it.list(path)) }
-}

@@ -1,7 +1,7 @@
 // Makes one document of Traefik's dynamic files, with the content of every file that they name.
 import { posix } from 'node:path'
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
-import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
+import { entriesOf, readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
 import { parseGoTemplate, type TemplateFunction } from '#model/formats/go-template.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NewCertificate } from '#model/responses/endpoints/requests.ts'
@@ -122,8 +122,6 @@ function renderTemplate(file: string, content: string, env: CliIo['env']): strin
   }
 }
 
-const entriesOf = (value: Json | undefined): [string, Json][] =>
-  isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 const fieldOf = (value: Json | undefined, name: string): Json | undefined =>
   entriesOf(value).find(([key]) => key.toLowerCase() === name)?.[1]
 const listOf = (value: Json | undefined): Json[] => [value ?? []].flat()
@@ -263,12 +261,10 @@ async function inlineFiles(
     return { ...Object.fromEntries(others), users: [...byName.values()] }
   }
   if (!isJsonObject(value)) return value
+  const prefix = key && `${key}.`
   const inlined: [string, Json][] = []
   for (const [name, child] of entriesOf(value))
-    inlined.push([
-      name,
-      await inlineFiles(child, key === '' ? name : `${key}.${name}`, file, context),
-    ])
+    inlined.push([name, await inlineFiles(child, prefix + name, file, context)])
   return Object.fromEntries(inlined)
 }
 
@@ -289,12 +285,10 @@ async function readCertificates(
   for (const pair of [...listOf(fieldOf(tls, 'certificates')), ...listOf(fallback)]) {
     const [chain, key] = ['certfile', 'keyfile'].map((name) => fieldOf(pair, name))
     const name = isPath(chain) ? chain : `a certificate in ${file}`
-    const read = async (entry: Json | undefined): Promise<string> =>
-      isPath(entry)
-        ? readRequired(files, posix.resolve(directory, entry), '')
-        : typeof entry === 'string'
-          ? entry
-          : ''
+    const read = async (entry: Json | undefined): Promise<string> => {
+      if (typeof entry !== 'string') return ''
+      return isPath(entry) ? readRequired(files, posix.resolve(directory, entry), '') : entry
+    }
     try {
       // A key that is no PEM text must not appear in a message as a path.
       if (isPath(key) && key.length > 255) throw usageError('its keyFile is no path')

@@ -1,4 +1,5 @@
 // Describes the Traefik that a Compose file, a container or a service defines.
+import { type ContainerInspectInfo, type PortMap } from 'dockerode'
 import { existsSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
@@ -21,13 +22,7 @@ import {
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { openProjectFiles } from '../stack/project-files.ts'
-import {
-  containerFiles,
-  mountedFiles,
-  withFallback,
-  type ConfigFiles,
-  type ConfigMount,
-} from './config-files.ts'
+import { containerFiles, mountedFiles, type ConfigFiles, type ConfigMount } from './config-files.ts'
 
 /** A Traefik with the means to read its files. */
 export interface FoundTraefik extends TraefikDeployment {
@@ -81,7 +76,7 @@ export async function findTraefik(
   const id = encodeURIComponent(name ?? '')
   const reasons = new Set<string>()
   const orNull = (error: unknown): null => (reasons.add(toCommandError(error).text.what), null)
-  const container = await get<InspectedContainer>(engine, `/containers/${id}/json`).catch(orNull)
+  const container = await get<ContainerInspectInfo>(engine, `/containers/${id}/json`).catch(orNull)
   if (container !== null) return fromContainer(engine, container)
   const inSwarm = await get<ApiService>(engine, `/services/${id}`).catch(orNull)
   if (inSwarm !== null) {
@@ -130,9 +125,11 @@ const isOpenNetwork = (driver: string | undefined): boolean =>
   /^(?:host|macvlan|ipvlan)$/.test(driver ?? '')
 /** Whether an image is Traefik's official one, from any registry. */
 export const isTraefikImage = (image: string): boolean => /(?:^|\/)traefik(?:[:@]|$)/.test(image)
-/** Another image may hold a configuration. */
-const imageMount = (image: string): ConfigMount[] =>
-  isTraefikImage(image) ? [] : [{ target: '/', name: 'its image' }]
+
+function mountOf(target: string, volume?: string, source?: string): ConfigMount {
+  const name = source ? `${source}, which is not on this machine` : `the volume ${volume}`
+  return { target, name, source }
+}
 
 /** The newest container on this engine that has all labels of one of the lists. */
 async function containerByLabels(
@@ -147,36 +144,32 @@ async function containerByLabels(
   return null
 }
 
-const filesOf = (engine: HttpClient, find: FoundTraefik['findContainer']) => () =>
-  find().then((found) => found && containerFiles(engine, found.Id))
+/** Reads the mounts on this machine, and asks Traefik's container for the rest. Without a container, the first error stands. */
+function filesOf(
+  engine: HttpClient,
+  image: string,
+  mounts: ConfigMount[],
+  findContainer: FoundTraefik['findContainer'],
+): ConfigFiles {
+  // Another image may hold a configuration.
+  const all = isTraefikImage(image) ? mounts : [...mounts, { target: '/', name: 'its image' }]
+  const ask = <T>(call: (files: ConfigFiles) => Promise<T>): Promise<T> =>
+    call(mountedFiles(all)).catch(async (error: unknown) => {
+      const container = await findContainer()
+      if (container === null) throw error
+      return call(containerFiles(engine, container.Id))
+    })
+  return { read: (path) => ask((it) => it.read(path)), list: (path) => ask((it) => it.list(path)) }
+}
 
 async function isOpenOnEngine(engine: HttpClient, name: string): Promise<boolean> {
   const path = `/networks/${encodeURIComponent(name)}`
   return isOpenNetwork((await get<{ Driver: string }>(engine, path).catch(() => null))?.Driver)
 }
 
-interface InspectedContainer {
-  readonly Id: string
-  readonly Name: string
-  readonly Path: string
-  readonly Args: readonly string[]
-  readonly Config: {
-    readonly Image: string
-    readonly Env: readonly string[] | null
-    readonly Labels: Readonly<Record<string, string>> | null
-    readonly WorkingDir: string
-  }
-  readonly HostConfig: {
-    readonly PortBindings: Readonly<
-      Record<string, readonly { HostIp: string; HostPort: string }[] | null>
-    > | null
-  }
-  readonly NetworkSettings: { readonly Networks: Readonly<Record<string, unknown>> | null }
-}
-
 async function fromContainer(
   engine: HttpClient,
-  container: InspectedContainer,
+  container: ContainerInspectInfo,
 ): Promise<FoundTraefik> {
   const { Id, Name, Args, Path, Config, HostConfig, NetworkSettings } = container
   const service = Config.Labels?.['com.docker.swarm.service.name']
@@ -188,8 +181,9 @@ async function fromContainer(
   const areOpen = await Promise.all(
     Object.keys(NetworkSettings.Networks ?? {}).map((name) => isOpenOnEngine(engine, name)),
   )
-  const ports = Object.entries(HostConfig.PortBindings ?? {}).flatMap(([port, bindings]) =>
-    (bindings ?? []).map(({ HostIp, HostPort }) => ({
+  const portMap: PortMap = HostConfig.PortBindings ?? {}
+  const ports = Object.entries(portMap).flatMap(([port, bindings]) =>
+    (bindings ?? []).map(({ HostIp = '', HostPort = '' }) => ({
       target: Number.parseInt(port),
       published: Number.parseInt(HostPort),
       protocol: port.split('/')[1] ?? 'tcp',
@@ -218,11 +212,9 @@ async function fromService(
   fetch: (path: string) => Promise<unknown>,
 ): Promise<FoundTraefik> {
   const { ContainerSpec: spec, Networks = [], Placement } = Spec.TaskTemplate
-  const mounts = (spec.Mounts ?? []).map(({ Type, Source, Target }): ConfigMount => ({
-    target: Target,
-    name: Type === 'bind' ? `${Source}, which is not on this machine` : `the volume ${Source}`,
-    source: Type === 'bind' ? Source : undefined,
-  }))
+  const mounts = (spec.Mounts ?? []).map(({ Type, Source, Target }) =>
+    mountOf(Target, Source, Type === 'bind' ? Source : undefined),
+  )
   for (const { SecretName, File } of spec.Secrets ?? [])
     mounts.push({
       target: posix.resolve('/run/secrets', File?.Name ?? SecretName),
@@ -258,10 +250,7 @@ async function fromService(
     serviceLabels: Spec.Labels ?? {},
     containerLabels: spec.Labels ?? {},
     workingDirectory: spec.Dir || '/',
-    files: withFallback(
-      mountedFiles([...mounts, ...imageMount(spec.Image)]),
-      filesOf(engine, findContainer),
-    ),
+    files: filesOf(engine, spec.Image, mounts, findContainer),
     findContainer,
   }
 }
@@ -347,13 +336,7 @@ async function fromFiles(
     serviceLabels: deploy?.labels ?? {},
     containerLabels: service.labels ?? {},
     workingDirectory: service.working_dir || '/',
-    files: withFallback(
-      mountedFiles([
-        ...composeMountsOf(service, project),
-        ...imageMount(service.build ? '' : image),
-      ]),
-      filesOf(engine, findContainer),
-    ),
+    files: filesOf(engine, service.build ? '' : image, mountsOf(service, project), findContainer),
     findContainer,
   }
 }
@@ -376,18 +359,15 @@ function composePortOf(port: NonNullable<ComposeService['ports']>[number]): Trae
   return published ? [{ target, published: Number.parseInt(published), protocol, address }] : []
 }
 
-function composeMountsOf(service: ComposeService, project: ComposeProject): ConfigMount[] {
-  const volumes = (service.volumes ?? []).map(
-    ({ type, source = '', target = '/' }): ConfigMount => {
-      const { o, device } = project.volumes[source]?.driver_opts ?? {}
-      const path = type === 'bind' ? source : o?.includes('bind') ? device : undefined
-      return {
-        target,
-        name: path ? `${path}, which is not on this machine` : `the volume ${source}`,
-        source: path,
-      }
-    },
-  )
+function mountsOf(service: ComposeService, project: ComposeProject): ConfigMount[] {
+  const volumes = (service.volumes ?? []).map(({ type, source = '', target = '/' }) => {
+    const { o, device } = project.volumes[source]?.driver_opts ?? {}
+    return mountOf(
+      target,
+      source,
+      type === 'bind' ? source : o?.includes('bind') ? device : undefined,
+    )
+  })
   const grants = (['secrets', 'configs'] as const).flatMap((kind) =>
     (service[kind] ?? []).map(({ source = '', target }): ConfigMount => {
       const { file, content, variableValue } = project[kind][source] ?? {}

@@ -55,7 +55,7 @@ export async function readStatic(
     ['its variables', variableEntriesOf(traefik.env)],
   ]
   let unreadable: CommandError | undefined
-  for (const candidate of staticFileCandidates(traefik)) {
+  for (const candidate of staticFileCandidates(traefik.env, named?.[1].toString())) {
     const path = posix.resolve(traefik.workingDirectory, candidate)
     const content = await traefik.files.read(path).catch(async (error: unknown) => {
       // A mount of this very file, unlike one of its folder, shows that the file exists.
@@ -112,9 +112,7 @@ async function readDynamic(traefik: FoundTraefik, { dynamic, notes }: TraefikTra
     ? await readFolder(traefik.files, path)
     : await traefik.files.read(path)
   if (content === null) notes.push(`${dynamic.key} names ${path}, which does not exist`)
-  return typeof content === 'string'
-    ? new Map([[path, content]])
-    : (content ?? new Map<string, string>())
+  return new Map(typeof content === 'string' ? [[path, content]] : content)
 }
 
 const isMisplaced = ([path]: OptionEntry): boolean => /^(?:http|tcp|udp|tls)\./i.test(path)
@@ -175,16 +173,13 @@ export async function planImport(
   const stored = storedFormOf(settings)
   const file = readDynamicFile(dynamic.document)
   const imported = importedDeclarationsOf(stored)
-  const unusable = [...file.middlewares, ...imported.middlewares].flatMap(({ name, definition }) =>
-    definition.kind === 'invalid' ? { name, problem: definition.problem } : [],
-  )
-  failures.push(
-    ...unusable.map(
-      ({ name, problem }) => `middleware ${name}: ${problem}, so its routes are closed`,
-    ),
-  )
-  const warnings = [...dynamic.warnings, ...file.warnings, ...imported.problems]
-  notes.push(...warnings.filter((text) => !unusable.some(({ problem }) => text.endsWith(problem))))
+  let warnings = [...dynamic.warnings, ...file.warnings, ...imported.problems]
+  for (const { name, definition } of [...file.middlewares, ...imported.middlewares]) {
+    if (definition.kind !== 'invalid') continue
+    failures.push(`middleware ${name}: ${definition.problem}, so its routes are closed`)
+    warnings = warnings.filter((text) => !text.endsWith(definition.problem))
+  }
+  notes.push(...warnings)
   if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal'))
     failures.push(
       "host.docker.internal exists only in containers, and the edge dials from each node; write the machine's address",

@@ -62,18 +62,12 @@ export const variableEntriesOf = (env: TraefikDeployment['env']): OptionEntry[] 
     })
 
 /** Lists the paths at which Traefik looks for its static file, in its order. */
-export function staticFileCandidates({ args, env }: TraefikDeployment): string[] {
-  const named = flagEntriesOf(args).find(([path]) => path.toLowerCase() === 'configfile')?.[1]
-  const folders = [
-    '/etc/traefik',
-    env['XDG_CONFIG_HOME'] ?? '',
-    `${env['HOME'] ?? '/root'}/.config`,
-  ]
-  const bases = [...folders.map((folder) => `${folder}/traefik`), 'traefik']
-  return [
-    named ?? [],
-    ...bases.map((base) => ['toml', 'yaml', 'yml'].map((it) => `${base}.${it}`)),
-  ].flat()
+export function staticFileCandidates(env: TraefikDeployment['env'], configFile?: string): string[] {
+  const { XDG_CONFIG_HOME = '', HOME = '/root' } = env
+  const usual = ['/etc/traefik', XDG_CONFIG_HOME, `${HOME}/.config`, '.'].flatMap((folder) =>
+    ['toml', 'yaml', 'yml'].map((type) => `${folder}/traefik.${type}`),
+  )
+  return configFile === undefined ? usual : [configFile, ...usual]
 }
 
 /** Returns the entries below a top-level section, without its name. */

@@ -9,7 +9,7 @@ import {
   type EntryPointSettings,
 } from '../settings.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
-import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
+import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
 /** The part of the settings that follows from the entry points. */
 export interface ImportedEntryPoints {
@@ -112,7 +112,7 @@ const escapes = [
 ]
 
 /**
- * @param entries - Those below `entryPoints`.
+ * @param entries - The whole static configuration.
  * @param chosen - The ports that the operator has named, by Traefik's names or the edge's.
  */
 export function translateEntryPoints(
@@ -121,7 +121,8 @@ export function translateEntryPoints(
   chosen: readonly EntryPointSettings[],
   remarks: ImportRemarks,
 ): ImportedEntryPoints {
-  const groups = groupEntries(entries.length > 0 ? entries : [['http.address', ':80']])
+  const own = sectionOf(entries, 'entrypoints')
+  const groups = groupEntries(own.length > 0 ? own : [['http.address', ':80']])
   const all = groups.map(([name, group]) => declare(name, group, deployment))
   const names = assignNames(all)
   const unused = new Set(chosen)
@@ -202,12 +203,9 @@ export function translateEntryPoints(
     remarks.errors.push(...options.finish())
     remarks.notes.push(...options.warnings)
   }
-  if (remarks.errors.length === 0)
+  for (const name of remarks.errors.length === 0 ? absent : [])
     remarks.notes.push(
-      ...absent.map(
-        (name) =>
-          `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
-      ),
+      `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
     )
   if (Object.values(trusted).some(({ size }) => size > 0))
     remarks.notes.push('trustedIPs count on every entry point')

@@ -1,7 +1,7 @@
 // Translates Traefik's `certificatesResolvers` into the cluster's one ACME account.
 import type { AcmeDnsSettings, AcmeSettings } from '../acme-settings.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
-import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
+import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
 /** What follows from the resolvers. */
 export interface ImportedResolvers {
@@ -45,7 +45,7 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
 }
 
 /**
- * @param entries - Those below `certificatesResolvers`.
+ * @param entries - The whole static configuration.
  * @param preferred - The resolver that an entry point names.
  */
 export function translateResolvers(
@@ -54,7 +54,7 @@ export function translateResolvers(
   preferred: string,
   remarks: ImportRemarks,
 ): ImportedResolvers {
-  const all = groupEntries(entries).flatMap(([name, group]) => {
+  const all = groupEntries(sectionOf(entries, 'certificatesresolvers')).flatMap(([name, group]) => {
     const options = new OptionReader(`certificatesResolvers.${name}`, group)
     if (!options.has('acme')) {
       remarks.failures.push(

@@ -4,7 +4,7 @@ import type { EdgeSettings, EntryPointSettings } from '../settings.ts'
 import { parseConstraints } from '../traefik/constraints.ts'
 import { findDefaultRuleError } from '../traefik/default-rule.ts'
 import { OptionReader, parseGoBool, type OptionEntry } from '../traefik/options.ts'
-import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
+import type { ImportRemarks, TraefikDeployment } from './deployment.ts'
 import { formatLimit, translateEntryPoints } from './entry-points.ts'
 import { keepOwnLabels } from './own-labels.ts'
 import { translateResolvers, type ImportedResolvers } from './resolvers.ts'
@@ -43,19 +43,9 @@ export function translateTraefik(
 ): TraefikTranslation {
   const remarks: ImportRemarks = { notes: [], failures: [], errors: [] }
   const options = new OptionReader('', entries)
-  const entryPoints = translateEntryPoints(
-    sectionOf(entries, 'entrypoints'),
-    deployment,
-    chosen,
-    remarks,
-  )
-  const resolverEntries = sectionOf(entries, 'certificatesresolvers')
-  const { acme, ...resolvers } = translateResolvers(
-    resolverEntries,
-    deployment.env,
-    entryPoints.resolver,
-    remarks,
-  )
+  const entryPoints = translateEntryPoints(entries, deployment, chosen, remarks)
+  const { resolver } = entryPoints
+  const { acme, ...resolvers } = translateResolvers(entries, deployment.env, resolver, remarks)
   const { services, containers, DefaultRule, isSwarmMode } = readProviders(options)
   const dynamic = readFileProvider(options)
   const ownLabels = [

@@ -18,7 +18,8 @@ import { readRouter } from './routers.ts'
 /** Deeper than any option of Traefik. */
 const maxDepth = 8
 
-const entriesOf = (value: Json | undefined): [string, Json][] =>
+/** Lists the fields of an object. Any other value has none. */
+export const entriesOf = (value: Json | undefined): [string, Json][] =>
   isJsonObject(value) ? (Object.entries(value) as [string, Json][]) : []
 
 /** Reads the file. Sections that are not supported get a warning. It never throws. */
@@ -155,15 +156,16 @@ export function flatten(value: Json, path: readonly string[] = []): OptionEntry[
 
 const toText = (item: Json): string => (typeof item === 'string' ? item : JSON.stringify(item))
 
+function readPems(options: OptionReader, path: string): readonly string[] {
+  const pems = options.verbatim(path)
+  if (!pems.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----')))
+    options.reject(path, 'must hold the certificates in PEM form, because nodes lack the files')
+  return pems
+}
+
 function readTransport(options: OptionReader): ServersTransport {
   const serverName = options.text('servername')
-  const roots = options.verbatim('rootcas')
-  if (!roots.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----'))) {
-    options.reject(
-      'rootcas',
-      'must hold the certificates in PEM form, because nodes lack the files',
-    )
-  }
+  const roots = readPems(options, 'rootcas')
   const connectTimeoutMs = options.durationMs('forwardingtimeouts.dialtimeout')
   const responseTimeoutMs = options.durationMs('forwardingtimeouts.responseheadertimeout')
   const maxIdleMs = options.durationMs('forwardingtimeouts.idleconntimeout')
@@ -205,10 +207,7 @@ function readTlsOptions(options: OptionReader): HandshakeOptions {
   options.ignore('snistrict', 'disablesessiontickets')
   if (!options.section('clientauth')) return { isTls13Only }
   const path = 'clientauth.cafiles'
-  const files = options.verbatim(path)
-  if (!files.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----'))) {
-    options.reject(path, 'must hold the certificates in PEM form, because nodes lack the files')
-  }
+  const files = readPems(options, path)
   if (files.some((pem) => pem.includes('PRIVATE KEY'))) options.reject(path, 'holds a private key')
   const types = Object.keys(clientAuthTypes) as (keyof typeof clientAuthTypes)[]
   const absent = files.length > 0 ? 'requireandverifyclientcert' : 'noclientcert'
