@@ -1,5 +1,6 @@
 import { X509Certificate } from 'node:crypto'
 import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
+import { orNull } from '../base/mesh-error.ts'
 import { issuedAtMs } from './certificate-authority.ts'
 import { keyDigest } from './pem.ts'
 
@@ -54,12 +55,8 @@ export function verifyPeer(
 ): PeerIdentity | PeerRefused {
   if (rawDer === undefined || rawDer.length === 0) return { refused: 'no certificate' }
   if (rawDer.length > maxCertificateBytes) return { refused: 'the certificate is too large' }
-  let certificate: X509Certificate
-  try {
-    certificate = new X509Certificate(rawDer)
-  } catch {
-    return { refused: 'the certificate cannot be read' }
-  }
+  const certificate = orNull(() => new X509Certificate(rawDer))
+  if (certificate === null) return { refused: 'the certificate cannot be read' }
   if (!isTrusted(certificate, trust, chain)) {
     return { refused: 'not issued by the CA of this cluster' }
   }

@@ -2,7 +2,7 @@ import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } f
 import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
 import { SerialQueue } from '../base/fifo.ts'
-import { MeshError } from '../base/mesh-error.ts'
+import { MeshError, orNull } from '../base/mesh-error.ts'
 
 /** The key file, relative to the data directory. */
 export const storageKeyPath = 'storage.key'
@@ -76,11 +76,7 @@ export class FileCipher {
     decipher.setAAD(aad)
     decipher.setAuthTag(encrypted.subarray(encrypted.length - tagBytes))
     const payload = decipher.update(encrypted.subarray(nonceBytes, encrypted.length - tagBytes))
-    try {
-      return Buffer.concat([payload, decipher.final()])
-    } catch {
-      return null
-    }
+    return orNull(() => Buffer.concat([payload, decipher.final()]))
   }
 }
 

@@ -1,3 +1,4 @@
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { UserRole } from '#model/cluster/user.ts'
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import { addAddress, listAddresses, moveAddress, removeAddress } from './addresses/addresses.ts'
@@ -282,10 +283,4 @@ export function matchRoute(method: string, path: string): RouteMatch {
 export const upgradeRole = (path: string): UserRole =>
   isTaskSessionPath(path) ? roleOn(path, 'deployer') : enginePermission('UPGRADE', path).role
 
-function decodeParameter(parameter: string): string {
-  try {
-    return decodeURIComponent(parameter)
-  } catch {
-    return parameter
-  }
-}
+const decodeParameter = (text: string): string => orNull(() => decodeURIComponent(text)) ?? text

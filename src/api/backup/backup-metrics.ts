@@ -2,7 +2,7 @@ import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lastBackupOf, lastVerifiedOf, type Backup } from '#model/backup/repository.ts'
 import type { BackupReport, BackupStatus } from '#model/responses/backups.ts'
-import type { Metric } from '../server/exposition.ts'
+import { gaugeOver, type Metric } from '../server/exposition.ts'
 
 const is =
   (...statuses: BackupStatus[]) =>
@@ -14,22 +14,12 @@ export function backupMetrics(catalog: CatalogReader, nowMs: number): Metric[] {
   const reports = backupReportsOf(catalog, nowMs).filter(
     ({ Status }) => Status !== 'off' && Status !== 'removed',
   )
-  const gauge = (
-    name: string,
-    help: string,
-    read: (report: BackupReport) => number | undefined,
-  ): Metric => ({
-    name,
-    help,
-    type: 'gauge',
-    samples: reports.flatMap((report) => {
+  const gauge = gaugeOver(
+    reports.map((report) => {
       const { Volume, Name: repository, Target: target } = report
-      const value = read(report)
-      return value === undefined
-        ? []
-        : { labels: { volume: Volume?.Name ?? repository, target, repository }, value }
+      return { ...report, labels: { volume: Volume?.Name ?? repository, target, repository } }
     }),
-  })
+  )
   const ageOf = (backup?: Backup): number | undefined =>
     backup && Math.max(0, Math.round((nowMs - backup.AtMs) / 1000))
   return [

@@ -1,12 +1,8 @@
 // `POST /containers/prune`, which spares the last containers of sleeping services.
 import * as z from 'zod'
-import { orNull } from '#mesh/base/mesh-error.ts'
-import { parseTimestampNs } from '#model/formats/rfc3339.ts'
-import { parseGoDuration } from '#model/formats/units.ts'
 import { lastTasksOfSleepers } from '#model/traffic/sleep.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { badRequest } from '../server/api-error.ts'
-import { matchesPruneLabels, parseFilters, type Filters } from '../server/filters.ts'
+import { matchesPruneLabels, parseFilters, untilMsOf } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { writeJson, type RequestContext } from '../server/request-context.ts'
 import { removalTimeoutMs } from '../volumes/engine-volumes.ts'
@@ -60,21 +56,4 @@ export async function pruneContainers(
     SpaceReclaimed += Math.max(0, SizeRw ?? 0)
   }
   writeJson<PrunedContainers>(request, 200, { ContainersDeleted, SpaceReclaimed })
-}
-
-/** Reads the filter `until`: a duration before now, Unix seconds, or a date that is local without a zone. */
-function untilMsOf(filters: Filters, nowMs: number): number {
-  const [text, ...others] = filters.get('until') ?? []
-  if (text === undefined) return Infinity
-  if (others.length > 0) throw badRequest('more than one until filter specified')
-  const timestampNs = parseTimestampNs(text)
-  if (timestampNs !== null) return Number(timestampNs / 1_000_000n)
-  const ageMs = parseGoDuration(text)
-  if (ageMs !== null) return nowMs - ageMs
-  const withTime = text.replace(/^\d{4}-\d\d-\d\d(?!T)/, '$&T00')
-  const time =
-    orNull(() => Temporal.Instant.from(withTime)) ??
-    orNull(() => Temporal.PlainDateTime.from(withTime).toZonedDateTime(Temporal.Now.timeZoneId()))
-  if (time !== null) return time.epochMilliseconds
-  throw badRequest(`invalid filter 'until=${text}'`, 'expected a duration such as 24h, or a time')
 }

@@ -1,11 +1,11 @@
 // `GET /events`: the events of the cluster and of the node's engine, in one stream. A failure of the engine
 // does not end the stream. A client that falls behind the event log is disconnected.
 import type { Attributes } from '#model/cluster/event-attributes.ts'
-import { parseTimestampNs } from '#model/formats/rfc3339.ts'
 import { eventKinds } from '#model/kinds.ts'
 import { hasRole } from '../auth/authorize.ts'
+import { parseTime } from '../logs/log-query.ts'
 import type { ApiHandler } from '../server/api-context.ts'
-import { badRequest, forbidden } from '../server/api-error.ts'
+import { forbidden } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
@@ -157,12 +157,3 @@ const matchesName = (kind: string, { name = '' }: Attributes, reference: string)
 const belongsToService = (attributes: Attributes, reference: string): boolean =>
   attributes['service.name'] === reference ||
   attributes['service.id']?.startsWith(reference) === true
-
-/** Nanoseconds since 1970, from seconds with an optional fraction or from RFC 3339. */
-function parseTime(query: URLSearchParams, name: string): bigint | null {
-  const text = query.get(name) ?? ''
-  if (text === '' || text === '0') return null
-  const epochNs = parseTimestampNs(text)
-  if (epochNs === null) throw badRequest(`invalid ${name} ${JSON.stringify(text)}`)
-  return epochNs
-}

@@ -22,8 +22,8 @@ export function parseLogQuery(query: URLSearchParams): LogQuery {
     stderr,
     follow: queryFlag(query, 'follow'),
     tail: parseTail(query.get('tail') ?? ''),
-    since: parseTime(query, 'since'),
-    until: parseTime(query, 'until'),
+    since: formatTime(parseTime(query, 'since')),
+    until: formatTime(parseTime(query, 'until')),
   }
 }
 
@@ -43,11 +43,14 @@ function parseTail(text: string): number | null {
   throw badRequest(`invalid tail ${JSON.stringify(text)}`, 'expected a number of lines, or "all"')
 }
 
-function parseTime(query: URLSearchParams, name: string): string | null {
+const formatTime = (ns: bigint | null) => (ns === null ? null : formatRfc3339Nano(ns))
+
+/** Nanoseconds since 1970, from seconds with an optional fraction or from RFC 3339. */
+export function parseTime(query: URLSearchParams, name: string): bigint | null {
   const text = query.get(name) ?? ''
   if (text === '' || text === '0') return null
   const epochNs = parseTimestampNs(text)
-  if (epochNs !== null) return formatRfc3339Nano(epochNs)
+  if (epochNs !== null) return epochNs
   throw badRequest(
     `invalid ${name} ${JSON.stringify(text)}`,
     'expected Unix time in seconds, or an RFC 3339 time such as 2026-01-02T03:04:05Z',

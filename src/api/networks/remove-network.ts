@@ -1,15 +1,13 @@
 // `DELETE /networks/{id}` and `POST /networks/prune`.
 import { withTimeout } from '#mesh/base/clock.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import { parseTimestampNs } from '#model/formats/rfc3339.ts'
-import { parseGoDuration } from '#model/formats/units.ts'
 import type { Network } from '#model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOf } from '#model/task.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
-import { matchesPruneLabels, parseFilters, type Filters } from '../server/filters.ts'
+import { hasStatus, notFound } from '../server/api-error.ts'
+import { matchesPruneLabels, parseFilters, untilMsOf, type Filters } from '../server/filters.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { ingressTombstone } from './ingress-network.ts'
@@ -83,7 +81,7 @@ async function deleteUnused(context: ApiContext, found: Stored<Network>): Promis
 /** Removes the engine's unused networks and, on a manager, those of the cluster. */
 export const pruneNetworks: ApiHandler<'POST /networks/prune'> = async (context, request) => {
   const filters = parseFilters(request.query, ['label', 'label!', 'until'])
-  const untilMs = untilOf(filters, context.deps.clock.nowMs())
+  const untilMs = untilMsOf(filters, context.deps.clock.nowMs())
   const view = context.isManager ? await context.linearizableView() : null
   const deleted = await pruneEngine(context, filters, untilMs)
   for (const network of view === null ? [] : listObjects(view.catalog, 'network')) {
@@ -118,17 +116,4 @@ async function pruneEngine(
     if (status === 204) names.push(Name)
   }
   return names.filter((name) => findNetwork(context.localView(), name) === undefined)
-}
-
-/** Returns the time after which created networks are spared. */
-function untilOf(filters: Filters, nowMs: number): number {
-  const [text, ...others] = filters.get('until') ?? []
-  if (text === undefined) return Number.POSITIVE_INFINITY
-  if (others.length > 0) throw badRequest('more than one until filter specified')
-  const epochNs = parseTimestampNs(text) ?? parseTimestampNs(`${text}T00:00:00Z`)
-  if (epochNs !== null) return Number(epochNs / 1_000_000n)
-  const ageMs = parseGoDuration(text)
-  if (ageMs !== null) return nowMs - ageMs
-  const why = 'expected a duration such as 24h, Unix time in seconds, or an RFC 3339 time'
-  throw badRequest(`invalid filter 'until=${text}'`, why)
 }

@@ -3,6 +3,7 @@
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { sampleEvent } from '#manager/alerts/message.ts'
 import { generateSigningKey, sendMessage } from '#manager/notify/send.ts'
@@ -23,13 +24,7 @@ import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './recei
 
 const maxReceivers = 16
 
-function isCertificate(pem: string): boolean {
-  try {
-    return new X509Certificate(pem).raw.length > 0
-  } catch {
-    return false
-  }
-}
+const isCertificate = (pem: string): boolean => orNull(() => new X509Certificate(pem)) !== null
 
 const requestSchema = z.strictObject({
   Url: z.string().max(4096),

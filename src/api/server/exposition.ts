@@ -24,10 +24,13 @@ export function scalar(type: Metric['type'], name: string, help: string, value: 
   return { name, help, type, samples: [{ value }] }
 }
 
-/** Returns a function that creates gauges with one sample for each item, under its `labels`. */
+/** Returns a function that creates gauges with one sample for each item, under its `labels`, unless its value is undefined. */
 export function gaugeOver<Item extends { readonly labels: MetricLabels }>(items: readonly Item[]) {
-  return (name: string, help: string, valueOf: (item: Item) => number): Metric => {
-    const samples = items.map((item) => ({ labels: item.labels, value: valueOf(item) }))
+  return (name: string, help: string, valueOf: (item: Item) => number | undefined): Metric => {
+    const samples = items.flatMap((item) => {
+      const value = valueOf(item)
+      return value === undefined ? [] : { labels: item.labels, value }
+    })
     return { name, help, type: 'gauge', samples }
   }
 }

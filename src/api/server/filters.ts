@@ -1,5 +1,8 @@
 import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { splitKeyValue } from '#model/formats/key-value.ts'
+import { parseTimestampNs } from '#model/formats/rfc3339.ts'
+import { parseGoDuration } from '#model/formats/units.ts'
 import { badRequest } from './api-error.ts'
 import { engineError } from './swarm-errors.ts'
 
@@ -76,3 +79,20 @@ export const matchesPruneLabels = (
 ): boolean =>
   matchesLabelFilter(filters, 'label', labels) &&
   !(filters.has('label!') && matchesLabelFilter(filters, 'label!', labels))
+
+/** Reads the filter `until`: a duration before now, Unix seconds, or a date that is local without a zone. */
+export function untilMsOf(filters: Filters, nowMs: number): number {
+  const [text, ...others] = filters.get('until') ?? []
+  if (text === undefined) return Infinity
+  if (others.length > 0) throw badRequest('more than one until filter specified')
+  const timestampNs = parseTimestampNs(text)
+  if (timestampNs !== null) return Number(timestampNs / 1_000_000n)
+  const ageMs = parseGoDuration(text)
+  if (ageMs !== null) return nowMs - ageMs
+  const withTime = text.replace(/^\d{4}-\d\d-\d\d(?!T)/, '$&T00')
+  const time =
+    orNull(() => Temporal.Instant.from(withTime)) ??
+    orNull(() => Temporal.PlainDateTime.from(withTime).toZonedDateTime(Temporal.Now.timeZoneId()))
+  if (time !== null) return time.epochMilliseconds
+  throw badRequest(`invalid filter 'until=${text}'`, 'expected a duration such as 24h, or a time')
+}

@@ -1,6 +1,7 @@
 // DNS messages (RFC 1035 §4). `dns-packet` decodes queries. Responses are encoded here, because it
 // does not compress names, and without compression fewer addresses fit into a datagram.
 import dnsPacket from 'dns-packet'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { Resolution } from './dns-zone.ts'
 
 /** The length of a message's header. */
@@ -187,11 +188,7 @@ function findSectionEnd(bytes: Buffer): number | null {
 }
 
 function decodePacket(bytes: Buffer): dnsPacket.Packet | null {
-  try {
-    return dnsPacket.decode(bytes)
-  } catch {
-    return null
-  }
+  return orNull(() => dnsPacket.decode(bytes))
 }
 
 /** RA is always set: without it, glibc takes an empty response for a temporary failure. */

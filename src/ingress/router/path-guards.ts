@@ -2,6 +2,7 @@
 // request passes a guard, this keeps such a request from taking a route without that guard.
 import { posix } from 'node:path'
 import { RE2JS } from 're2js'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import type { HttpRoute, Matcher } from '#model/edge/route-model.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
@@ -176,11 +177,7 @@ export class PathGuards<Route extends ReviewedRoute> {
 
 /** A route with an invalid rule matches nothing, and reports that itself. */
 function orNever<Predicate>(compile: () => Predicate): Predicate | (() => boolean) {
-  try {
-    return compile()
-  } catch {
-    return () => false
-  }
+  return orNull(compile) ?? (() => false)
 }
 
 /** It has a guard, is closed, or is a bare `noop@internal`, with which operators block a path. */

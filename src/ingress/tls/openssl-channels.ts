@@ -3,6 +3,7 @@ import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits
 import { assert } from '#mesh/base/assert.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
 import { certificateChain, memberCipherSuites, trustOf } from '#mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
@@ -232,11 +233,7 @@ export class OpenSslChannels implements SecureChannels {
 
 /** Returns null if `der` is not a certificate. */
 function readCertificate(der: Uint8Array): X509Certificate | null {
-  try {
-    return new X509Certificate(der)
-  } catch {
-    return null
-  }
+  return orNull(() => new X509Certificate(der))
 }
 
 /** More than TLS adds to the records in one slab, which is 22 bytes each. */

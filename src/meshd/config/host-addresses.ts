@@ -27,11 +27,7 @@ export function parseShortLived(table: string): Set<string> {
 }
 
 function readShortLived(): Set<string> {
-  try {
-    return parseShortLived(readFileSync('/proc/net/if_inet6', 'latin1'))
-  } catch {
-    return new Set()
-  }
+  return orNull(() => parseShortLived(readFileSync('/proc/net/if_inet6', 'latin1'))) ?? new Set()
 }
 
 /** Lists the floating addresses that this machine has now. */

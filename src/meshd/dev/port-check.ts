@@ -1,5 +1,6 @@
 // Checks that the ports of a `meshd dev` cluster are free before any node is started.
 
+import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 
@@ -18,17 +19,14 @@ export interface RequiredPort {
  */
 export async function checkPorts(ports: readonly RequiredPort[]): Promise<void> {
   for (const { host, port, purpose } of ports) {
-    const reason = await tryBind(host, port)
-    if (reason === null) continue
-    throw new MeshError({ code: 'daemon/port-taken', address: `${host}:${port}`, purpose, reason })
+    await using server = createServer()
+    await once(server.listen({ host, port }), 'listening').catch(({ message: reason }: Error) => {
+      throw new MeshError({
+        code: 'daemon/port-taken',
+        address: `${host}:${port}`,
+        purpose,
+        reason,
+      })
+    })
   }
-}
-
-/** Returns null if the port can be bound, else the error message. */
-function tryBind(host: string, port: number): Promise<string | null> {
-  const server = createServer()
-  return new Promise((resolve) => {
-    server.once('error', (error) => resolve(error.message))
-    server.listen({ host, port }, () => server.close(() => resolve(null)))
-  })
 }

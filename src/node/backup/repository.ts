@@ -5,7 +5,7 @@ import { createHmac, randomBytes } from 'node:crypto'
 import { open, unlink } from 'node:fs/promises'
 import { duplexPair, type Duplex } from 'node:stream'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
-import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
+import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -80,7 +80,7 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
   const connect: Repository['connect'] = (use, signal) => {
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
     const opening = streams.open(StoreNode, storeService, params, signal)
-    return within(storeTimeoutMs, opening).catch((error: unknown) => {
+    return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
       const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
       const reason = `the target ${address} ${state}: ${describeFault(error)}`
       throw soundsInterrupted(reason) ? interruption(reason) : failure(reason)
@@ -111,7 +111,8 @@ export function throughManagers(
       const ended = AbortSignal.any([signal, attempt.signal])
       try {
         const opening = streams.open(manager.id, proxyService, { target, folder, use }, ended)
-        const stream = await within(use === 'repair' ? repairTimeoutMs : proxyTimeoutMs, opening)
+        const timeoutMs = use === 'repair' ? repairTimeoutMs : proxyTimeoutMs
+        const stream = await withDeadline(systemClock, timeoutMs, () => opening)
         ordered = [manager, ...ordered.filter((it) => it !== manager)]
         return stream
       } catch (error) {
@@ -130,11 +131,6 @@ export function throughManagers(
     throw new MeshError({ code, reason, hint: hint || dataRemedies.seeDoctor })
   }
   return { address: null, name: folder, password, secret: null, connect }
-}
-
-async function within(timeoutMs: number, opening: Promise<Duplex>): Promise<Duplex> {
-  using limit = deadline(systemClock, timeoutMs)
-  return await untilAborted(limit.signal, () => opening)
 }
 
 /** Returns 160 random bits, as hexadecimal digits in groups that are easy to copy by hand. */

@@ -1,7 +1,8 @@
 // The files of a local volume below the engine's data root: its data, and what meshd keeps beside it.
-import { lstat, open, readFile, rename } from 'node:fs/promises'
+import { lstat, open, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { parseJsonObject } from '#mesh/base/json.ts'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 import type { VolumeMarker } from '#model/observed.ts'
 import { generateMarkerSecret, markerKeyPattern } from '#wire/marker-proof.ts'
 
@@ -40,20 +41,15 @@ export interface MarkerFile {
  * @throws The error of the file system if the file exists and cannot be read.
  */
 export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | null> {
-  try {
-    const { id, epoch, secret, folder, isUnconfirmed } =
-      parseJsonObject(await readFile(paths.marker, 'utf8')) ?? {}
-    if (typeof id !== 'string' || typeof epoch !== 'number') return null
-    const isValid = typeof secret === 'string' && markerKeyPattern.test(secret)
-    return {
-      marker: { id, epoch },
-      secret: isValid ? secret : null,
-      folder: typeof folder === 'string' ? folder : undefined,
-      isUnconfirmed: isUnconfirmed === true || undefined,
-    }
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
-    throw error
+  const text = await ifExists(readFile(paths.marker, 'utf8'))
+  const { id, epoch, secret, folder, isUnconfirmed } = parseJsonObject(text ?? '') ?? {}
+  if (typeof id !== 'string' || typeof epoch !== 'number') return null
+  const isValid = typeof secret === 'string' && markerKeyPattern.test(secret)
+  return {
+    marker: { id, epoch },
+    secret: isValid ? secret : null,
+    folder: typeof folder === 'string' ? folder : undefined,
+    isUnconfirmed: isUnconfirmed === true || undefined,
   }
 }
 
@@ -85,11 +81,7 @@ export const isRealFolder = (path: string): Promise<boolean> =>
 /** Replaces a file of one line atomically, and flushes it and its directory. */
 export async function replaceFile(path: string, line: string): Promise<void> {
   const temporary = `${path}.new`
-  {
-    await using file = await open(temporary, 'w', 0o600)
-    await file.writeFile(`${line}\n`)
-    await file.sync()
-  }
+  await writeFile(temporary, `${line}\n`, { mode: 0o600, flush: true })
   await rename(temporary, path)
   await using directory = await open(dirname(path), 'r')
   await directory.sync()

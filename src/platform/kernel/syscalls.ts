@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { ownConfinement } from './confinement.ts'
 import type { RingMappings, RingOffsets } from './uring/completion-queue.ts'
 import { lazyNative, type NativeBinder } from './native.ts'
@@ -99,9 +100,5 @@ export function hasForeignSeccompFilter(status: string): boolean {
 
 /** Reads a file under `/proc`. Returns null if it cannot be read. */
 export function readProcFile(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return null
-  }
+  return orNull(() => readFileSync(path, 'utf8'))
 }

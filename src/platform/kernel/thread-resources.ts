@@ -1,4 +1,5 @@
 import { fstatSync } from 'node:fs'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { Sockets } from './sockets.ts'
 import type { ResourceTracker, Syscalls, TlsObjectType } from './syscalls.ts'
 import { getOpenSsl } from './tls/openssl-calls.ts'
@@ -270,9 +271,5 @@ class AddressTable {
 
 /** Returns the inode, which is unique among open sockets, or 0 if `fd` is closed. */
 function inodeOf(fd: number): bigint {
-  try {
-    return fstatSync(fd, { bigint: true }).ino
-  } catch {
-    return 0n
-  }
+  return orNull(() => fstatSync(fd, { bigint: true }).ino) ?? 0n
 }

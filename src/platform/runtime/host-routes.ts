@@ -36,8 +36,8 @@ export async function readPolicyRoutes(ignoredTable?: number): Promise<string[]>
 const readProcFile = async (path: string): Promise<string> =>
   (await ifExists(readFile(path, 'latin1'))) ?? ''
 
-/** The file has addresses in host byte order. */
-function parseAddress(hex: string): string {
+/** Parses an IPv4 address of /proc/net, which is hexadecimal and in host byte order. */
+export function parseProcAddress(hex: string): string {
   const bytes = Buffer.from(hex, 'hex')
   return (endianness() === 'LE' ? bytes.reverse() : bytes).join('.')
 }
@@ -47,7 +47,7 @@ function parseRoutes(table: string): HostRoute[] {
   return rows.map((row) => {
     const [device = '', destination = '', router = '', , , , , mask = ''] = row.split(/\s+/)
     const prefixLength = Number.parseInt(mask, 16).toString(2).replaceAll('0', '').length
-    const route = { device, destination: `${parseAddress(destination)}/${prefixLength}` }
-    return router === '00000000' ? route : { ...route, router: parseAddress(router) }
+    const route = { device, destination: `${parseProcAddress(destination)}/${prefixLength}` }
+    return router === '00000000' ? route : { ...route, router: parseProcAddress(router) }
   })
 }

@@ -1,6 +1,7 @@
 // Reads the local files of a stack, within a size limit, and warns of those outside its project.
 import { closeSync, existsSync, openSync, readSync, realpathSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import type { ReadFile } from '../../compose/project.ts'
 import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
@@ -48,11 +49,7 @@ function projectFolderOf(file: string): string {
 }
 
 function realPathOf(path: string): string {
-  try {
-    return realpathSync(path)
-  } catch {
-    return resolve(path)
-  }
+  return orNull(() => realpathSync(path)) ?? resolve(path)
 }
 
 /** The size that `stat` reports is 0 for pipes and devices, so the bytes are counted. */

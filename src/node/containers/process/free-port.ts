@@ -1,4 +1,5 @@
 import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
 import { createServer, isIPv6, type AddressInfo } from 'node:net'
 import { engineFault } from '../engine-fault.ts'
 
@@ -12,31 +13,15 @@ const maxAttempts = 20
  */
 export async function findFreePort(host: string, taken: ReadonlySet<number>): Promise<number> {
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
-    const port = await ephemeralTcpPort(host)
-    if (!taken.has(port) && (await isFreeForUdp(host, port))) return port
+    await using tcp = createServer()
+    await once(tcp.listen(0, host), 'listening').catch((cause: unknown) => {
+      throw engineFault('engine/no-free-port', `no free port on ${host}`, cause)
+    })
+    const { port } = tcp.address() as AddressInfo
+    if (taken.has(port)) continue
+    await using udp = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+    udp.bind({ port, address: host, exclusive: true })
+    if (await once(udp, 'listening').catch(() => null)) return port
   }
   throw engineFault('engine/no-free-port', `no free port on ${host}`)
-}
-
-function ephemeralTcpPort(host: string): Promise<number> {
-  return new Promise((resolve, reject) => {
-    const server = createServer()
-    server.once('error', (cause) =>
-      reject(engineFault('engine/no-free-port', `no free port on ${host}`, cause)),
-    )
-    server.listen(0, host, () => {
-      const { port } = server.address() as AddressInfo
-      server.close(() => resolve(port))
-    })
-  })
-}
-
-function isFreeForUdp(host: string, port: number): Promise<boolean> {
-  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
-  return new Promise((resolve) => {
-    socket.once('error', () => resolve(false))
-    socket.bind({ port, address: host, exclusive: true }, () => {
-      socket.close(() => resolve(true))
-    })
-  })
 }

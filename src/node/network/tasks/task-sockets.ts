@@ -1,9 +1,9 @@
 // The sockets of a task, as proc_net(5) shows them for its network namespace.
 import { createReadStream } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { endianness } from 'node:os'
 import { text } from 'node:stream/consumers'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
+import { parseProcAddress } from '#platform/runtime/host-routes.ts'
 
 /** What a task listens on, and which clients it has. */
 export interface TaskSockets {
@@ -73,10 +73,7 @@ function rowsOf(table: string): { local: string; port: number; remote: string; s
 }
 
 /** Returns the last 32 bits of an address, which are the IPv4 address if it is IPv4-mapped. */
-function ipv4Of(hexadecimal: string): string {
-  const bytes = Buffer.from(hexadecimal.slice(-8), 'hex')
-  return (endianness() === 'LE' ? bytes.reverse() : bytes).join('.')
-}
+const ipv4Of = (hexadecimal: string): string => parseProcAddress(hexadecimal.slice(-8))
 
 /** `::1` ends in the bytes 0.0.0.1. */
 const isLoopback = (hexadecimal: string): boolean => /^127\.|^0\.0\.0\.1$/.test(ipv4Of(hexadecimal))
