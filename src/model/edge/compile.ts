@@ -198,6 +198,12 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
     const [service, router] = entry
     const { protocol, name } = router.declared ?? router
     const [owner, first] = owners.getOrInsert(`${protocol}/${name}`, entry)
+    if (service.container && redefinesImported(router.declared ?? router, context.settings)) {
+      const problem = 'it is defined differently by the labels of the imported Traefik'
+      const linked = linkRouter(service, { ...router, problem }, context)
+      // Traefik's own container has another default host too, and a closed route would fail the import.
+      return router.hasDefaultRule ? { ...linked, target: { kind: 'none' } } : linked
+    }
     if (owner === service) return linkRouter(service, router, context)
     const renamed = { name: `${router.name}@${service.name}` }
     const isSame = isSameDeclaration(first.declared ?? first, router.declared ?? router)
@@ -208,6 +214,13 @@ function linkRouters(declared: readonly OwnedRouter[], context: LinkContext): Li
     return { ...linkRouter(service, { ...router, problem }, context), ...renamed }
   })
 }
+
+/** Traefik has served no router of a container whose name its own labels gave to another rule. */
+const redefinesImported = (router: RouterDeclaration, settings: EdgeSettings): boolean =>
+  importedDeclarationsOf(settings).routers.some(
+    ({ protocol, name, rule }) =>
+      protocol === router.protocol && `${name}@docker` === router.name && rule !== router.rule,
+  )
 
 /** A router with a guard of its own is closed instead, or a wider router would get its requests. */
 function withRuleSyntax(
@@ -262,11 +275,15 @@ function linkRouter(
     return { ...closed, entryPoints: entryPoints.filter((name) => !isBuiltInEntryPoint(name)) }
   }
   if (router.problem !== undefined) return fail(router.problem)
-  if (typeof steps === 'string') return fail(steps)
   if (router.tlsOptions !== undefined && tlsOptions === undefined) {
     return fail(
       `the TLS options ${router.tlsOptions} do not exist or are invalid; define them with \`meshctl edge apply\``,
     )
+  }
+  if (typeof steps === 'string') {
+    // No task is behind Traefik's dashboard, so its route answers 404 with or without its middlewares.
+    const isDashboard = router.protocol === 'http' && router.backend === 'api@internal'
+    return { ...fail(steps), ...(isDashboard && { target: { kind: 'respond', status: 404 } }) }
   }
   if (router.protocol === 'tcp' && router.tls === 'none' && entryPoints.some(isBuiltInEntryPoint)) {
     problems.push('it takes connections from the HTTP routers; give it an entry point of its own')

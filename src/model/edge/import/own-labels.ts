@@ -10,10 +10,13 @@ const objectOf = (label: string): string => label.toLowerCase().split('.').slice
 /**
  * Returns the labels that outlive Traefik: its middlewares, and its HTTP routers on the entry points that
  * the edge gets. A router that led to Traefik's own port answers 404 after its middlewares.
+ *
+ * @param hasApi - Without its API, Traefik answers 404 for `api@internal` and asks for no login.
  */
 export function keepOwnLabels(
   labels: Labels,
   entryPoints: ReadonlyMap<string, string>,
+  hasApi: boolean,
   remarks: ImportRemarks,
 ): Record<string, string> {
   const ports = [{ protocol: 'tcp', targetPort: 80 }]
@@ -34,7 +37,9 @@ export function keepOwnLabels(
       remarks.failures.push(`router ${name} in Traefik's own labels is left out: ${problem}`)
       continue
     }
-    kept.push(...own.filter(([label]) => !/\.service$/i.test(label)))
+    const dropped =
+      backend === 'api@internal' && !hasApi ? /\.(?:service|middlewares)$/i : /\.service$/i
+    kept.push(...own.filter(([label]) => !dropped.test(label)))
     kept.push([`traefik.${prefix}.service`, isSelf ? 'api@internal' : backend])
   }
   return Object.fromEntries(kept)

@@ -83,7 +83,7 @@ export function translateTraefik(
     PingEntryPoint: (hasPing && ping) || '',
     ...(hasAccessLog && { AccessLogFormat: format }),
     TraefikLabels: {
-      ...keepOwnLabels(Object.fromEntries(exposed), entryPoints.names, remarks),
+      ...keepOwnLabels(Object.fromEntries(exposed), entryPoints.names, options.has('api'), remarks),
       ...entryPoints.labels,
     },
     ...(acme && { Acme: acme }),

@@ -612,3 +612,17 @@ test('the trustedIPs of forwarded headers and of the PROXY protocol stay apart',
   await succeeded(meshctl(api.socketPath, ['edge', 'update', '--trust-proxy-protocol', 'none']))
   assert.deepEqual(trusted(), [['192.0.2.1'], []])
 })
+
+test("the dashboard's router asks for its login only if Traefik had a dashboard", async () => {
+  await using api = await startApi()
+  const labels = labelsOf('proxy', {
+    'r.proxy.service': 'api@internal',
+    'r.proxy.middlewares': 'login',
+  })
+  const loginWith = async (...flags: string[]) => {
+    const command = [...base, '--providers.swarm', ...flags]
+    await succeeded(runImport(api, composeWith({ command, deploy: { labels } })))
+    return settingsOf(api).TraefikLabels?.['traefik.http.routers.proxy.middlewares']
+  }
+  assert.deepEqual([await loginWith('--api'), await loginWith()], ['login', undefined])
+})

@@ -25,6 +25,8 @@ type Labels = Record<string, string>
 interface ContainerSpec {
   /** Those that begin with `routers.`, `services.` or `middlewares.` get `traefik.http.` in front. */
   readonly labels?: Labels
+  /** In place of `labels`, and without `traefik.enable`. */
+  readonly rawLabels?: Labels
   readonly ports?: readonly string[]
   readonly networks?: Labels
   readonly mode?: string
@@ -49,7 +51,7 @@ function infoOf(name: string, spec: ContainerSpec, at: number): ContainerInfo {
     Id: hash('sha256', name),
     Names: [`/${name}`],
     Created: at,
-    Labels: labels === undefined ? {} : expand(labels),
+    Labels: labels === undefined ? (spec.rawLabels ?? {}) : expand(labels),
     State: spec.state ?? 'running',
     Status: spec.status ?? 'Up 2 seconds',
     Ports: ports.map((port) => ({ PrivatePort: Number.parseInt(port), Type: port.slice(-3) })),
@@ -587,4 +589,34 @@ test('labels cannot use up the records of their node, and a restart waits for th
   )
   assert.match(site.problems, /exceed 15 KB/)
   assert.equal(site.listings.get(idOf('n1'))?.omitted, 8)
+})
+
+const db = (label: string) => ({ db: { rawLabels: { [label]: 'false' } } })
+
+test('a misspelt traefik.enable keeps a container private, as in Traefik 2.11 and 3.7', () => {
+  const site = new Site({ ExposedByDefault: true })
+  assert.equal(site.run(db('traefik.other')).get('db'), first)
+  assert.equal(site.run(db('traefik.enabled')).get('db'), '404')
+  assert.match(site.problems, /traefik.enabled is unknown/)
+})
+
+test("a label that was copied from Traefik's own router opens no default host", () => {
+  const app = { labels: { 'routers.dash.priority': '5' } }
+  assert.equal(new Site().run({ app }).get('app'), first)
+  const labels = host('dash', { 'routers.dash.service': 'api@internal' })
+  const site = new Site({}, { TraefikLabels: expand(labels) })
+  assert.doesNotMatch(site.run({ traefik: { labels } }).problems, /defined differently/)
+  assert.equal(site.run({ app }).get('app'), '404')
+  const withoutRule = new Site({}, { TraefikLabels: expand(app.labels) })
+  assert.equal(withoutRule.run({ app }).get('app'), '404')
+})
+
+test("the route of Traefik's dashboard answers 404 without its login, and keeps its place", () => {
+  const dash = host('dash', {
+    'routers.dash.service': 'api@internal',
+    'routers.dash.middlewares': 'gone',
+  })
+  const all = { 'routers.all.rule': 'PathPrefix(`/`)', 'routers.all.priority': '1' }
+  const site = new Site().run({ all: { labels: all }, dash: { labels: dash } })
+  assert.deepEqual([site.get('dash.test'), site.get('other.test')], ['404', first])
 })
