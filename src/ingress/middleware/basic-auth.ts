@@ -38,7 +38,7 @@ export function basicAuth(
   return {
     onRequest(request) {
       const credentials = readCredentials(request)
-      if (credentials === null) return challenge
+      if (credentials === null || users.size === 0) return challenge
       request.userName = credentials.user
       const user = users.get(credentials.user)
       // An unknown user costs a check too, so that the delay does not reveal which users exist.

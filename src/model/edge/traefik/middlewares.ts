@@ -193,7 +193,8 @@ function readBasicAuth(options: OptionReader): Middleware[] {
   })
   const advice =
     'must be NAME:HASH from htpasswd (bcrypt, MD5 or SHA-1); a stack file needs $$ for $'
-  if (users.length === 0) options.reject('users', advice)
+  // As in Traefik, a user with a damaged hash gets 401, even if there is no other user.
+  if (!entries.some((entry) => /^[^:]*:[^:]+$/.test(entry))) options.reject('users', advice)
   else if (users.length < entries.length) {
     options.warn('users', `has entries that cannot log in: each ${advice}`)
   }

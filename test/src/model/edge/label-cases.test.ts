@@ -1,15 +1,16 @@
 // Gives the labels of every case to the compiler, and its routes to a real ingress worker.
 import assert from 'node:assert/strict'
-import type { Server } from 'node:http'
+import { request, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after, test } from 'node:test'
+import { responseTo } from '#platform/runtime/http-request.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { testCredentials } from '../../ingress/entry-point/test-certificate.ts'
 import { buildEdgeTable } from '../../ingress/router/edge-table.ts'
 import { TestNode } from '../../ingress/test-node.ts'
 import { freePort } from '../../ingress/test-tasks.ts'
-import { compileLabels } from './compile-labels.ts'
+import { compileLabels, problemsOf } from './compile-labels.ts'
 import { allCases, type ServiceLabels } from './label-cases.ts'
 import { probe, startEchoTask } from './probe.ts'
 
@@ -73,8 +74,27 @@ test('mesh.route serves whole path segments over HTTPS, and redirects HTTP', asy
   assert.equal(await probe(proxy, 'http://a.test/api?q', ['location']), `301 ${location}`)
 })
 
+test('a hash that lost its dollar signs admits no user, and is reported', async () => {
+  const a = {
+    'r.a.rule': 'Host(`a.test`)',
+    'r.a.middlewares': 'auth',
+    'm.auth.basicauth.users': 'user:apr1H6uskkkW',
+  }
+  deploy({ a })
+  assert.equal(await probe(proxy, 'http://a.test/'), '401')
+  const login = {
+    host,
+    port: proxy.web,
+    headers: { host: 'a.test' },
+    auth: 'user:apr1H6uskkkW',
+    agent: false,
+  }
+  assert.equal((await responseTo(request(login))).resume().statusCode, 401)
+  assert.match(problemsOf(compileLabels({ a })), /cannot log in/)
+})
+
 const brokenGuards: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  'a hash that lost its dollar signs': { 'm.auth.basicauth.users': 'user:apr1H6uskkkW' },
+  'a user without a hash': { 'm.auth.basicauth.users': 'user:' },
   'a misspelt option': { 'm.auth.basicauth.user': 'x' },
   'a misspelt kind': { 'm.auth.basicauht.users': 'x' },
   'a users file': { 'm.auth.basicauth.usersfile': '/etc/users' },
