@@ -197,7 +197,25 @@ export async function planImport(
       )
     }
   }
-  return { ...translation, settings, source, dynamicFiles: [...contents.keys()], certificates }
+  const plan = {
+    ...translation,
+    settings,
+    source,
+    dynamicFiles: [...contents.keys()],
+    certificates,
+  }
+  if (plan.containers || !(await dialsContainers(traefik, dynamic.document))) return plan
+  return { ...plan, containers: { ExposedByDefault: false, Network: '', Constraints: optIn } }
+}
+
+/** The constraint for the containers or services whose labels Traefik has not read. */
+export const optIn = 'Label(`edge`,`true`)'
+
+/** Even without a Docker provider, a stand-alone Traefik reaches `http://app:80` by Docker's DNS. */
+async function dialsContainers(traefik: FoundTraefik, document: object): Promise<boolean> {
+  const shortName = /"(?:url|address)":"(?:\w+:\/\/)?(?!localhost)[\w-]+(?::\d+)?["/]/i
+  const container = shortName.test(JSON.stringify(document)) && (await traefik.findContainer())
+  return !!container && container.Labels?.['com.docker.swarm.service.id'] === undefined
 }
 
 /** The settings that a new cluster has after the import. */

@@ -12,7 +12,7 @@ import { CommandError, exitCodes, toCommandError } from '../session/command-erro
 import type { Session } from '../session/session.ts'
 import { addCertificates, changeEdge } from './edge.ts'
 import { findNodeOf, findTraefik, openEngine, type FoundTraefik } from './find-traefik.ts'
-import { planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
+import { optIn, planImport, storedFormOf, type ImportPlan } from './import-plan.ts'
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
 /**
@@ -79,7 +79,7 @@ async function withoutNewServices(
   io.err(
     `warning: the edge ignores the traefik.* labels of ${listOf(names)}, because this Traefik has no Swarm provider; label a service edge=true to serve it, or serve all with \`meshctl edge update --service-constraints none\`\n`,
   )
-  return { ...plan, settings: { ...plan.settings, ServiceConstraints: 'Label(`edge`,`true`)' } }
+  return { ...plan, settings: { ...plan.settings, ServiceConstraints: optIn } }
 }
 
 /**

@@ -626,3 +626,24 @@ test("the dashboard's router asks for its login only if Traefik had a dashboard"
   }
   assert.deepEqual([await loginWith('--api'), await loginWith()], ['login', undefined])
 })
+
+test('a dynamic file may name containers without a Docker provider, and their labels stay unread', async () => {
+  await using engine = await startEngine()
+  const planFor = async (url: string, Labels = {}) => {
+    engine.responses.set('GET /containers/json', [{ Id: 'a', Labels }])
+    using folder = folderWith({
+      ...composeWith({
+        command: [...base, '--providers.file.filename=/d.yml'],
+        volumes: ['./d.yml:/d.yml'],
+      }),
+      'd.yml': { http: { services: { app: { loadBalancer: { servers: [{ url }] } } } } },
+    })
+    const args = ['edge', 'import', join(folder.path, 'compose.yaml'), '--dry-run']
+    const env = { DOCKER_HOST: `unix://${engine.socketPath}` }
+    return (await succeeded(meshctl('/nonexistent', args, { env }))).out
+  }
+  assert.match(await planFor('http://app:8080'), /containers: .*if Label\(`edge`,`true`\)/)
+  assert.doesNotMatch(await planFor('http://nas.test:8080'), /containers:/)
+  const task = { 'com.docker.swarm.service.id': 'b' }
+  assert.doesNotMatch(await planFor('http://app:8080', task), /containers:/)
+})
