@@ -131,3 +131,9 @@ function withHexadecimalTail(text: string): string | null {
   if (groups === undefined) return null
   return text.slice(0, tailFrom) + groups.map(hexadecimal).join(':')
 }
+
+/** Whether `address` is in a subnet, such as `192.168.1.2/24`. */
+export function isInSubnet(address: string, subnet: string): boolean {
+  const range = parseIpRange(subnet)
+  return range !== null && isInRanges(address, [range])
+}

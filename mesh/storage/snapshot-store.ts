@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { assert } from '../base/assert.ts'
 import type { Disk } from '../base/disk.ts'
+import { SerialQueue } from '../base/fifo.ts'
 import type { Log } from '../base/log.ts'
 import type { Snapshot, SnapshotMeta } from '../raft/types.ts'
 import { decryptFile, encryptFile } from './encrypted-file.ts'
@@ -42,8 +43,8 @@ export class SnapshotStore {
   readonly #options: SnapshotStoreOptions
   /** The paths of the snapshots that have a marker, oldest first. */
   #marked: readonly string[] = []
-  /** The last queued write. Writes run one at a time. */
-  #saving: Promise<void> = Promise.resolve()
+  /** Writes run one at a time. */
+  readonly #writes = new SerialQueue()
 
   constructor(options: SnapshotStoreOptions) {
     this.#options = options
@@ -51,9 +52,7 @@ export class SnapshotStore {
 
   /** Writes the snapshot durably. */
   save(snapshot: Snapshot): Promise<void> {
-    const saved = this.#saving.then(() => this.#write(snapshot))
-    this.#saving = saved.catch(() => {})
-    return saved
+    return this.#writes.run(() => this.#write(snapshot))
   }
 
   async #write(snapshot: Snapshot): Promise<void> {

@@ -1,4 +1,5 @@
 import type { Disk } from '../base/disk.ts'
+import { SerialQueue } from '../base/fifo.ts'
 import type { HardState } from '../raft/types.ts'
 import type { StorageKey } from './storage-key.ts'
 import { decodeRecord, encodeRecord } from './wal-record.ts'
@@ -41,8 +42,8 @@ export class WalManifest {
   readonly #key: StorageKey
   #isPresent = false
   #state: ManifestState | null = null
-  /** The last queued write. Writes run one at a time. */
-  #writing: Promise<void> = Promise.resolve()
+  /** Writes run one at a time. */
+  readonly #writes = new SerialQueue()
 
   constructor({ disk, directory, key }: { disk: Disk; directory: string; key: StorageKey }) {
     this.#disk = disk
@@ -102,9 +103,7 @@ export class WalManifest {
 
   #enqueueWrite({ sequence, synced }: SegmentState, hardState: HardState | null): Promise<void> {
     const recorded = { sequence, synced, hardState: hardState ?? emptyHardState }
-    const written = this.#writing.then(() => this.#write(recorded))
-    this.#writing = written.catch(() => {})
-    return written
+    return this.#writes.run(() => this.#write(recorded))
   }
 
   async #write(recorded: ManifestState): Promise<void> {

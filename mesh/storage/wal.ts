@@ -1,8 +1,7 @@
-import type { AppendFile, Disk } from '../base/disk.ts'
-import type { Log } from '../base/log.ts'
+import type { AppendFile } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import type { HardState } from '../raft/types.ts'
-import type { StorageKey } from './storage-key.ts'
+import type { SnapshotStoreOptions } from './snapshot-store.ts'
 import { isDiskFull } from './fs-disk.ts'
 import { decodeRecord, encodeRecord, type RawRecord, type WalRecord } from './wal-record.ts'
 import {
@@ -27,11 +26,7 @@ const defaultSegmentBytes = 16 * 1024 * 1024
 const targetFrameBytes = 1024 * 1024
 
 /** Options of `Wal.open`. A segment is closed once it reaches `segmentBytes` (default 16 MiB). */
-export interface WalOptions {
-  readonly disk: Disk
-  readonly directory: string
-  readonly key: StorageKey
-  readonly log: Log
+export interface WalOptions extends SnapshotStoreOptions {
   readonly segmentBytes?: number
 }
 

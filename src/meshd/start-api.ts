@@ -76,31 +76,19 @@ export async function startApi(
   const shared = { node, view, watchView, clock }
   const events = scope.use(new EventLog(await eventFile.read(), { ...shared, store: eventFile }))
   const api = createApi({
+    ...options,
     ...shared,
     ...options.usage,
     ...options.peers,
     random,
-    log,
     events,
-    audit: options.audit,
-    snapshots: options.snapshots,
-    cleanup: options.cleanup,
-    engine: options.engine,
     hostCommands: options.engine.runtime === 'process' ? config.hostCommands : 'allow',
-    taskLogs: options.taskLogs,
-    taskAccess: options.taskAccess,
-    exposedPorts: options.exposedPorts,
-    refreshVolume: options.refreshVolume,
-    openRepository: options.openRepository,
-    listFolders: options.listFolders,
-    probeTargets: options.probeTargets,
     blobs: options.images.blobs,
     version: productVersion,
     get advertiseAddress() {
       return options.advertiseAddr()
     },
     dataPathPort: config.dataPathPort,
-    membership: options.membership,
     diagnostics: {
       dataDir: config.dataDir,
       settings: config,
@@ -113,10 +101,8 @@ export async function startApi(
       errors: () => ingress.errors.rows,
       probeGossipPorts: (targets) => node.probeGossipPorts(targets),
     },
-    eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
-    trafficController: options.trafficController,
     routeTable: () => ingress.table,
     routeCounts: () => ingress.counts.routes ?? [],
     failingServers: () => new Map(ingress.counts.failingServers),

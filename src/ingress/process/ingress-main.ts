@@ -278,11 +278,6 @@ export class IngressMain {
     return this.#table
   }
 
-  /** The overlay networks in use; null before the first table. */
-  get networks(): NetworkTable | null {
-    return this.#networks
-  }
-
   /** Keeps serving the last routes, until a daemon connects or `orphanTimeoutMs` passes. */
   onDaemonDisconnect(): void {
     this.#deps.relay?.failAll()

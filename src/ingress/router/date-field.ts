@@ -1,20 +1,15 @@
 // A proxy with a clock adds `Date` to a response that lacks it (RFC 9110 §6.6.1), as Traefik does.
 import { ascii } from '../http/message/char-classes.ts'
 import { FieldName, type EditableFields } from '../http/message/editable-fields.ts'
-import type { HeaderFields } from '../http/message/message.ts'
+import { indexOfField, type HeaderFields } from '../http/message/message.ts'
 
 const dateName = new FieldName('Date')
 /** The value is encoded once a second. */
 const last = { seconds: -1, value: ascii('') }
 
 /** Whether a head has the field. */
-export function hasDate(fields: HeaderFields): boolean {
-  for (let index = 0; index < fields.fieldCount; index++) {
-    if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), dateName.lowerCase))
-      return true
-  }
-  return false
-}
+export const hasDate = (fields: HeaderFields): boolean =>
+  indexOfField(fields, dateName.lowerCase) >= 0
 
 /** @param nowMs - The wall-clock time. */
 export function addDate(fields: EditableFields, nowMs: number): void {

@@ -1,11 +1,11 @@
 // Start-up checks of the local Docker engine, made before the node enters a cluster.
 
-import { once } from 'node:events'
-import { get, type IncomingMessage } from 'node:http'
+import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { requireEngineNotStopped } from '#node/containers/socket-activation.ts'
 import { isSwarmMember } from '#node/containers/swarm-mode.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
 import { isSettingGiven, type Config } from './config.ts'
 
 const requestTimeoutMs = 5000
@@ -75,12 +75,10 @@ async function pingEngine(socketPath: string): Promise<string | null> {
 
 async function callEngine(socketPath: string, path: string): Promise<IncomingMessage> {
   await requireEngineNotStopped(socketPath)
-  const request = get({ socketPath, path, timeout: requestTimeoutMs, agent: false })
+  const request = httpRequest({ socketPath, path, timeout: requestTimeoutMs, agent: false })
   request.once('timeout', () =>
     request.destroy(new Error(`no response within ${requestTimeoutMs} ms`)),
   )
   // After the response has begun, its stream reports the error.
-  request.on('error', () => {})
-  const [response] = (await once(request, 'response')) as [IncomingMessage]
-  return response
+  return responseTo(request)
 }

@@ -1,5 +1,5 @@
 // Placement constraints, such as `node.labels.zone==a`.
-import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
+import { isInSubnet } from '#mesh/base/ip-address.ts'
 import type { NodeView } from '../node.ts'
 
 /**
@@ -39,7 +39,7 @@ export function validateConstraint(text: string): string | null {
  * fails.
  */
 export function satisfies(node: NodeView, { key, isNegated, value }: Constraint): boolean {
-  if (equalsIgnoreCase(key, 'node.ip')) return isInRange(node.address, value) !== isNegated
+  if (equalsIgnoreCase(key, 'node.ip')) return isInSubnet(node.address, value) !== isNegated
   const actual = valueOf(node, key)
   if (actual === undefined) return false
   const wanted = equalsIgnoreCase(key, 'node.platform.arch') ? normalizeArchitecture(value) : value
@@ -52,10 +52,6 @@ export const findUnsatisfied = (node: NodeView, texts: readonly string[]): strin
     const constraint = parseConstraint(text)
     return constraint === null || !satisfies(node, constraint)
   })
-function isInRange(address: string, text: string): boolean {
-  const range = parseIpRange(text)
-  return range !== null && isInRanges(address, [range])
-}
 
 /** Maps the kernel's names to Go's: `x86_64` to `amd64`, and `aarch64` to `arm64`. */
 export function normalizeArchitecture(name: string): string {

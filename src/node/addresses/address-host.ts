@@ -1,6 +1,7 @@
 // What floating addresses need of the kernel.
 import { createReadStream } from 'node:fs'
 import { createInterface } from 'node:readline'
+import { SerialQueue } from '#mesh/base/fifo.ts'
 import { ipToBytes } from '#mesh/base/ip-address.ts'
 import {
   findRouter,
@@ -54,7 +55,7 @@ const internetHosts = ['192.0.2.1', '2001:db8::1']
 export function systemAddressHost(): AddressHost {
   const firewall = new Firewall(runCommand)
   const forwarded = new Map<string, string>()
-  let lastChange: Promise<unknown> = Promise.resolve()
+  const changes = new SerialQueue()
   return {
     events: hostEvents('addresses', 'routes'),
     read: () => ({
@@ -87,9 +88,7 @@ export function systemAddressHost(): AddressHost {
     async forward(address, to) {
       if (to === null) forwarded.delete(address)
       else forwarded.set(address, to)
-      const change = lastChange.then(() => firewall.apply(handoverRules(forwarded)))
-      lastChange = change.catch(() => {})
-      await change
+      await changes.run(() => firewall.apply(handoverRules(forwarded)))
     },
     hasConnections,
   }

@@ -1,5 +1,5 @@
 // Finds the interface on which this machine would hold a floating address. Pure.
-import { ipToBytes, isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
+import { ipToBytes, isInSubnet } from '#mesh/base/ip-address.ts'
 import { maxClosedPorts, maxReportedMacs, type ClaimObstacle } from '#model/observed.ts'
 import type { EthernetLink, LinkAddress } from '#platform/kernel/interfaces.ts'
 import type { BindState } from '#wire/ingress-message.ts'
@@ -90,12 +90,6 @@ export function closedPortsOn({ address }: SegmentLink, states: readonly BindSta
     })
     .map(([port]) => port)
     .slice(0, maxClosedPorts)
-}
-
-/** Whether `address` is in a subnet, such as `192.168.1.2/24`. */
-export function isInSubnet(address: string, subnet: string): boolean {
-  const range = parseIpRange(subnet)
-  return range !== null && isInRanges(address, [range])
 }
 
 /** The first address of a subnet names it or its routers, and the last one of IPv4 is for broadcasts. */

@@ -58,8 +58,6 @@ export interface ResticSummary {
   readonly id: string
   readonly files: number
   readonly bytes: number
-  /** What was new to the repository, before compression. */
-  readonly addedBytes: number
   /** Why the snapshot is incomplete, as when a file could not be read. */
   readonly error?: string
 }
@@ -140,7 +138,6 @@ const backupLine = z.discriminatedUnion('message_type', [
     snapshot_id: z.string().regex(/^[\da-f]{8,64}$/),
     total_files_processed: z.number(),
     total_bytes_processed: z.number(),
-    data_added: z.number(),
   }),
 ])
 
@@ -414,7 +411,7 @@ export class Restic {
       if (line?.message_type === 'status') onProgress?.(line.bytes_done, line.total_bytes)
       if (line?.message_type !== 'summary') return
       const { snapshot_id: id, total_files_processed: files, total_bytes_processed: bytes } = line
-      summaries[0] = { id, files, bytes, addedBytes: line.data_added }
+      summaries[0] = { id, files, bytes }
     }
     const output = split(lineLimits).on('data', onLine)
     const flags = ['--json', ...hostArgs, ...tags.map((tag) => `--tag=${tag}`)]

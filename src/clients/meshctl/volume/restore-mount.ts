@@ -6,13 +6,15 @@ import { parseBackupTime } from '../flags/backup-time.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 
-interface MountRestoreFlags {
+/** The flags of `volume restore`. */
+export interface RestoreFlags {
   readonly from?: string
   readonly at?: string
   readonly as?: string
   readonly node?: string
   readonly target?: string
   readonly empty?: boolean
+  readonly only?: boolean
   readonly yes?: boolean
 }
 
@@ -25,7 +27,7 @@ interface MountRestoreFlags {
 export async function restoreMount(
   session: Session,
   reference: string,
-  flags: MountRestoreFlags,
+  flags: RestoreFlags,
   describeBackup: (backup: ChosenBackup, now: string) => string,
 ): Promise<boolean> {
   const { client, io } = session
@@ -84,7 +86,7 @@ export async function restoreMount(
   return true
 }
 
-function describeEffect({ Into, Node }: MountRestorePlan, { as }: MountRestoreFlags): string {
+function describeEffect({ Into, Node }: MountRestorePlan, { as }: RestoreFlags): string {
   if (as !== undefined) return `It is restored into the new volume ${Into} on ${Node}.`
   if (Into.startsWith('/'))
     return `It is restored into ${Into} on ${Node}, which must be an empty folder.`

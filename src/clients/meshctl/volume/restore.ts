@@ -9,19 +9,8 @@ import type {
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import { usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
-import { restoreMount } from './restore-mount.ts'
+import { restoreMount, type RestoreFlags } from './restore-mount.ts'
 import { waitForSetup, waitForTransfer } from './wait-transfer.ts'
-
-interface RestoreFlags {
-  readonly from?: string
-  readonly empty?: boolean
-  readonly only?: boolean
-  readonly at?: string
-  readonly as?: string
-  readonly node?: string
-  readonly target?: string
-  readonly yes?: boolean
-}
 
 /**
  * Returns the volumes of a task to one of their copies, or restores one into a new volume.

@@ -8,7 +8,7 @@ import type { Endpoint } from '#wire/tables/route-table.ts'
 import { subjectOf } from '../../tls/tls-codec.ts'
 import { ascii } from '../message/char-classes.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
-import type { HeaderFields, RequestHead } from '../message/message.ts'
+import { indexOfField, type RequestHead } from '../message/message.ts'
 
 /** What is copied from a request's head. Its texts have one character for each byte. */
 export interface CapturedRequest {
@@ -101,13 +101,6 @@ export function captureRefusedLine(
   const shown = target.replace(/^(\w+:\/\/)?[^/]*@/, '$1').slice(0, maxBytes.target)
   const unread = { authority: '', referer: '', userAgent: '' }
   return { format, peer, entryPoint, method, target: shown, protocol, ...unread }
-}
-
-function indexOfField(fields: HeaderFields, name: Uint8Array): number {
-  for (let index = 0; index < fields.fieldCount; index++) {
-    if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) return index
-  }
-  return -1
 }
 
 /** Returns the line of a request, with its line break. */

@@ -134,3 +134,11 @@ export function listFields(head: ResponseHead): TextFields {
       text(fields.valueFrom(index), fields.valueTo(index)),
     ])
 }
+
+/** Returns the index of the first field with this name, which is in lower case, or -1. */
+export function indexOfField(fields: HeaderFields, name: Uint8Array): number {
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name)) return index
+  }
+  return -1
+}
