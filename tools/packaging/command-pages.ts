@@ -81,21 +81,54 @@ export function markdownTable(
     .join('\n')
 }
 
+/** A flag that this many commands share, with the same help, is described only once. */
+const minCommandsOfCommonOption = 5
+
+const longNameOf = ([flags]: CommandPage['terms'][number]): string =>
+  /--\S+/.exec(flags)?.[0] ?? flags
+
+/** Returns the uses of each common option. Of a flag with several meanings, only the most frequent is common. */
+function findCommonOptions(pages: readonly CommandPage[]): CommandPage['terms'][] {
+  const usesByName = Map.groupBy(
+    pages.flatMap(({ terms }) => terms),
+    longNameOf,
+  )
+  return [...usesByName.values()]
+    .map((uses) => [...Map.groupBy(uses, (term) => term.join()).values()])
+    .flatMap((meanings) => meanings.toSorted((a, b) => b.length - a.length).slice(0, 1))
+    .filter(({ length }) => length >= minCommandsOfCommonOption)
+}
+
+const optionTable = (terms: CommandPage['terms']): string =>
+  terms.length > 0 ? markdownTable(['Option', 'Description'], terms) : ''
+
+/** Returns a line such as "Aliases: `ls`, `list`", or nothing without items. */
+const codeList = (title: string, items: readonly string[]): string =>
+  items.length > 0 ? `${title}: \`${items.join('`, `')}\`` : ''
+
 /** Returns the reference of a program. */
 export function commandReference(name: ProgramName): string {
   const pages = pagesOf(name)
   const contents = pages
     .filter(({ path }) => path.split(' ').length === 2)
     .map(({ path }) => `[${path.split(' ')[1]}](#${path.replace(' ', '-')})`)
+  const common = findCommonOptions(pages)
+  const commonTerms = new Set(common.flat())
   const blocks = pages.flatMap(({ path, usage, description, aliases, terms, notes }) => [
     `${'#'.repeat(path.split(' ').length)} ${path}`,
     escapeMarkdown(description),
     path === name ? `Commands: ${contents.join(', ')}` : '',
-    `\`\`\`text\n${usage}\n\`\`\``,
-    aliases.length > 0 ? `Aliases: \`${aliases.join('`, `')}\`` : '',
-    terms.length > 0 ? markdownTable(['Option', 'Description'], terms) : '',
+    `\`${usage}\``,
+    codeList('Aliases', aliases),
+    optionTable(terms.filter((term) => !commonTerms.has(term))),
+    codeList(
+      '[Common options](#common-options)',
+      terms.filter((term) => commonTerms.has(term)).map(longNameOf),
+    ),
     notes && `\`\`\`text\n${notes}\n\`\`\``,
   ])
+  if (common.length > 0)
+    blocks.push('## Common options', optionTable(common.flatMap((same) => same.slice(0, 1))))
   return blocks.filter((block) => block !== '').join('\n\n')
 }
 

@@ -43,7 +43,8 @@ test('the visible commands, flags and labels are at most 40 more than in 0.7', (
   )
   const others =
     commands.filter((command) => visibleOf(command).length === 1).length + labelTable.size
-  const rows = read('docs/reference/meshctl.md').match(/^\| `-/gm)?.length
+  const [reference = ''] = read('docs/reference/meshctl.md').split('\n## Common options')
+  const rows = reference.match(/^\| `-|`-(?<=^\[Common options.*)/gm)?.length
   assert.equal(flags.length, rows, 'flags are counted as the reference shows them')
   // Version 0.7 had 121 commands without subcommands, 67 labels, and 506 flags with 241 names.
   assert.ok(others + flags.length <= 694 + 40, `there are ${others + flags.length}`)
