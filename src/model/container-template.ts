@@ -133,10 +133,13 @@ export function expandContainer<Spec extends TemplateFields>(
     problems.push({ kind: 'malformed', problem: expanded.problem, path })
     return text
   }
+  // As in Swarm, the name of a variable is no template.
+  const expandVariable = (entry: string, at: number): string =>
+    entry.replace(/(?<==).*/s, (value) => expand(value, 'Env', at))
   const { Env, Hostname, Mounts } = spec
   const result = {
     ...spec,
-    ...(Env !== undefined && { Env: Env.map((entry, at) => expand(entry, 'Env', at)) }),
+    ...(Env !== undefined && { Env: Env.map(expandVariable) }),
     ...(Hostname !== undefined && { Hostname: expand(Hostname, 'Hostname') }),
     ...(Mounts !== undefined && {
       Mounts: Mounts.map((mount, at) =>

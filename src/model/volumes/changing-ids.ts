@@ -1,7 +1,7 @@
 // Finds the names of data that would change when a service moves between a Swarm and meshd.
 import { expandTemplate } from '../container-template.ts'
 import type { ServiceSpec } from '../docker.ts'
-import { isGlobal } from '../service-mode.ts'
+import { modeView } from '../service-mode.ts'
 import { classifyMounts } from './mounts.ts'
 
 /**
@@ -19,12 +19,14 @@ export function mountsWithChangingIds(spec: ServiceSpec): string[] {
       ...Env.filter((entry) => entry.includes(`=${Target}`)),
     ],
   )
+  // Swarm also gives the node's id to the first task of a replicated job, because its slot is 0.
+  const isNumbered = modeView(spec.Mode).kind === 'replicated'
   const expand = (template: string, ID: string): string | null => {
     const Platform = { Architecture: 'x86_64', OS: 'linux' }
     const expanded = expandTemplate(template, {
       Service: { ID, Name: spec.Name, Labels: spec.Labels ?? {} },
       Node: { ID, Hostname: 'n'.repeat(25), Platform },
-      Task: { ID: '', Name: '', Slot: isGlobal(spec.Mode) ? ID : '1' },
+      Task: { ID: '', Name: '', Slot: isNumbered ? '1' : ID },
     })
     return expanded.kind === 'text' ? expanded.text : null
   }
