@@ -275,6 +275,7 @@ export const notInRotation: Readonly<Record<string, string>> = {
   'test/long/edge/edge-nodes.test.ts': 'it needs a cluster of its own',
   'test/long/traffic/canary.test.ts': 'it needs a cluster of its own',
   'test/long/traffic/scaling.test.ts': 'it needs a cluster of its own',
+  'test/long/swarm/beside.test.ts': 'it starts 45 containers, and takes over a minute',
   'test/long/engines.test.ts': 'its long scenarios rotate one by one',
   'test/long/exec-memory.test.ts': 'it needs valgrind, and takes minutes',
   'test/long/hosts/paths.test.ts': 'it takes more than three minutes',

@@ -3,14 +3,14 @@ import { text } from 'node:stream/consumers'
 import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import type { NodeSpec, ServiceSpec } from '#model/docker.ts'
 
-/** The API version of Docker 20.10, which meshd also serves. */
-const prefix = '/v1.41'
-
 /** A minimal Engine API client on a unix socket, so that Swarm and meshd get identical requests. */
 export class SwarmApi {
   readonly #socketPath: string
+  readonly #prefix: string
 
-  constructor(socketPath: string) {
+  /** @param version - By default that of Docker 20.10, which meshd also serves. */
+  constructor(socketPath: string, version = '1.41') {
+    this.#prefix = `/v${version}`
     this.#socketPath = socketPath
   }
 
@@ -52,7 +52,7 @@ export class SwarmApi {
   call(method: string, path: string, body?: object): Promise<string> {
     const sent = Buffer.from(body === undefined ? '' : JSON.stringify(body))
     const headers = { 'Content-Type': 'application/json', 'Content-Length': sent.length }
-    const options = { socketPath: this.#socketPath, path: prefix + path, method, headers }
+    const options = { socketPath: this.#socketPath, path: this.#prefix + path, method, headers }
     return new Promise((resolve, reject) => {
       const call = request({ ...options, agent: false, timeout: 30_000 }, (response) => {
         text(response).then((body) => {

@@ -80,6 +80,7 @@ interface EngineOptions {
   readonly host: LanHost
   readonly dir: string
   readonly kind?: EngineKind
+  readonly flags?: readonly string[]
 }
 
 /** One Docker engine of the swarm, with an API client. */
@@ -88,7 +89,7 @@ export class SwarmEngine extends LanEngine {
   readonly api: SwarmApi
 
   constructor({ address, ...options }: EngineOptions) {
-    super({ ...options, flags: ['--bridge=none'] })
+    super({ flags: ['--bridge=none'], ...options })
     this.address = address
     this.api = new SwarmApi(this.socket)
   }
