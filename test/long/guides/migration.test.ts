@@ -177,6 +177,7 @@ test(
       'docker exec $(docker ps -qf name=shop_db) cat /run/secrets/db_password | cmp - password',
     )
     // Traefik gets a certificate through the edge, and every node leads to both sides.
+    await h1.run('meshctl edge update --constraint node.labels.disk==ssd')
     await deploy('wiki', siteService('wiki'))
     for (const name of ['wiki', 'shop']) await awaitSite(name, h3)
 
@@ -197,7 +198,7 @@ test(
     const failed = await failing
     console.log(failed.stdout)
     assert.equal(failed.code, 7)
-    assert.match(failed.stdout, /shop_web\.1\..*\| broken/)
+    assert.match(failed.stdout, /shop_web\.1@.*\| broken/)
     assert.equal(await h1.run('rm observer/broken; meshctl service ls -q'), '')
 
     await withoutFailure(documented('meshctl import --read-secrets busybox'))

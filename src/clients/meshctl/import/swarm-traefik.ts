@@ -12,7 +12,7 @@ import { addCertificates } from '../edge/edge.ts'
 import { findTraefik, isTraefikImage } from '../edge/find-traefik.ts'
 import { planImport, readStatic, type ImportPlan } from '../edge/import-plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
-import type { Session } from '../session/session.ts'
+import { nodeName, type Session } from '../session/session.ts'
 import type { BothSides, MoveReport } from './plan.ts'
 import {
   markOf,
@@ -253,6 +253,14 @@ export class SwarmTraefik {
     await addCertificates(this.#session, this.#imported?.certificates ?? [])
     if (this.#change === undefined) return this.#awaitTasks(this.#service.Spec)
     const { spec, Fallback } = this.#change
+    const { Nodes } = await client.call('POST /mesh/edge', { body: {} })
+    const unserved = this.#sides.here.nodes.find(
+      (it) => Fallback.Servers.some(({ Node }) => Node === it.ID) && !Nodes.includes(nodeName(it)),
+    )
+    if (unserved !== undefined)
+      throw new Error(
+        `${hostOf(unserved)} runs Traefik, but does not meet the edge's constraints; give it the role and the labels that it has in the Swarm`,
+      )
     // A node must not pass clients to a Traefik that does not trust it yet.
     const phase = markOf(this.#service)?.phase
     const isBehind = phase === 'behind-edge'
