@@ -147,7 +147,7 @@ async function handleRequest(
     const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
     if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
     const refusal = stateErrors[node.state()]()
-    throw refusal.asInSwarm(node.state() === 'inactive' ? engineError(refusal.message, 403) : null)
+    throw node.state() === 'inactive' ? new ApiError({ ...refusal.body, status: 403 }) : refusal
   }
   switch (`${method} ${path}`) {
     case 'GET /_ping':

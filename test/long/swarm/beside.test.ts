@@ -157,11 +157,11 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
 
   test("a client may use the engine's API version, but no later version", async () => {
     const newest = await engine.docker('version', '-f', '{{.Server.APIVersion}}')
-    const list = (DOCKER_API_VERSION: string) =>
+    const list = (DOCKER_API_VERSION = newest) =>
       runProgram('docker', ['-H', `unix://${daemon.socketPath}`, 'service', 'ls'], {
         env: { DOCKER_API_VERSION },
       })
-    assert.match(await outputOf(list(newest)), / new /)
+    assert.match(await outputOf(list()), / new /)
     assert.match((await list('1.99')).stderr, new RegExp(`too new.* ${newest}`))
   })
 
