@@ -101,8 +101,8 @@ const changeSchema = z.strictObject({
       Nodes: z.array(z.string().max(64)).max(1000),
       Services: z.array(z.string().max(255)).max(10_000),
     })
-    .nullable()
     .exactOptional(),
+  RemovesFallback: z.boolean().exactOptional(),
 })
 
 type SettingsChange = z.infer<typeof changeSchema>
@@ -223,6 +223,7 @@ function applyChange(
     EntryPointDefaults: defaults,
     Containers: chosen,
     RemovedContainers,
+    RemovesFallback,
     ...others
   } = change
   const {
@@ -248,6 +249,7 @@ function applyChange(
     ...(AccessLogFormat && others.AccessLogEvery === undefined && { AccessLogFormat }),
     ...(others.AccessLogFormat && { AccessLogEvery: 0 }),
     ...others,
+    ...(RemovesFallback && { Fallback: null }),
     ...(others.Dynamic && { Dynamic: withoutKeys(others.Dynamic) }),
     ...(others.Limits && { Limits: mergeLimits(current.Limits, others.Limits) }),
     EntryPoints: [...entryPoints.values()],

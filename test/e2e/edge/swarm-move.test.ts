@@ -116,5 +116,10 @@ test(
     assert.equal(log(), 'start\nstop\nstart\nstop\nstart\n')
     assert.equal(await replicas(), '1/1\n1/1')
     assert.equal((await daemon.meshctl('service', 'ls', '-q')).stdout, '')
+
+    await run('import --yes proxy --back')
+    await waitFor('Traefik has its ports again', isServed)
+    const { stdout } = await daemon.meshctl('edge', 'inspect')
+    assert.doesNotMatch(stdout, /18080/)
   },
 )

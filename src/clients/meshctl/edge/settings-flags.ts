@@ -163,7 +163,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     ...Object.fromEntries(Object.entries(switches).map(([flag, key]) => [key, flags.isOn(flag)])),
     EntryPoints: listOf('entrypoint-add')?.map(parseEntryPoint) ?? [],
     RemovedEntryPoints: listOf('entrypoint-rm') ?? [],
-    ...(flags.isOn('fallback-rm') && { Fallback: null }),
+    ...(flags.isOn('fallback-rm') && { RemovesFallback: true }),
     ...containerChangeOf(flags),
     ...(Constraints && { Constraints }),
     ...(Trust && { Trust }),

@@ -318,7 +318,7 @@ export class SwarmTraefik {
 
   /** Lets the edge serve every host, and stops Traefik once its connections have ended. */
   async retire(): Promise<void> {
-    await this.#session.client.call('POST /mesh/edge', { body: { Fallback: null } })
+    await this.#session.client.call('POST /mesh/edge', { body: { RemovesFallback: true } })
     await this.#swarm.pause(this.drainMs)
     await this.#swarm.update(this.#service.ID, (it) => stoppedSpec(it, 'moved', this.#places))
     this.#session.io.out(`the edge serves every host, and ${this.spec.Name} is stopped\n`)
@@ -329,7 +329,9 @@ export class SwarmTraefik {
     const places = this.#places
     const hosts = localDataOf(this.spec).length > 0 ? hostsIn(places) : []
     const spec = withConstraints(this.spec, pinTo(hosts, this.spec, this.#sides.there.nodes))
-    await this.#session.client.call('POST /mesh/edge', { body: { Enabled: false, Fallback: null } })
+    await this.#session.client.call('POST /mesh/edge', {
+      body: { Enabled: false, RemovesFallback: true },
+    })
     await this.#swarm.update(this.#service.ID, (current) =>
       withMark(spec, this.#withRestart(spec, current), { phase: 'returning', places }),
     )

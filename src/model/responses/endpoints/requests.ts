@@ -96,6 +96,8 @@ export type EdgeChange = Partial<Omit<EdgeSettings, 'Acme'>> & {
     readonly Enabled?: boolean
     readonly Removed?: readonly string[]
   }
+  /** `Fallback: null` would have no effect, because the API reads null as an absent field. */
+  readonly RemovesFallback?: boolean
   readonly RemovedEntryPoints?: readonly string[]
   /** Names or ids of nodes. `Containers` may name its nodes too, and is added to the current ones. */
   readonly RemovedContainers?: readonly string[]
