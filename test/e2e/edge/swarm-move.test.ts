@@ -107,6 +107,17 @@ test(
         'the Swarm runs nothing of the stack',
         async () => (await replicas()) === '0/0\n0/0',
       )
+      await assert.rejects(
+        engine.docker(
+          'stack',
+          'deploy',
+          '--resolve-image=never',
+          '-c',
+          join(cluster.dir, 'shop.yml'),
+          'shop',
+        ),
+        /name conflicts/,
+      )
       assert.equal(log(), 'start\nstop\nstart\n')
       await run('import shop --back --yes')
     }

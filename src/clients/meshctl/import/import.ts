@@ -120,7 +120,7 @@ async function select(
 ): Promise<StackMove> {
   const sides = await readSides(session, swarm)
   const { there, here } = sides
-  const known = there.services.map(({ Spec }) => stackOf(Spec))
+  const known = there.services.map((it) => stackOf(unmarked(it).Spec))
   const unknown = names.find((name) => !known.includes(name))
   if (unknown !== undefined) {
     const hint = `name one of: ${[...new Set(known)].join(', ')}`
@@ -139,7 +139,7 @@ async function select(
       ),
     ) ?? proxies[0]
   const phase = proxy && markOf(proxy)?.phase
-  const isNamed = proxy !== undefined && stacks.has(stackOf(proxy.Spec))
+  const isNamed = proxy !== undefined && stacks.has(stackOf(unmarked(proxy).Spec))
   // Only `edge import` sets it. Without that command, the edge lacks the guards of Traefik's entry points.
   const hasSettings = here.edge.RuleSyntax !== undefined
   const isReplaced = proxy !== undefined && (hasSettings || !isNamed)

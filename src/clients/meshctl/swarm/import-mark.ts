@@ -2,10 +2,16 @@
 // that it describes, so an interrupted command finds all that it needs in the Swarm.
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import { namespaceLabel } from '#model/service.ts'
 
 const markLabel = 'meshd.import'
 /** No node meets it, so `docker service scale` starts no task either. */
 const stopConstraint = 'node.id==moved-to-meshd'
+/**
+ * Ends the stack's name on a stopped service. `docker stack deploy` then fails on the service's name, and
+ * does not start a second writer.
+ */
+const stackSuffix = '.moved-to-meshd'
 
 /** Where the task of one slot runs. The host name is in lower case. */
 export interface TaskPlace {
@@ -47,7 +53,9 @@ export function withMark(
 export function unmarked(service: ApiService): ApiService {
   const mark = markOf(service)
   if (mark === undefined) return service
-  const { [markLabel]: _, ...Labels } = service.Spec.Labels ?? {}
+  const { [markLabel]: _, ...Labels }: Record<string, string> = service.Spec.Labels ?? {}
+  if (Labels[namespaceLabel])
+    Labels[namespaceLabel] = Labels[namespaceLabel].replace(stackSuffix, '')
   const { Placement = {}, UpdateConfig, ...original } = mark.original
   const { TaskTemplate: task, UpdateConfig: _changed, ...spec } = service.Spec
   const { Args, Env } = task.ContainerSpec
@@ -81,5 +89,7 @@ export function stoppedSpec(
 ): ServiceSpec {
   const { Spec } = unmarked(service)
   const scaled = Spec.Mode?.Replicated ? { ...Spec, Mode: { Replicated: { Replicas: 0 } } } : Spec
-  return withMark(Spec, withConstraints(scaled, [stopConstraint]), { phase, places })
+  const Labels = { ...Spec.Labels }
+  if (Labels[namespaceLabel]) Labels[namespaceLabel] += stackSuffix
+  return withMark({ ...Spec, Labels }, withConstraints(scaled, [stopConstraint]), { phase, places })
 }

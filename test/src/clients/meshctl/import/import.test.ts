@@ -237,6 +237,16 @@ test('Traefik moves last, with what it needs and with the routers that have no h
   await assertRefused(sides, 'shop', /`meshctl edge import proxy_traefik`/)
 })
 
+test('a deploy to the Swarm does not find a moved service in its stack', async (t) => {
+  const sides = new TwoSides(t)
+  const stackIn = (side: 'swarm' | 'meshd') =>
+    sides[side].services.get('shop_db')?.Spec.Labels?.['com.docker.stack.namespace']
+  await sides.run('shop')
+  assert.deepEqual([stackIn('swarm'), stackIn('meshd')], ['shop.moved-to-meshd', 'shop'])
+  await sides.run('shop --back')
+  assert.equal(stackIn('swarm'), 'shop')
+})
+
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
   const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
   assert.match(err, /cannot read the Swarm/)
