@@ -197,6 +197,7 @@ async function planTakeOver(
 ): Promise<() => Promise<void>> {
   const { session, swarm, sides, services, traefik, includesTraefik, report } = move
   checkNodes(sides, report)
+  if (includesTraefik || services.some((it) => !it.phase)) await traefik?.checkGuards(report)
   for (const service of services)
     checkImport(
       service,

@@ -4,13 +4,15 @@ import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { sectionOf } from '#model/edge/import/deployment.ts'
 import { isBuiltInEntryPoint, type EdgeFallback } from '#model/edge/settings.ts'
+import { withoutKeys } from '#model/edge/traefik/dynamic-file.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/traefik/options.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { engineRange } from '#model/task-addresses.ts'
 import { defaultUpdateConfig } from '#model/task-spec.ts'
 import { addCertificates } from '../edge/edge.ts'
 import { findTraefik, isTraefikImage } from '../edge/find-traefik.ts'
-import { planImport, readStatic, type ImportPlan } from '../edge/import-plan.ts'
+import { planImport, readStatic, storedFormOf, type ImportPlan } from '../edge/import-plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import type { BothSides, MoveReport } from './plan.ts'
@@ -198,6 +200,24 @@ export class SwarmTraefik {
     report.notes.push(
       `ports ${to} of ${hosts.join(', ')} must be open to the nodes, and to no one else`,
     )
+  }
+
+  /** Reports a difference from the edge's copy of Traefik's guards. A move can take weeks. */
+  async checkGuards({ risks }: MoveReport): Promise<void> {
+    const edge = await this.#session.client.call('GET /mesh/edge')
+    if (this.#imported === undefined || edge.RuleSyntax === undefined) return
+    const own = storedFormOf(this.#imported.settings)
+    const pairs = {
+      'dynamic files': own.Dynamic ? [withoutKeys(own.Dynamic), edge.Dynamic] : [],
+      labels: [own.TraefikLabels, edge.TraefikLabels],
+      'entry points': [own.EntryPointDefaults, edge.EntryPointDefaults],
+    }
+    for (const [name, [there = {}, here = {}]] of Object.entries(pairs)) {
+      if (!jsonEqual(there, here))
+        risks.push(
+          `Traefik's ${name} differ from the edge's, so a site may lose a guard; repeat \`meshctl edge import ${this.spec.Name}\``,
+        )
+    }
   }
 
   /** Returns the options that Traefik's entry points on these ports lack behind the edge, by path. */

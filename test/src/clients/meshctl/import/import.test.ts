@@ -213,6 +213,7 @@ test("Traefik must trust the nodes and their bridges, and a static file is the o
   )
   const transport = 'transport: { keepAliveMaxTime: 4s, respondingTimeouts: { idleTimeout: 4s } }'
   sides.staticFile = sides.staticFile.replace('1] }', `0/24, 172.18.0.1] }, ${transport}`)
+  sides.edge = { ...sides.edge, EntryPointDefaults: { web: { Alias: 'in', AsDefault: true } } }
   const { out, err } = await sides.run('shop --dry-run')
   assert.equal(err, '')
   assert.match(out, /restart proxy_traefik behind it on 18080\n/)
@@ -245,6 +246,17 @@ test('a deploy to the Swarm does not find a moved service in its stack', async (
   assert.deepEqual([stackIn('swarm'), stackIn('meshd')], ['shop.moved-to-meshd', 'shop'])
   await sides.run('shop --back')
   assert.equal(stackIn('swarm'), 'shop')
+})
+
+test('a guard that Traefik has got since `edge import` stops the move', async (t) => {
+  const Args = ['--entrypoints.web.address=:8000', '--entrypoints.web.http.middlewares=office@file']
+  const sides = behindTraefik(t, { Args })
+  await assertRefused(sides, 'shop', /entry points differ.*`meshctl edge import proxy_traefik`/)
+  sides.edge = {
+    ...sides.edge,
+    EntryPointDefaults: { web: { AsDefault: true, Middlewares: ['office@file'] } },
+  }
+  assert.equal((await sides.run('shop --dry-run')).err, '')
 })
 
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
