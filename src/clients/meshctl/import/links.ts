@@ -8,7 +8,7 @@ import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
 import { readTraefikLabels } from '#model/edge/traefik/labels.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { networksOf } from './swarm.ts'
+import { attachmentsOf, networksOf } from './swarm.ts'
 import { localDataOf } from './volumes.ts'
 
 /** The name by which the command selects a service: that of its stack, or its own. */
@@ -49,6 +49,25 @@ const describeAll = (kind: string, objects: readonly (string | { name: string })
     .map((it) => splitReference(typeof it === 'string' ? it : it.name))
     .map((it) => `${kind} ${it.name}@${it.provider}`)
 
+/** Lists what a configuration refers to: the hosts of its URLs, and the middlewares in the Swarm's labels. */
+export function referencesIn(configuration: unknown): string[] {
+  const text = JSON.stringify(configuration)
+  const hosts = text.match(/(?<=:\/\/)[\w.-]+/g) ?? []
+  return [
+    ...hosts.map((host) => `service ${host.replace(/^tasks\./, '')}`),
+    ...describeAll('middleware', text.match(/[\w-]+@(?:swarm|docker)\b/g) ?? []),
+  ]
+}
+
+/** Lists the references that lead to a service. */
+export const referencesTo = (spec: ServiceSpec, edge: EdgeSettings): string[] => [
+  ...attachmentsOf(spec)
+    .flatMap(({ Aliases = [] }) => Aliases)
+    .concat(spec.Name)
+    .map((name) => `service ${name}`),
+  ...describeAll('middleware', declarationsOf(spec, edge).middlewares),
+]
+
 /** What a service provides, and what it only refers to, as phrases such as `network back`. */
 function resourcesOf(spec: ServiceSpec, networks: ReadonlyMap<string, string>, edge: EdgeSettings) {
   const { routers, middlewares, backends } = declarationsOf(spec, edge)
@@ -57,14 +76,12 @@ function resourcesOf(spec: ServiceSpec, networks: ReadonlyMap<string, string>, e
     ...localDataOf(spec).flatMap((it) => (it.class === 'bind' ? [] : `volume ${it.source}`)),
     ...routedHostsOf(spec, edge).flatMap((host) => (host === anyHost ? [] : `host ${host}`)),
   ]
-  const defined = [
-    ...describeAll('middleware', middlewares),
-    ...describeAll("Traefik's service", backends),
-  ]
+  const defined = [...referencesTo(spec, edge), ...describeAll("Traefik's service", backends)]
   const chained = middlewares.flatMap(({ definition: it }) =>
     it.kind === 'chain' ? it.references : [],
   )
   const used = [
+    ...referencesIn(middlewares),
     ...describeAll('middleware', [...routers.flatMap((it) => it.middlewares), ...chained]),
     ...describeAll(
       "Traefik's service",

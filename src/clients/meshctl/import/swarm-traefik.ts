@@ -15,6 +15,7 @@ import { findTraefik, isTraefikImage } from '../edge/find-traefik.ts'
 import { planImport, readStatic, storedFormOf, type ImportPlan } from '../edge/import-plan.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import { nodeName, type Session } from '../session/session.ts'
+import { referencesIn, referencesTo } from './links.ts'
 import type { BothSides, MoveReport } from './plan.ts'
 import {
   markOf,
@@ -24,7 +25,7 @@ import {
   withMark,
   type TaskPlace,
 } from '../swarm/import-mark.ts'
-import { attachmentsOf, hostOf, isReady, type SwarmClient } from './swarm.ts'
+import { hostOf, isReady, type SwarmClient } from './swarm.ts'
 import { hostsIn, isRunning, localDataOf, mayRun, pinTo, placesOf } from './volumes.ts'
 
 /** Behind the edge, port 80 becomes 18080, or the next free one. */
@@ -81,10 +82,9 @@ export class SwarmTraefik {
   /** Whether Traefik's options or middlewares name a service, as they do a socket proxy or a login. */
   needs(spec: ServiceSpec): boolean {
     const http = this.#imported?.settings.Dynamic?.['http'] as { middlewares?: object } | undefined
-    const text = JSON.stringify([this.spec, http?.middlewares])
-    const hosts = [...text.matchAll(/:\/\/(?:tasks\.)?([\w.-]+)/g)].map(([, host]) => host)
-    const names = [spec.Name, ...attachmentsOf(spec).flatMap(({ Aliases = [] }) => Aliases)]
-    return names.some((name) => hosts.includes(name))
+    const { edge } = this.#sides.here
+    const needed = referencesIn([this.spec, http?.middlewares, edge.EntryPointDefaults])
+    return referencesTo(spec, edge).some((it) => needed.includes(it))
   }
 
   /** Reads Traefik's configuration, and reports what must change. */

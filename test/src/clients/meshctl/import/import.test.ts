@@ -259,6 +259,15 @@ test('a guard that Traefik has got since `edge import` stops the move', async (t
   assert.equal((await sides.run('shop --dry-run')).err, '')
 })
 
+test('a login service moves with the sites and the entry points that use it', async (t) => {
+  const Args = ['--entrypoints.web.address=:8000', '--entrypoints.web.http.middlewares=sso@swarm']
+  const sides = behindTraefik(t, { Args })
+  const login = { 'traefik.http.middlewares.sso.forwardauth.address': 'http://tasks.shop_web/' }
+  sides.swarm.put(specOf('wiki_web', {}, {}, router('Host(`c.test`)', login)))
+  await assertRefused(sides, 'shop --force', /wiki must move too.*service shop_web/)
+  await assertRefused(sides, 'wiki --force', /shop must move too.*\n.*Traefik needs wiki_web/)
+})
+
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
   const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
   assert.match(err, /cannot read the Swarm/)
