@@ -19,6 +19,7 @@ import { hostnameOf, isReady, type SwarmClient } from './swarm.ts'
 import {
   homesOf,
   hostsIn,
+  isDelayed,
   isRunning,
   isWriter,
   localDataOf,
@@ -51,6 +52,8 @@ export class Handover {
   readonly #stopFirst: readonly MovingService[]
   readonly #startFirst: readonly MovingService[]
   readonly #active: readonly MovingService[]
+  /** The names of the services that had a running task in the Swarm. */
+  readonly #monitored: readonly string[]
 
   constructor(services: readonly MovingService[], deps: HandoverDeps) {
     this.#deps = deps
@@ -59,6 +62,7 @@ export class Handover {
     this.#stopFirst = services.filter(({ order }) => order === 'stop-first')
     this.#startFirst = services.filter(({ order }) => order === 'start-first')
     this.#active = [...this.#stopFirst, ...this.#startFirst]
+    this.#monitored = this.#active.flatMap((it) => (it.places.length > 0 ? it.Spec.Name : []))
   }
 
   /** Starts the services, which exist here, and returns when they are healthy and have their hosts. */
@@ -102,9 +106,7 @@ export class Handover {
     })
     await swarm.wait('the Swarm does not run the services', async () => {
       const tasks = await swarm.get<ApiTask[]>('/tasks')
-      return this.#active.flatMap((it) =>
-        findShortfall(it, Math.min(it.places.length, replicasOf(it)), tasks),
-      )
+      return this.#active.flatMap((it) => findShortfall(it, replicasOf(it), tasks))
     })
     if (traefik !== null) {
       await swarm.pause(traefik.refreshMs + propagationMs)
@@ -119,7 +121,8 @@ export class Handover {
   async #stopThere(service: MovingService): Promise<void> {
     const { swarm, sides } = this.#deps
     const { ID, Spec, places } = service
-    const actual = placesOf((await swarm.tasksOf(ID)).filter(mayRun), sides.there.nodes)
+    const tasks = (await swarm.tasksOf(ID)).filter((it) => mayRun(it) && !isDelayed(it))
+    const actual = placesOf(tasks, sides.there.nodes)
     // The operator may have read the plan for an hour.
     const isElsewhere = localDataOf(Spec).length > 0 && !jsonEqual(actual, places)
     await swarm.update(ID, (current) => {
@@ -233,12 +236,9 @@ export class Handover {
 
   async #findRouteProblems(needsTasks: boolean): Promise<string[]> {
     const { session, traefik, isForced } = this.#deps
-    const names = this.#active
-      .filter(({ places }) => places.length > 0)
-      .map(({ Spec }) => Spec.Name)
     const routes = traefik === null ? [] : await session.client.call('GET /mesh/routes')
     return routes.flatMap(({ Name, ServiceName, State, Targets = [], Tasks, Problems }) => {
-      if (Name === undefined || !names.includes(ServiceName)) return []
+      if (Name === undefined || !this.#monitored.includes(ServiceName)) return []
       const isBroken = State !== 'active' || Problems.some((it) => it.includes('no service has'))
       const isFailing = isBroken ? !isForced : needsTasks && Targets.length > 0 && Tasks === 0
       return isFailing ? `route ${Name} would fail: ${Problems.at(-1) ?? 'it has no task'}` : []
@@ -267,7 +267,7 @@ export class Handover {
           obstacles.length > 0
             ? ''
             : tasks
-                .filter(isRunning)
+                .filter((it) => isRunning(it) && this.#monitored.includes(it.ServiceName ?? ''))
                 .map(({ ID }) => ID)
                 .join()
         if (ids !== stable.ids) stable = { ids, sinceMs: io.nowMs() }
@@ -282,8 +282,9 @@ export class Handover {
 const changedMeanwhile = ({ Spec }: MovingService): Error =>
   new Error(`${Spec.Name} or its tasks were changed during the move`)
 
+/** A side is healthy with as many tasks as the Swarm ran. */
 const replicasOf = ({ Spec, places }: MovingService): number =>
-  Spec.Mode?.Replicated?.Replicas ?? Math.min(1, places.length)
+  Math.min(Spec.Mode?.Replicated?.Replicas ?? 1, places.length)
 
 /** Says why a service lacks `wanted` running tasks, or has one that is still starting. */
 function findShortfall(

@@ -183,7 +183,7 @@ function describeSteps({ services, sides, report }: StackMove, from: string, to:
       {
         'stop-first': `stop ${Spec.Name} ${from}, and then start it ${to}`,
         'start-first': `start ${Spec.Name} ${to}, switch ${hosts}, and then stop it ${from}`,
-        idle: `leave ${Spec.Name} stopped ${to}, because it has completed`,
+        idle: `leave ${Spec.Name} stopped ${to}, because it has ended`,
       }[order],
     )
   }

@@ -15,6 +15,7 @@ import { hostnameOf, hostOf, isReady, networksOf, type SwarmState } from './swar
 import {
   homesOf,
   hostsIn,
+  isDelayed,
   isRunning,
   isWriter,
   localDataOf,
@@ -49,7 +50,7 @@ export interface MoveReport {
 /** A service that changes sides. */
 export interface MovingService extends ApiService {
   /**
-   * `start-first` runs on both sides for a moment. `idle` is a job or has completed; any update would run
+   * `start-first` runs on both sides for a moment. `idle` is a job or has ended; any update would run
    * it again, so the Swarm's service is not changed, and meshd's stays stopped.
    */
   readonly order: 'start-first' | 'stop-first' | 'idle'
@@ -73,9 +74,11 @@ export function describeService(
   const { Spec } = service
   const mark = markOf(marked)
   const tasks = tasksIn(there, service.ID)
-  const completed = tasks.filter(({ Status }) => Status.State === 'complete')
-  const hasCompleted = completed.length > 0 && tasks.every((it) => it.DesiredState === 'shutdown')
-  const isIdle = mark === undefined && (isJob(Spec.Mode) || hasCompleted)
+  const hasRun = tasks.some(
+    ({ Status: { State } }) => State === 'complete' || (State === 'failed' && !isWriter(Spec)),
+  )
+  const hasEnded = hasRun && tasks.every((it) => it.DesiredState === 'shutdown')
+  const isIdle = mark === undefined && (isJob(Spec.Mode) || hasEnded)
   const usesHostPorts =
     Spec.EndpointSpec?.Ports?.some(({ PublishMode }) => PublishMode === 'host') ||
     there.networks.some(({ Id, Driver }) => Driver !== 'overlay' && networksOf(Spec).includes(Id))
@@ -160,7 +163,7 @@ export function checkImport(
   { ID, Spec, UpdateStatus, order, places, phase, counterpart }: MovingService,
   { there }: BothSides,
   imageVolumes: readonly string[],
-  { obstacles, risks }: MoveReport,
+  { obstacles, risks, notes }: MoveReport,
 ): void {
   const { Name, Mode } = Spec
   if (phase !== undefined) return
@@ -179,12 +182,20 @@ export function checkImport(
     tasks.some((it) => mayRun(it) && !isRunning(it))
   )
     refuse('is being updated; wait for that')
+  else if (
+    places.length === 0 &&
+    tasks.some(isDelayed) &&
+    tasks.some((it) => it.Status.State === 'complete')
+  )
+    notes.push(`service ${Name}: it runs at once, without the rest of its restart delay`)
   else if (unsettled !== undefined)
     refuse(
       `has a task that is ${unsettled.Status.State} on ${hostnameOf(there.nodes, unsettled.NodeID) ?? 'no node'}; wait for it, or remove that node if it is gone`,
     )
   else if (order !== 'idle' && hasData && places.length < (Mode?.Replicated?.Replicas ?? 1))
     refuse('lacks a running task, which would show where its current data is; repair it first')
+  else if (order !== 'idle' && places.length === 0 && Mode?.Replicated?.Replicas)
+    risks.push(`${Name} has no running task in the Swarm, so its health is not checked here`)
   if (counterpart && dataFormOf(counterpart.Spec) !== dataFormOf(Spec))
     risks.push(`${Name} exists here with another image or other mounts, and may be replaced`)
   for (const source of mountsWithChangingIds(Spec))

@@ -26,6 +26,10 @@ export const mayRun = ({ DesiredState, Status: { State } }: ApiTask): boolean =>
 export const isRunning = ({ DesiredState, Status }: ApiTask): boolean =>
   DesiredState === 'running' && Status.State === 'running'
 
+/** Whether a task waits out a restart delay of a minute or more, with which stacks run periodic work. */
+export const isDelayed = ({ DesiredState, Spec }: ApiTask): boolean =>
+  DesiredState === 'ready' && (Spec.RestartPolicy?.Delay ?? 0) >= 60e9
+
 /** Returns the places of these tasks, by slot. */
 export const placesOf = (tasks: readonly ApiTask[], nodes: readonly ApiNode[]): TaskPlace[] =>
   tasks

@@ -268,6 +268,30 @@ test('a login service moves with the sites and the entry points that use it', as
   await assertRefused(sides, 'wiki --force', /shop must move too.*\n.*Traefik needs wiki_web/)
 })
 
+test('a service without a running task in the Swarm does not fail the move of its stack', async (t) => {
+  const withTasks = (container: object, ...states: (readonly [string, string])[]): TwoSides => {
+    const sides = new TwoSides(t)
+    const spec = specOf('shop_task', container, { RestartPolicy: { Delay: 3600e9 } })
+    for (const side of [sides.swarm, sides.meshd]) side.broken.add(spec.Name)
+    sides.swarm.put(spec)
+    const task = { ServiceID: spec.Name, NodeID: 'n2', Spec: spec.TaskTemplate }
+    sides.swarm.fixedTasks = states.map(([DesiredState, State]) => ({
+      ...task,
+      DesiredState,
+      Status: { State },
+    }))
+    return sides
+  }
+  const failed = withTasks({}, ['shutdown', 'failed'])
+  assert.match((await failed.run('shop')).out, /leave shop_task stopped here/)
+  const periodic = withTasks(volume('dumps'), ['shutdown', 'complete'], ['ready', 'ready'])
+  assert.match((await periodic.run('shop')).out, /shop_task: it runs at once/)
+  const pending = withTasks({}, ['running', 'pending'])
+  await assertRefused(pending, 'shop', /shop_task has no running task.*--force/)
+  await pending.run('shop --force')
+  for (const sides of [failed, periodic, pending]) assertRunsOnlyIn('meshd', sides)
+})
+
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
   const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
   assert.match(err, /cannot read the Swarm/)

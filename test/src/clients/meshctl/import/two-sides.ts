@@ -29,6 +29,8 @@ class Side {
     { ID: string; Version: { Index: number }; Spec: ServiceSpec }
   >()
   readonly tasks: SideTask[] = []
+  /** Further tasks, which stay as they are until their service is updated. */
+  fixedTasks: { readonly ServiceID: string }[] = []
   readonly nodes = hosts.map((ID) => ({
     ID,
     Spec: { Availability: 'active' },
@@ -47,6 +49,7 @@ class Side {
   }
 
   put(Spec: ServiceSpec): object {
+    this.fixedTasks = this.fixedTasks.filter((it) => it.ServiceID !== Spec.Name)
     const Index = (this.services.get(Spec.Name)?.Version.Index ?? 0) + 1
     this.services.set(Spec.Name, { ID: Spec.Name, Version: { Index }, Spec })
     return {}
@@ -87,7 +90,9 @@ class Side {
     if (kind === 'nodes') return this.nodes
     const filters = query?.['filters'] && JSON.stringify(query['filters'])
     if (kind === 'tasks')
-      return this.tasks.filter((it) => !filters || filters.includes(it.ServiceID))
+      return [...this.tasks, ...this.fixedTasks].filter(
+        (it) => !filters || filters.includes(it.ServiceID),
+      )
     if (kind !== 'services') return []
     if (id === undefined) return [...this.services.values()]
     if (method === 'POST') return this.put(body as ServiceSpec)
