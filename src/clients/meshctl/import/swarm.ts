@@ -1,5 +1,4 @@
 // The Swarm, through the Docker host of one of its managers.
-import { randomUUID } from 'node:crypto'
 import { quote } from '#mesh/base/mesh-error.ts'
 import type { NetworkSpec, ServiceSpec } from '#model/docker.ts'
 import type { ApiData, ApiNetwork, ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
@@ -11,6 +10,9 @@ import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
 import { CommandError, exitCodes, invalidValue, toCommandError } from '../session/command-error.ts'
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo } from '../session/session.ts'
+
+/** The temporary service that reads secrets. A killed import leaves it, and the next import removes it. */
+const readerName = 'meshd-read-secrets'
 
 /** A network as Docker's API lists it. */
 export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
@@ -67,7 +69,7 @@ export class SwarmClient implements Disposable {
       })
     })
     const services = (await this.get<ApiService[]>('/services'))
-      .filter(({ Spec }) => 'ContainerSpec' in Spec.TaskTemplate)
+      .filter(({ Spec }) => 'ContainerSpec' in Spec.TaskTemplate && Spec.Name !== readerName)
       .sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
     const networks = (await this.get<SwarmNetwork[]>('/networks')).filter(
       (it) => it.Scope === 'swarm',
@@ -141,8 +143,11 @@ export class SwarmClient implements Disposable {
       File: { Name: ID, UID: '0', GID: '0', Mode: 0o400 },
     }))
     const process = { Command: ['sleep', '300'], User: '0', StopSignal: 'SIGKILL' }
+    const remove = (id: string) =>
+      this.engine.call({ method: 'DELETE', path: `/services/${id}`, isUnversioned: true })
+    await remove(readerName).catch(nullIfNotFound)
     const { ID } = await this.post<ApiService>('/services/create', {
-      Name: `meshd-read-secrets-${randomUUID().slice(0, 8)}`,
+      Name: readerName,
       TaskTemplate: {
         ContainerSpec: { Image, Secrets, Healthcheck: { Test: ['NONE'] }, ...process },
         Placement: { Constraints: [`node.id==${NodeID}`] },
@@ -169,7 +174,7 @@ export class SwarmClient implements Disposable {
       }
       return values
     } finally {
-      await this.engine.call({ method: 'DELETE', path: `/services/${ID}`, isUnversioned: true })
+      await remove(ID)
     }
   }
 

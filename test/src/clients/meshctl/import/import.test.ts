@@ -292,6 +292,11 @@ test('a service without a running task in the Swarm does not fail the move of it
   for (const sides of [failed, periodic, pending]) assertRunsOnlyIn('meshd', sides)
 })
 
+test('the reader of secrets that a killed import has left does not move in', async (t) => {
+  const sides = new TwoSides(t, specOf('meshd-read-secrets'))
+  assert.match((await sides.run('--dry-run')).out, /^To move shop to meshd/)
+})
+
 test('an unreachable Swarm and an unknown stack are reported', async (t) => {
   const { err } = await meshctl('/missing.sock', ['import', '--from', 'unix:///missing.sock'])
   assert.match(err, /cannot read the Swarm/)
