@@ -70,6 +70,8 @@ export class EdgeFilter {
   /** The middlewares may still redirect the request, but it reaches no task. */
   #lacksCertificate = false
   #pending: PendingStep | null = null
+  /** Why the pending step has failed, after a colon; or empty. */
+  #failure = ''
   #action: ForwardAction | null = null
   #stickyTask: string | null = null
   #compressor: BodyCompressor | null = null
@@ -94,6 +96,7 @@ export class EdgeFilter {
     this.#maxEditedBytes = request.fields.length + maxAddedBytes
     this.#lacksCertificate = route !== null && this.#context.edge.lacksCertificate(request)
     this.#passed = 0
+    this.#failure = ''
     this.#action = null
     this.userName = ''
     return route
@@ -112,7 +115,7 @@ export class EdgeFilter {
     const host = fields.text(hostFrom, Math.min(domainTo, hostFrom + maxHostBytes))
     const site = `${isTls ? 'https' : 'http'}://${host}`
     const route = this.#resolved
-    if (route instanceof CompiledRoute) return [site, `route ${route.config.name}`]
+    if (route instanceof CompiledRoute) return [site, `route ${route.config.name}${this.#failure}`]
     return [site, route === edgeReplies.noRoute ? this.#context.edge.explainMiss(request) : '']
   }
 
@@ -242,7 +245,7 @@ export class EdgeFilter {
     void pending.result.then(resume, (cause: unknown) => {
       const route = this.#resolved
       if (this.#pending !== pending || !(route instanceof CompiledRoute)) return
-      this.#context.edge.reportFailure(route, cause)
+      this.#failure = `: ${this.#context.edge.reportFailure(route, cause)}`
       resume(pending.fallback ?? edgeReplies.middlewareFailed)
     })
   }

@@ -284,10 +284,11 @@ export class EdgeRouter {
     return this.counters.getOrInsertComputed(name, createCounters)
   }
 
-  /** Logs an exception of one route. Other routes are not affected. */
-  reportFailure({ config }: CompiledRoute, cause: unknown): void {
+  /** Logs an exception of one route, and returns its message. Other routes are not affected. */
+  reportFailure({ config }: CompiledRoute, cause: unknown): string {
     if (cause instanceof InvariantError) throw cause
     this.#deps.onRouteError(config.name, errorMessage(cause))
+    return errorMessage(cause)
   }
 
   /** RFC 8555 §8.3. A token that the cluster has not ordered is left to the routes. */

@@ -61,7 +61,9 @@ export class TlsDialer implements Dialer {
         onEstablished: () => result.onOpen(stream),
         onHandshakeFailed: (reason) => {
           this.#deps.onHandshakeFailed(tls.serverName, reason)
-          result.onFailed({ kind: 'failed', cause: 'failed' })
+          // After a semicolon, Node advises a flag of its own.
+          const detail = `TLS: ${reason.split(';')[0]}`
+          result.onFailed({ kind: 'failed', cause: 'failed', detail })
         },
       })
       return () => stream.reset()

@@ -53,7 +53,7 @@ export interface DialHandler {
 export type DialFailure =
   | { readonly kind: 'gone' }
   | { readonly kind: 'exhausted' }
-  | { readonly kind: 'failed'; readonly cause: CloseCause }
+  | { readonly kind: 'failed'; readonly cause: CloseCause; readonly detail?: string }
 
 /** The URI scheme of HTTP requests on a connection: `https` if the ingress terminates TLS on it. */
 export type Scheme = 'http' | 'https'

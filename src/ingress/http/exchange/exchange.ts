@@ -757,7 +757,7 @@ export class Exchange
   }
 
   #recordDialFailure(host: UpstreamHost, failure: DialFailure): void {
-    const cause = failure.kind === 'failed' ? failure.cause : failure.kind
+    const cause = failure.kind === 'failed' ? (failure.detail ?? failure.cause) : failure.kind
     this.#dialFailure = { task: host.task, cause }
     this.#upstream.recordDialFailure(host, failure)
   }

@@ -5,6 +5,7 @@ import { eventually } from '#test/support/eventually.ts'
 import { addressOf, clients, getOnce, startEdge } from './client-certificate-cases.ts'
 import type { EntryFixture } from './entry-fixture.ts'
 import { hostRoute } from './entry-table.ts'
+import { testCertificate } from './test-certificate.ts'
 
 /** Waits until the worker has reported exactly these errors, in any order. */
 const expectErrors = ({ node }: EntryFixture, expected: readonly string[]) =>
@@ -52,5 +53,26 @@ test('an error response has a reason, which tells the edge from the application'
     '404 http://open.test no route matches this request [route open@file serves HTTPS on main]',
     '502 deaf:80 no task accepts a connection [connect: refused]',
     '503 app:80 the application itself sent this status []',
+  ])
+})
+
+test("the reason names a login server that is down, and a task's untrusted certificate", async (t) => {
+  const http = {
+    routers: {
+      a: { rule: 'Host(`a.test`)', tls: {}, middlewares: ['sso'], service: 'noop@internal' },
+    },
+    middlewares: { sso: { forwardAuth: { address: 'http://127.0.0.1:1/?key=secret' } } },
+  }
+  const edge = await startEdge(t, { http })
+  await getOnce(addressOf(edge), 'a.test')
+  await edge.route({
+    http: [hostRoute('b.test', 'app')],
+    tasks: { app: await edge.tlsTask(testCertificate('app', 'app'), () => {}) },
+    upstream: { scheme: 'https', verification: {} },
+  })
+  await getOnce(addressOf(edge), 'b.test')
+  await expectErrors(edge, [
+    '500 https://a.test a middleware of this route has failed [route a@file: forwardauth to 127.0.0.1:1 failed: connect ECONNREFUSED 127.0.0.1:1]',
+    '502 app:80 no task accepts a connection [connect: TLS: self-signed certificate]',
   ])
 })
