@@ -112,6 +112,9 @@ export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask):
   return `waiting for port ${closed}${listeners ? `; it listens on ${listeners}` : ''}`
 }
 
-/** Returns a line without what differs when an error recurs: ids, and the prefix of a restart. */
+/** Returns a line without what differs when an error recurs: ids, the prefix of a restart, and numbers, such as times, in a task's output. */
 export const repetitionKey = (line: string): string =>
-  line.replaceAll(/\b(?=[a-z]*\d)[a-z\d]{25,}|restarting: /g, '')
+  line.replaceAll(
+    /\b(?=[a-z]*\d)[a-z\d]{25,}|restarting: |(?<=(?:exit \(\d+\)|unhealthy).*)\b\w*\d\w*/g,
+    '',
+  )

@@ -51,6 +51,16 @@ for (const [name, command] of Object.entries(commands)) {
     assert.match(out, /running.*\n.* converged\nreachable at:\n {2}https:\/\/a.test\n/)
   })
 
+  test(`${name}: a crash is told once although its output has a time`, async () => {
+    const loop = ['(1): 03:54:42', '(1): 03:55:07', '(2): 03:55:30'].map((text, at): Step => [
+      'ready',
+      `restarting: task: non-zero exit ${text} [emerg]`,
+      at + 1,
+    ])
+    const { out } = await deploy(command, [...loop, ['running', '', 3]])
+    assert.deepEqual(out.match(/exit \(\d\)/g), ['exit (1)', 'exit (2)'])
+  })
+
   test(`${name}: a closed target port is not called reachable`, async () => {
     const closed = 'target port 8080 is closed: x; it listens on 80'
     const { out, err } = await deploy(command, [
