@@ -18,6 +18,7 @@ export interface TaskSockets {
 /** Each table is read up to this size, about 7,000 sockets. Listening ones come first. */
 const maxTableBytes = 1024 * 1024
 const maxListeners = 8
+const engineDnsAddress = '127.0.0.11'
 /** The start of Linux's `ip_local_port_range`. A port above it differs from task to task. */
 const minEphemeralPort = 32_768
 /** States from the kernel's `tcp_states.h`. An unconnected UDP socket is in `TCP_CLOSE`. */
@@ -56,7 +57,7 @@ export function parseSockets(tcp: string, udp: string): TaskSockets {
     .filter(({ state, port }) => !boundStates.has(state) && ports.has(port))
     .map(({ remote, state }) => ({ client: ipv4Of(remote), isOpen: openStates.has(state) }))
   const listening = tcpRows
-    .filter(({ state, port }) => boundStates.has(state) && port < minEphemeralPort)
+    .filter(({ state, local }) => boundStates.has(state) && ipv4Of(local) !== engineDnsAddress)
     .sort((left, right) => left.port - right.port)
     .map(({ local, port }) =>
       isLoopback(local) ? `${ipv4Of(local).replace(/^0.*/, '[::1]')}:${port}` : `${port}`,

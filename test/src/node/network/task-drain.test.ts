@@ -166,9 +166,10 @@ test("names the TCP listeners, also on loopback, but not the engine's DNS server
     '0100007F:0BB8',
     '00000000:0050',
     '0B00007F:A000',
+    '00000000:C383',
     `${'0'.repeat(24)}01000000:1F90`,
   ]
   const tcp = locals.map((local, at) => `${at}: ${local} 00000000:0000 0A `).join('\n')
   const { listeners } = parseSockets(tcp, '0: 00000000:0035 00000000:0000 07 ')
-  assert.deepEqual(listeners, ['80', '127.0.0.1:3000', '[::1]:8080'])
+  assert.deepEqual(listeners, ['80', '127.0.0.1:3000', '[::1]:8080', '50051'])
 })
