@@ -93,6 +93,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   }),
   firewall: firewallSchema.optional(),
   load: loadCountsSchema.optional(),
+  refusingTargets: z.array(text).max(256).exactOptional(),
   gatewayErrors: ingressErrorsSchema.optional(),
   disks: z.array(
     z.object({

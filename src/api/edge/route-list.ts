@@ -147,8 +147,8 @@ function unservedRoutes(view: ClusterView, { routers }: CompiledEdge): UnservedR
     const { open, closed } = endpointsOf(target.upstream, serving, containers)
     if (open.length > 0 || target.upstream.servers?.length) return []
     const unserved = { route: router.name, closedTarget: closed[0]?.targetPort ?? null }
-    return target.upstream.members.flatMap(({ serviceName, isIdle }) =>
-      isIdle ? [] : { ...unserved, service: serviceName },
+    return target.upstream.members.flatMap(({ serviceName, isIdle, container }) =>
+      isIdle ? [] : { ...unserved, service: serviceName, isContainer: container !== undefined },
     )
   })
 }

@@ -58,11 +58,11 @@ export const routesCheck: DoctorCheck = {
 function checkRoutes({ routes }: Examination): Finding[] {
   if (!routes) return []
   const { broken, conflicts, trust, failingServers, listings } = routes
-  const findings = [...conflicts, ...broken]
-    .slice(0, maxBrokenRoutes)
-    .map((text) =>
-      finding(text, 'correct the label or the file; `meshctl route ls` lists all problems'),
-    )
+  const correct = 'correct the label or the file; `meshctl route ls` lists all problems'
+  const findings = [
+    ...broken.map((what): Finding => ({ severity: 'error', what, hint: correct })),
+    ...conflicts.map((what) => finding(what, correct)),
+  ].slice(0, maxBrokenRoutes)
   for (const text of trust.slice(0, maxBrokenRoutes)) {
     findings.push(finding(text, 'list the proxies exactly with `meshctl edge update --trust`'))
   }
@@ -93,16 +93,24 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
 /** Reports targets that look usable but fail, such as a task that has closed its port again, or speaks TLS. */
 function checkResponses(examination: Examination): Finding[] {
   const explained = new Set(examination.routes?.unserved?.map(({ service }) => service))
-  const problems = ofEachNode(examination, ({ observation: { gatewayErrors = [] } }) =>
-    gatewayErrors.slice(-maxBrokenRoutes).flatMap(({ Target, Reason, Detail }) => {
-      const name = Target.replace(/:\d+$/, '')
-      if (explained.has(name)) return []
+  const refusing = observedNodes(examination).flatMap((it) => it.observation.refusingTargets ?? [])
+  const problems = ofEachNode(examination, function* ({ observation }): Generator<Finding> {
+    const { refusingTargets = [], gatewayErrors = [], ports } = observation
+    for (const target of refusingTargets) {
+      const [name = '', port] = target.split(':')
+      const what = `${asArgument(name, 'a target')} runs, but refuses connections to port ${Number(port)} of its route`
+      const hint = 'read its log, and check that its program listens on that port, on all addresses'
+      const isReported = ports?.some((it) => it.service === name && it.taskError)
+      if (!explained.has(name) && !isReported) yield { severity: 'error', what, hint }
+    }
+    for (const { Target, Reason, Detail } of gatewayErrors.slice(-maxBrokenRoutes)) {
+      const name = Target.replaceAll(/^https?:\/\/|:\d+$/g, '')
+      if (explained.has(name) || refusing.includes(Target)) continue
       const what = `requests to ${asArgument(name, 'a target')} have failed in the last minute`
-      const hint =
-        "read its log, and check the route's port and scheme; `meshctl ingress errors` counts them"
-      return { ...finding(what, hint), why: quote(withCause(Reason, Detail)) }
-    }),
-  )
+      const hint = "read its log, and check the route's port, scheme and middlewares"
+      yield { ...finding(what, hint), why: quote(withCause(Reason, Detail)) }
+    }
+  })
   return mergeProblems(problems)
 }
 

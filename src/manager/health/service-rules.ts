@@ -281,13 +281,18 @@ function pausedTask(
 /** A task may take minutes to get its image, to become healthy or to open its port. */
 const maxListenDelayMs = 5 * 60_000
 
-/** The hint for a target port that is closed. */
-export const correctTargetPort =
-  'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
+/** Returns the severity and hint for a list of closed target ports. A range may be opened on demand. */
+export function judgeClosedPorts(closed: string): Pick<Condition, 'severity' | 'hint'> {
+  const hint =
+    'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
+  const [first = 0, last = 0] = closed.split('-').map(Number)
+  if (last - first >= 3) return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
+  return { severity: 'error', hint }
+}
 
 /** Says where the tasks of a service with a closed target port do listen. Empty if that is not known. */
 export function describeListeners({ catalog, observed }: ClusterView, name: string): string {
-  const task = tasksOfService(catalog, serviceByName(catalog, name)?.id ?? '').find(isUp)
+  const [task] = newestFirst(tasksOfService(catalog, serviceByName(catalog, name)?.id ?? ''))
   const listeners = task && readPortWarning(taskRecordOf(observed, task)?.err)?.listeners
   return listeners ? `they listen on ${listeners}` : ''
 }
@@ -308,8 +313,10 @@ function notServing(
   } as const
   const running = tasks.filter(isUp)
   if (running.length === 0) {
-    const isWanted = tasks.some((it) => it.isRunnable && portsOfTask(it.body).targetPorts.size > 0)
-    if (!isWanted) return null
+    // Under `on-failure`, a task that exits with 0 has no successor.
+    const [newest] = newestFirst(tasks)
+    const wanted = newest?.state === 'complete' ? [newest] : tasks.filter((it) => it.isRunnable)
+    if (!wanted.some((it) => portsOfTask(it.body).targetPorts.size > 0)) return null
     if (isExplained || heldServices.has(name)) return undecided('port-closed', id)
     const what = `service ${name} has no ready task for its ports and routes`
     return { ...about, what, hint: `see why in ${listTasks(name)}` }
@@ -318,9 +325,7 @@ function notServing(
   if (!closed || others.some((ports) => ports !== closed)) return null
   const why = describeListeners(view, name)
   const what = `no task of service ${name} listens on port ${closed}`
-  const condition = { ...about, what, why, hint: correctTargetPort }
-  // A range may be opened on demand, as in passive FTP.
-  if (closed.includes('-')) return { ...condition, severity: 'warning' }
+  const condition = { ...about, what, why, ...judgeClosedPorts(closed) }
   // A program that listens elsewhere has finished its start.
   return why === '' ? condition : { ...condition, holdMs: defaultHoldMs }
 }

@@ -152,7 +152,7 @@ function* portProblems(
     yield {
       severity: 'error',
       what: `a task behind ${labels(cutOff)} does not accept connections from its node`,
-      hint: 'read `meshctl service logs`; if the program still listens, look for a firewall rule between the node and its containers',
+      hint: 'check the target port, and read `meshctl service logs`; if the program listens there, look for a firewall rule between the node and its containers',
     }
   }
 }

@@ -6,8 +6,9 @@ import {
   type Examination,
 } from '#model/diagnosis/observations.ts'
 import { listOf, withCause, type Finding } from '#model/diagnosis/report.ts'
+import { formatPortList } from '#model/port-list.ts'
 import { listTasks } from './check.ts'
-import { correctTargetPort, describeListeners, failingServices } from './service-rules.ts'
+import { describeListeners, failingServices, judgeClosedPorts } from './service-rules.ts'
 
 /**
  * Reports the ports and routes of a service in one finding with their cause, once for the cluster,
@@ -20,7 +21,8 @@ export function unservedFindings(
   hasOutage: boolean,
   kind: 'port' | 'route',
 ): Finding[] {
-  const active = new Set(examination.activeServices)
+  const containers = examination.routes?.unserved?.filter((it) => it.isContainer) ?? []
+  const active = new Set([...examination.activeServices, ...containers.map((it) => it.service)])
   // No port of a task on a rootless engine seems open.
   const hasRootless = observedNodes(examination).some(
     ({ observation }) => observation.engine?.defect === 'rootless',
@@ -36,11 +38,15 @@ export function unservedFindings(
   return [...groups].flatMap(([service, group]): Finding | [] => {
     if (group.some((it) => 'port' in it) !== (kind === 'port')) return []
     const what = `nothing serves ${listOf(group.map((it) => ('port' in it ? it.port : `route ${it.route}`)))}`
-    const closed = listOf(group.flatMap(({ closedTarget }) => closedTarget?.toString() ?? []))
+    const closed = formatPortList(group.flatMap(({ closedTarget }) => closedTarget ?? []))
     if (closed !== '') {
       const instead = describeListeners(examination.view, service)
       const why = `the tasks of ${service} do not listen on port ${closed}${instead && `; ${instead}`}`
-      return { severity: 'error', what, why, hint: correctTargetPort }
+      return { what, why, ...judgeClosedPorts(closed) }
+    }
+    if (containers.some((it) => it.service === service)) {
+      const hint = 'see why in `docker ps` and `docker logs` on its node'
+      return { severity: 'error', what, why: `container ${service} is not ready`, hint }
     }
     const names = group.map((it) => it.service)
     const failure = failures.find(({ subject }) => subject === service)

@@ -257,7 +257,9 @@ export interface NodeObservation {
   readonly accessLog?: AccessLogObservation | undefined
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
-  /** The edge's own 502 and 504 responses of the last minute. */
+  /** The targets of routes, as `web:80`, that refuse connections on this node. */
+  readonly refusingTargets?: readonly string[]
+  /** The edge's own 500, 502 and 504 responses of the last minute. */
   readonly gatewayErrors?: readonly IngressError[] | undefined
   readonly routingFaults?: readonly RoutingFault[]
 }
@@ -337,6 +339,7 @@ export interface RouteExamination {
 export interface UnservedRoute {
   readonly route: string
   readonly service: string
+  readonly isContainer?: boolean
   readonly closedTarget: number | null
 }
 

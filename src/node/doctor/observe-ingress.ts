@@ -30,10 +30,10 @@ export async function observeIngress(parts: DiagnosticSources): Promise<IngressP
   }
 }
 
-/** Returns the edge's own 502 and 504 responses of the last minute, for targets that still have a route. */
+/** Returns the edge's own errors of the last minute: a middleware's 500, and a current target's 502 or 504. */
 export function observeGatewayErrors({ errors, routes, clock }: ObservedParts): IngressError[] {
   const targets = new Set(routes()?.edgeUpstreams?.map((it) => `${it.serviceName}:${it.port}`))
   return (errors?.() ?? [])
-    .filter(({ Status, Reason }) => ['502', '504'].includes(Status) && Reason !== sentByTask)
-    .filter(({ Target, LastAtMs }) => targets.has(Target) && clock.nowMs() - LastAtMs < 60_000)
+    .filter((it) => it.Status === '500' || (/50[24]/.test(it.Status) && targets.has(it.Target)))
+    .filter(({ Reason, LastAtMs }) => Reason !== sentByTask && clock.nowMs() - LastAtMs < 60_000)
 }

@@ -35,6 +35,7 @@ import {
   probePeerPorts,
   probePeers,
   probePublishedPorts,
+  probeRouteTargets,
 } from './port-probes.ts'
 import { probeRouting } from './routing-probes.ts'
 import { readSystemTraits } from '../host/system-traits.ts'
@@ -51,6 +52,7 @@ const catchUpPollMs = 100
  */
 export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObservation, 'raft'>> {
   const programs = probeProtections()
+  const refusingTargets = probeRouteTargets(parts)
   const [machine, [peers, ownPorts], ingressPorts, hostPorts, peerPorts, overlays, mtu, firewall] =
     await Promise.all([
       observeMachine(parts, parts.view().observed.nodes.get(parts.node.self)),
@@ -84,6 +86,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
     firewall,
     routingFaults,
     programs: await programs,
+    refusingTargets: await refusingTargets,
     gatewayErrors: observeGatewayErrors(parts),
     load: parts.load?.(),
     ...(parts.processes && { processes: await parts.processes() }),

@@ -1,4 +1,4 @@
-// Probes of the cluster ports of other nodes, and of published ports.
+// Probes of the cluster ports of other nodes, of published ports, and of the targets of routes.
 import { sleep } from '#mesh/base/clock.ts'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
@@ -17,7 +17,7 @@ import { isDetour, pathOf } from '#model/diagnosis/paths.ts'
 import { addressFrom, nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import { presenceOf, type IngressPort } from '#model/observed.ts'
 import { entryPointListeners } from '../routing/derive-edge.ts'
-import type { ListenerConfig } from '#wire/tables/route-table.ts'
+import type { Endpoint, ListenerConfig } from '#wire/tables/route-table.ts'
 import type { ObservedParts } from './node-parts.ts'
 
 /** Up to this size every pair of nodes is probed. Beyond it, each node probes its successors. */
@@ -111,7 +111,8 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
     await sleep(parts.clock, at * portIntervalMs)
     const listener = listeners.get(nameOf(port))
     const connected = wakesService(listener) ? null : connectLocally(port, missing)
-    return [port, await Promise.all([connected, connectToTask(parts, listener)])] as const
+    const open = listener?.closedTargets?.isFallback === true ? [] : (listener?.endpoints ?? [])
+    return [port, await Promise.all([connected, connectToTask(parts, open)])] as const
   })
   const results = new Map(await Promise.all(probes))
   // A service may have been removed meanwhile.
@@ -159,19 +160,30 @@ async function connectLocally(
   return probeTcpConnect(formatHostPort({ host, port }))
 }
 
+/** Lists the targets of routes, as `web:80`, whose task or container on this node refuses a connection. */
+export async function probeRouteTargets(parts: ObservedParts): Promise<string[]> {
+  const upstreams = parts.routes()?.edgeUpstreams?.filter((it) => it.protocol === 'tcp') ?? []
+  const probes = upstreams.slice(0, maxProbedPorts).map(async (upstream, at) => {
+    await sleep(parts.clock, at * portIntervalMs)
+    const error = await connectToTask(parts, upstream.endpoints, true)
+    return error === 'ECONNREFUSED' ? `${upstream.serviceName}:${upstream.port}` : []
+  })
+  return [...new Set((await Promise.all(probes)).flat())]
+}
+
 async function connectToTask(
   { node, routes }: ObservedParts,
-  listener: ListenerConfig | undefined,
+  endpoints: readonly Endpoint[],
+  isEdge = false,
 ): Promise<string | null> {
-  const endpoint = listener?.endpoints.find((each) => each.node === node.self)
-  if (endpoint === undefined || listener?.closedTargets?.isFallback === true) return null
-  const findTask = () =>
-    routes()?.localTasks.find(({ task, draining }) => task === endpoint.task && !draining)
-  const { targets, gateways } = findTask() ?? {}
-  const target = targets?.[endpoint.targetPort]
+  const { task: id, targetPort } = endpoints.find((each) => each.node === node.self) ?? {}
+  if (targetPort === undefined) return null
+  const findTask = () => routes()?.localTasks.find(({ task, draining }) => task === id && !draining)
+  const { targets, gateways, edgeHost } = findTask() ?? {}
+  const target = isEdge && edgeHost ? `${edgeHost}:${targetPort}` : targets?.[targetPort]
   if (target === undefined) return null
   const error = await probeTcpConnect(target, gateways?.[parseHostPort(target)?.host ?? ''])
-  return findTask()?.targets[endpoint.targetPort] === undefined ? null : error
+  return findTask()?.targets[targetPort] === undefined ? null : error
 }
 
 /** Connects to the published TCP ports of the next live node with a direct path, which shows what its firewall admits. */

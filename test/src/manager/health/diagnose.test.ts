@@ -353,6 +353,38 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     },
     /^published-ports error: nothing serves 80\/tcp and route site: there is no ready task of web$/,
   ],
+  'a target that has closed its port again, which explains the 502 of another node': [
+    {
+      routes: oneRoute,
+      observations: { n1: { gatewayErrors }, n2: { refusingTargets: ['web:80'] } },
+    },
+    /^routes error: n2: web runs, but refuses connections to port 80 of its route$/,
+  ],
+  'an unhealthy stand-alone container behind a route': [
+    {
+      routes: {
+        ...oneRoute,
+        unserved: [{ route: 'site', service: 'wiki', closedTarget: null, isContainer: true }],
+      },
+    },
+    /^routes error: nothing serves route site: container wiki is not ready$/,
+  ],
+  'a closed range of ports, as passive FTP has': [
+    {
+      activeServices: ['web'],
+      observations: {
+        n1: {
+          ports: [91, 92, 93, 94].map((at) => ({
+            ...webPort,
+            port: `${at}/tcp`,
+            tasks: 0,
+            closedTarget: at,
+          })),
+        },
+      },
+    },
+    /^published-ports warning: .* do not listen on port 91-94$/,
+  ],
   'a target that looks ready, but for which two nodes answer 502': [
     { routes: oneRoute, observations: { n1: { gatewayErrors }, n2: { gatewayErrors } } },
     /^routes warning: n1 and n2: requests to web have failed in the last minute: "reset"$/,
@@ -557,7 +589,7 @@ test('reports broken routes, failing servers and the route labels of containers'
   }
   assert.match(
     findingsOf({ routes }).join(),
-    /route b takes.*route a is not served.*includes the nodes.*fails for nas:80.*container c: its node is not chosen/,
+    /error: route a is not served.*warning: route b takes.*includes the nodes.*fails for nas:80.*container c: its node is not chosen/,
   )
 })
 

@@ -10,6 +10,7 @@ import { edgeId } from '#model/cluster/edge.ts'
 import { describeStatus } from '#model/diagnosis/report.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { taskPausedMessage, type NodeRecord, type TaskRecord } from '#model/observed.ts'
+import { tasksOf } from '#model/task.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -241,6 +242,19 @@ test('a task that never becomes ready is reported after minutes, if a port leads
   await expectEvents(cluster, /^Service web has no ready task/)
   t.mock.restoreAll()
   await expectEvents(cluster, /^Resolved: /)
+})
+
+test('a site whose task has exited with 0 and is not restarted is reported', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  const RestartPolicy = { Condition: 'on-failure' } as const
+  const TaskTemplate = { ContainerSpec: { Image: 'i' }, RestartPolicy }
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' }, TaskTemplate })
+  cluster.addService('setup', { TaskTemplate })
+  await cluster.run(10)
+  for (const task of tasksOf(cluster.view.catalog)) cluster.report(task, 'complete')
+  await cluster.run(300)
+  await expectEvents(cluster, /^Service web has no ready task/)
 })
 
 test('a paused task is reported', async () => {
