@@ -193,9 +193,10 @@ class ServiceWatcher {
     }
     const progress = this.#state?.progress
     const counts = progress && `${progress.running} out of ${progress.desired} tasks are running`
+    const state = this.#state?.isWorking ? 'its canary goes on in the background' : counts
     const { Lines, Hint } = this.#explanation
     return new CommandError(exitCodes.notConverged, {
-      what: `service ${this.#name} did not converge within ${timeoutMs / 1000} s: ${counts ?? 'the cluster is not responding'}`,
+      what: `service ${this.#name} did not converge within ${timeoutMs / 1000} s: ${state ?? 'the cluster is not responding'}`,
       why: (Lines.length > 0 ? Lines : errorsOf(progress?.tasks)).join('; '),
       hint: Hint || ps,
     })

@@ -214,6 +214,8 @@ test('service promote returns once a step without a time has begun', async () =>
   const { out } = await meshctl(api.socketPath, ['service', 'promote', 'web'])
   assert.match(out, /canary step 2 of 2: 50% of the traffic until/)
   assert.doesNotMatch(out, /converged/)
+  const { err } = await meshctl(api.socketPath, ['service', 'restart', '--timeout', '5s', 'web'])
+  assert.match(err, /within 5 s: its canary goes on in the background/)
 })
 
 test('a deploy names the virtual IP beside an HTTP route', async () => {
