@@ -1,5 +1,5 @@
 // The flags of `edge update` and `edge enable`.
-import { Option } from 'commander'
+import type { Option } from 'commander'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import type { ContainerProvider } from '#model/edge/container-record.ts'
 import {
@@ -62,7 +62,10 @@ export const updateOptions = (): Option[] => [
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
   repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
   repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
-  new Option('--fallback-rm', "Stop passing hosts to a Swarm's Traefik, if the Swarm is gone"),
+  ...booleanOptions(
+    '--fallback-rm',
+    "Stop passing hosts to a Swarm's Traefik, if the Swarm is gone",
+  ),
   repeatedOption('--limit <name=value>', 'Set a timeout or a limit; see below'),
 ]
 

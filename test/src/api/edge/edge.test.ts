@@ -404,3 +404,13 @@ test("the access log goes either to its file or to the node's log", async () => 
   assert.deepEqual(await after('--tls-default'), [0, 'json'])
   assert.deepEqual(await after('--access-log none'), [0, undefined])
 })
+
+test("edge update --fallback-rm stops passing hosts to a Swarm's Traefik", async () => {
+  await using api = await startApi()
+  const stored = () => storedEdgeSettings(api.mesh.view().catalog).Fallback
+  const Fallback = { Servers: [], Ports: { web: 18_080 }, Nodes: [], Services: [] }
+  await api.call('POST', '/mesh/edge', { Fallback })
+  assert.deepEqual(stored(), Fallback)
+  await succeeded(run(api, 'edge update --fallback-rm'))
+  assert.equal(stored(), null)
+})
