@@ -1,5 +1,6 @@
 // The rules for services: whether the tasks that should run do.
 import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
 import { summarizeError } from '#model/diagnosis/redaction.ts'
 import { countOf } from '#model/diagnosis/report.ts'
@@ -300,17 +301,15 @@ export function describeListeners({ catalog, observed }: ClusterView, name: stri
 /** @param isExplained - Another alert says why the service lacks tasks. */
 function notServing(
   { view, heldServices }: ServiceContext,
-  { id, name }: ServiceView,
+  service: ServiceView,
   tasks: readonly TaskView[],
   isExplained: boolean,
 ): Verdict | null {
-  const about = {
-    kind: 'port-closed',
-    id,
-    subject: name,
-    severity: 'error',
-    holdMs: maxListenDelayMs,
-  } as const
+  const { id, name, ports: published } = service
+  // Traefik on Swarm demands a port even for labels that only define a middleware or a redirect.
+  const hasNoWayIn = published.length === 0 && usedRoutePorts(view.catalog, service).length === 0
+  if (hasNoWayIn && edgeSettingsOf(view.catalog)?.Enabled) return null
+  const about = { kind: 'port-closed', id, subject: name, holdMs: maxListenDelayMs } as const
   const running = tasks.filter(isUp)
   if (running.length === 0) {
     // Under `on-failure`, a task that exits with 0 has no successor.
@@ -319,7 +318,7 @@ function notServing(
     if (!wanted.some((it) => portsOfTask(it.body).targetPorts.size > 0)) return null
     if (isExplained || heldServices.has(name)) return undecided('port-closed', id)
     const what = `service ${name} has no ready task for its ports and routes`
-    return { ...about, what, hint: `see why in ${listTasks(name)}` }
+    return { ...about, severity: 'error', what, hint: `see why in ${listTasks(name)}` }
   }
   const [closed, ...others] = running.map((it) => taskRecordOf(view.observed, it)?.closedPorts)
   if (!closed || others.some((ports) => ports !== closed)) return null

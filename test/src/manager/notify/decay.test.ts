@@ -257,6 +257,22 @@ test('a site whose task has exited with 0 and is not restarted is reported', asy
   await expectEvents(cluster, /^Service web has no ready task/)
 })
 
+test('a closed port that no route uses is not reported', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  const Labels = {
+    'traefik.enable': 'true',
+    'traefik.http.routers.a.rule': 'Host(`a.test`)',
+    'traefik.http.routers.a.service': 'noop@internal',
+    'traefik.http.services.dummy.loadbalancer.server.port': '9999',
+  }
+  cluster.addService('web', { Labels })
+  await cluster.run(10)
+  patchTasks(cluster, { closedPorts: '9999' })
+  await cluster.run(400)
+  await expectEvents(cluster)
+})
+
 test('a paused task is reported', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')
