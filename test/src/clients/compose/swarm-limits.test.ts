@@ -44,7 +44,7 @@ for (const value of ['Dear {{ user }}', '{{range .Items}}{{.}}{{end}}', '{{{{{hi
     const file = withService(`environment: {V: "${value}"}`)
     const loaded = load(file)
     const [template = ''] = specOf(loaded).TaskTemplate.ContainerSpec.Env ?? []
-    const context = { Service: { Labels: {} } } as TemplateContext
+    const context = { Service: { Labels: {} }, Node: { Platform: {} } } as TemplateContext
     assert.deepEqual(expandTemplate(template, context), { kind: 'text', text: `V=${value}` })
     assertMessages(loaded.warnings(), /^1\.yml:4: .*V is not a valid template, so .* as written$/)
     assert.equal(load(file, { isSwarmCompatible: true }).convert(), null)
