@@ -26,16 +26,25 @@ export async function printUrls(
   const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
   const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
   const closed = tasks.map(({ Status }) => parsePortList(readPortWarning(Status.Err)?.closed ?? ''))
-  const isClosed = ({ tcpTarget = 0 }: Destination): boolean =>
-    closed.length > 0 && closed.every((ports) => ports?.includes(tcpTarget))
+  const isClosed = ({ probedPort = 0 }: Destination): boolean =>
+    closed.length > 0 && closed.every((ports) => ports?.includes(probedPort))
   const bound = bindings.filter(({ conflict }) => conflict === undefined)
   const destinations = [...(await sitesOf(session, service)), ...bound]
-  const urls = [...new Set(destinations.flatMap((it) => (isClosed(it) ? [] : it.urls)))]
-  const unserved = destinations.filter(isClosed).flatMap((it) => it.urls)
-  if (unserved.length > 0) io.err(`warning: no task serves ${listOf(unserved)}\n`)
-  if (urls.length > 0) io.out('reachable at:\n')
-  for (const url of urls.slice(0, maxUrls)) io.out(`  ${url}\n`)
-  if (urls.length > maxUrls) io.out(`  … and ${urls.length - maxUrls} more\n`)
+  const print = (title: string, group: readonly Destination[]): void => {
+    const urls = [...new Set(group.flatMap((it) => it.urls))]
+    if (urls.length > 0) io.out(`${title}:\n`)
+    for (const url of urls.slice(0, maxUrls)) io.out(`  ${url}\n`)
+    if (urls.length > maxUrls) io.out(`  … and ${urls.length - maxUrls} more\n`)
+  }
+  const open = destinations.filter((it) => it.probedPort !== undefined && !isClosed(it))
+  const unprobed = destinations.filter((it) => it.probedPort === undefined)
+  const unserved = destinations.filter(isClosed)
+  print('reachable at', open)
+  print('published, but not checked (UDP or host mode)', unprobed)
+  // A task runs as soon as its first port is open, so its other ports may still follow.
+  if (open.length > 0) print('waiting for the target port to open', unserved)
+  else if (unserved.length > 0)
+    io.err(`warning: no task serves ${listOf(unserved.flatMap((it) => it.urls))}\n`)
   for (const { node, port, conflict } of bindings) {
     if (conflict !== undefined)
       io.err(`warning: port ${port} is closed on ${node}: ${showHostError(conflict)}\n`)
@@ -53,7 +62,7 @@ async function sitesOf({ client }: Session, { ID, Spec }: ApiService): Promise<D
   const broken = routers.filter(({ ServiceID, State }) => ServiceID === ID && State !== 'active')
   return routes
     .filter(({ host, prefix }) => !broken.some(({ Name }) => Name?.startsWith(`${host}${prefix}@`)))
-    .map((it) => ({ urls: [`https://${it.host}${port}${it.prefix}`], tcpTarget: it.port }))
+    .map((it) => ({ urls: [`https://${it.host}${port}${it.prefix}`], probedPort: it.port }))
 }
 
 /** Formats the published ports that nodes could not bind, with the reasons. */
@@ -77,7 +86,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
         node: nodeName(node),
         nodeId: node.ID,
         port: name,
-        tcpTarget: isUdp ? undefined : TargetPort,
+        probedPort: isUdp || PublishMode === 'host' ? undefined : TargetPort,
         isHostMode: PublishMode === 'host',
         urls: hostsOf(node, listen).map((host) => `${scheme}://${host}:${port}`),
         conflict: node.Mesh?.PortConflicts?.[name],
@@ -89,7 +98,8 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
 /** The URLs that lead to one port of the tasks. */
 interface Destination {
   readonly urls: readonly string[]
-  readonly tcpTarget: number | undefined
+  /** The target port, unless the node does not probe it. */
+  readonly probedPort: number | undefined
 }
 
 interface PortBinding extends Destination {

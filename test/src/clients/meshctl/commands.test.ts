@@ -27,7 +27,10 @@ test('a host-mode port has a URL only on the nodes of its tasks', async () => {
   const args = ['service', 'create', '-p', 'published=443,target=80,mode=host', 'img']
   const { code, out, err } = await meshctl(server.socketPath, args)
   assert.equal(code, 0, err)
-  assert.match(out, /running on n1\n[^]*reachable at:\n {2}https:\/\/127\.0\.0\.1:443\n$/)
+  assert.match(
+    out,
+    /running on n1\n.*\npublished, but not checked.*\n {2}https:\/\/127\.0\.0\.1:443\n$/,
+  )
 })
 
 test('warns of a port that a node could not bind, and omits its URL', async () => {
@@ -57,6 +60,7 @@ test('prints the URLs of a listen label, and warns of a closed UDP port', async 
     'udp://127.0.0.2:53',
     'udp://127.0.0.3:53',
   ])
+  assert.match(out, /:8080\npublished, but not checked.*\n {2}udp:/)
   assert.equal(err, 'warning: port 53/udp is closed on n1: "permission denied"\n')
 })
 

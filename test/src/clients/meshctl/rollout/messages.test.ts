@@ -69,7 +69,13 @@ for (const [name, command] of Object.entries(commands)) {
     ])
     assert.match(out, /waiting for port 8080; it listens on 80\n/)
     assert.equal((out + err).match(/is closed/g)?.length, 1)
-    assert.match(out, /reachable at:\n( {2}http:\S+:82\n){3}$/)
+    assert.match(out, /reachable at:\n( {2}http:\S+:82\n){3}waiting for .*\n {2}https:\/\/a.test\n/)
+    assert.doesNotMatch(err, /no task serves/)
+  })
+
+  test(`${name}: a task without any open port gets a warning`, async () => {
+    const { out, err } = await deploy(command, [['running', 'target ports 80,8080 are closed: x']])
+    assert.doesNotMatch(out, /reachable/)
     assert.match(err, /warning: no task serves https:\/\/a.test, http:\/\/127.0.0.1:81/)
   })
 }
