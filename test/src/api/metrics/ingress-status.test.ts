@@ -3,6 +3,7 @@ import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { toIngressReport } from '#api/metrics/ingress-report.ts'
+import { edgeReplies } from '#ingress/router/edge-router.ts'
 import { HttpCounters } from '#ingress/stats/counters.ts'
 import type { IngressPort } from '#model/observed.ts'
 import { startApi } from '#test/support/api-server.ts'
@@ -36,9 +37,14 @@ function routeCount(id: string, status: number, latencyMs: number) {
 /**
  * Starts three nodes: the one that is queried, one with a port conflict, and an unreachable one.
  */
-async function startThree() {
+async function startThree(extra: object = {}) {
   const other = createServer((_req, res) =>
-    res.end(JSON.stringify(toIngressReport([conflicting], [routeCount('site', 502, 30)]))),
+    res.end(
+      JSON.stringify({
+        ...toIngressReport([conflicting], [routeCount('site', 502, 30)]),
+        ...extra,
+      }),
+    ),
   )
   await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
   const agent = new Agent()
@@ -144,6 +150,29 @@ test('ingress errors names the nodes whose errors it does not know', async () =>
   const { out, err } = await meshctl(cluster.server.socketPath, ['ingress', 'errors'])
   assert.match(out, /^LAST +NODE .*REASON\n$/)
   assert.match(err, /^warning: node n2 needs version 0\.8.*\nwarning: node n3 cannot be reached/)
+})
+
+test('ingress errors names a route that is off, for its own host only', async () => {
+  const miss = { Status: '404', Reason: edgeReplies.noRoute.reason, Detail: '', Client: '' }
+  const Errors = ['https://off.test', 'https://ff.test'].map((Target) => ({
+    ...miss,
+    Target,
+    Count: 1,
+    LastAtMs: 8e15,
+  }))
+  await using cluster = await startThree({ Errors })
+  const run = (line: string) => meshctl(cluster.server.socketPath, line.split(' '))
+  await run('edge enable')
+  const labels = [
+    'enable=true',
+    'http.routers.a.rule=Host(`off.test`)',
+    'http.routers.a.entrypoints=none',
+    'http.services.a.loadbalancer.server.port=80',
+  ]
+  await run(`service create -d ${labels.map((it) => `-l traefik.${it}`).join(' ')} img`)
+  const { out } = await run('ingress errors')
+  assert.match(out, /\/off\.test .*route a\S* is off/)
+  assert.match(out, /\/ff\.test .*this request\n/)
 })
 
 test('a worker reports its own ports, but does not serve the list', async () => {
