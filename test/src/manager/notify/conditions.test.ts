@@ -286,7 +286,10 @@ test('a task that reports an error instead of starting is reported late', async 
   await cluster.run(100)
   assert.deepEqual(cluster.take(), [])
   await expectEvents(cluster, 'Service web has a task that does not start')
-  assert.equal(lastEvent(cluster)?.detail, '"the registry does not respond"')
+  assert.equal(
+    lastEvent(cluster)?.detail,
+    '"the registry does not respond: …"; the rest may quote a secret, so only `meshctl service ps --no-trunc web` shows it',
+  )
 })
 
 test('a move that keeps its tasks stopped is reported', async () => {
