@@ -136,11 +136,12 @@ function checkEdgeCertificates(
   const affected = certificates.flatMap(({ Names, Source, Status, ...report }) => {
     const notAfterMs = parseRfc3339(report.NotAfter ?? '') ?? Infinity
     const isUsed = Source === 'own' || report.OrderedNames.length > 0 || 'LastError' in report
+    // A certificate that meshd does not renew counts when its end is near.
     // ACME certificates may be valid for a few days only, so they count once their renewal fails.
     const isDue =
-      Source === 'own'
+      Source === 'own' || report.OrderedNames.length === 0
         ? notAfterMs - nowMs < minWarnMs
-        : Status === 'expired' || (Status !== 'none' && report.LastError !== undefined)
+        : Status === 'expired' || report.LastError !== undefined
     return isUsed && isDue ? { name: Names[0] ?? '', Source, notAfterMs } : []
   })
   const groups = Map.groupBy(affected, (it) => `${it.Source} ${it.notAfterMs <= nowMs}`)

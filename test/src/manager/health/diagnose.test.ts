@@ -555,6 +555,13 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
       ],
     },
   ],
+  'a certificate that is no longer renewed, long before its end': [
+    { edgeCertificates: [certificate(900, { ...acme, OrderedNames: [], LastError: 'off' })] },
+  ],
+  'a certificate that is no longer renewed, near its end': [
+    { edgeCertificates: [certificate(9, { ...acme, OrderedNames: [], LastError: 'off' })] },
+    /^certificates warning: the edge's certificate for a.test expires at/,
+  ],
   'an own certificate that expired, and a renewal that fails': [
     { edgeCertificates: [certificate(-1, {}), certificate(9, { ...acme, LastError: 'refused' })] },
     /^certificates error: the edge's certificate for a.test expired at/,
