@@ -16,7 +16,7 @@ import { failingControllers, faultyHost, nodeDown, unusableDisk } from './node-r
 import { deadReceivers } from './notify-rules.ts'
 import { lostQuorum } from './raft-rules.ts'
 import { danglingReferences } from './reference-rules.ts'
-import { closedEdge } from './route-rules.ts'
+import { closedEdge, unreadyContainers } from './route-rules.ts'
 import { serviceConditions, type ServiceFacts } from './service-rules.ts'
 import { closedPorts } from './traffic-rules.ts'
 import { lostVolumes, stuckTransfers } from './volume-rules.ts'
@@ -43,6 +43,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
   ])
   yield danglingReferences(view.catalog)
   yield closedEdge(view)
+  yield unreadyContainers(view)
   yield* serviceConditions(facts)
 }
 

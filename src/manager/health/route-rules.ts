@@ -1,6 +1,6 @@
 import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
-import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import {
   observedNodes,
@@ -19,6 +19,7 @@ import {
   type DoctorCheck,
 } from './check.ts'
 import type { Condition } from './condition.ts'
+import { maxListenDelayMs } from './service-rules.ts'
 import { unservedFindings } from './unserved-rules.ts'
 
 const maxBrokenRoutes = 10
@@ -152,4 +153,24 @@ export function closedEdge(view: ClusterView): Condition[] {
   const what = 'no node serves the edge'
   const why = `none meets ${compiled.settings.Constraints?.join(' and ')}`
   return [{ ...about, id: 'nodes', subject: 'edge', what, why, hint: selectNodes }, ...ofRoutes]
+}
+
+/** Reports the stand-alone containers of routes for which no container is ready. */
+export function unreadyContainers(view: ClusterView): Condition[] {
+  const unready = (servedEdgeOf(view)?.routers ?? []).flatMap(({ target, isInactive }) => {
+    const members = target.kind === 'forward' && !isInactive ? target.upstream.members : []
+    const isUnserved = members.every(
+      ({ container }) => container && recordOfContainer(view, container)?.isReady === false,
+    )
+    return isUnserved ? members.map(({ serviceName }) => serviceName) : []
+  })
+  return [...new Set(unready)].map((name) => ({
+    kind: 'port-closed',
+    id: `container/${name}`,
+    subject: name,
+    severity: 'error',
+    what: `container ${name} is not ready, so nothing serves its route`,
+    hint: 'see why in `docker ps` and `docker logs` on its node',
+    holdMs: maxListenDelayMs,
+  }))
 }

@@ -280,7 +280,7 @@ function pausedTask(
 }
 
 /** A task may take minutes to get its image, to become healthy or to open its port. */
-const maxListenDelayMs = 5 * 60_000
+export const maxListenDelayMs: number = 5 * 60_000
 
 /** Returns the severity and hint for a list of closed target ports. A range may be opened on demand. */
 export function judgeClosedPorts(closed: string): Pick<Condition, 'severity' | 'hint'> {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { examineRoutes } from '#api/edge/route-list.ts'
+import { unreadyContainers } from '#manager/health/route-rules.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { NodeDescription } from '#model/docker.ts'
@@ -81,6 +82,11 @@ test('route ls and doctor name a container that cannot be dialled, and a node th
   const examine = () => examineRoutes(api.mesh.view(), new Map(), api.mesh.self)
   assert.match(examine()?.broken.join() ?? '', /container web on \S+: it is on several networks/)
   assert.match(examine()?.listings[0]?.problem ?? '', /2 of them have no routes/)
+  const alerts = () => unreadyContainers(api.mesh.view()).map(({ what }) => what)
+  assert.deepEqual(alerts(), [])
+  const records = new Map([['a'.repeat(12), { ...web, isReady: false }]])
+  api.mesh.listings.set(id, { records, omitted: 0 })
+  assert.match(alerts().join(), /^container web.* is not ready/)
   api.mesh.listings.clear()
   assert.equal(examine()?.listings[0]?.problem, 'their node does not report them')
 })
