@@ -14,6 +14,13 @@ import { visit, visitDuring } from '#test/support/load/site-clients.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 
 const site = { address: '198.18.45.1', host: 'shop.test', body: 'shop' }
+/** Only Traefik's dynamic file routes it. */
+const fileSite = { ...site, host: 'help.test', body: 'help' }
+const dynamicFile = `
+http:
+  routers: { help: { rule: 'Host(\`${fileSite.host}\`)', service: help } }
+  services: { help: { loadBalancer: { servers: [{ url: 'http://shop_help' }] } } }
+`
 const client = '198.18.45.2'
 /** Traefik's program needs the machine's dynamic loader. */
 const libraries = ['/lib', '/lib64'].filter(existsSync).map((path) => `'${path}:${path}:ro'`)
@@ -35,10 +42,12 @@ services:
     entrypoint: [/traefik]
     command: ${entryPoints.join(' ')} --entrypoints.websecure.http.tls=true
       --providers.swarm.exposedbydefault=false --providers.swarm.refreshSeconds=500ms
-      --providers.providersThrottleDuration=100ms
+      --providers.providersThrottleDuration=100ms --providers.file.filename=/dynamic.yml
+    configs: [{ source: dynamic, target: /dynamic.yml }]
     ports: [{ target: 80, published: 80, mode: host }, { target: 443, published: 443, mode: host }]
     volumes: ['${traefik}:/traefik:ro', '${socket}:/var/run/docker.sock', ${libraries.join()}]
     deploy: { endpoint_mode: dnsrr }
+configs: { dynamic: { file: dynamic.yml } }
 `
 
 /** Only the client's own address passes the guard. The log would show a second writer. */
@@ -57,6 +66,11 @@ services:
         - traefik.http.routers.shop.middlewares=office
         - traefik.http.middlewares.office.ipallowlist.sourcerange=${client}
         - traefik.http.services.shop.loadbalancer.server.port=80
+  help:
+    image: busybox
+    stop_signal: SIGKILL
+    command: [sh, -c, 'echo help >/tmp/index.html && exec httpd -f -p 80 -h /tmp']
+    deploy: { endpoint_mode: dnsrr }
   db:
     image: busybox
     command: [sh, -c, 'trap "sleep 0.5; echo stop >>/data/log; exit" TERM; echo start >>/data/log; sleep 999 & wait']
@@ -79,6 +93,7 @@ test(
       ip -n ${host.name} address add ${site.address}/24 dev public && ip -n ${host.name} link set public up
       ip netns exec ${host.name} sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'`
     execFileSync('sh', ['-ec', cable])
+    writeFileSync(join(cluster.dir, 'dynamic.yml'), dynamicFile)
     const stacks = { proxy: proxyStack(await condaProgram('traefik'), socket), shop: shopStack }
     for (const [name, content] of Object.entries(stacks)) {
       const file = join(cluster.dir, `${name}.yml`)
@@ -94,7 +109,7 @@ test(
       engine.docker('service', 'ls', '-f', 'name=shop', '--format={{.Replicas}}')
     const log = (): string => readFileSync(join(engine.volumeDir('shop_data'), '_data/log'), 'utf8')
     await waitFor('Traefik serves the site', isServed)
-    await waitFor('the Swarm runs the stack', async () => (await replicas()) === '1/1\n1/1')
+    await waitFor('the Swarm runs the stack', async () => (await replicas()) === '1/1\n1/1\n1/1')
     await run('edge import proxy_traefik')
 
     const { promise: isBehind, resolve } = Promise.withResolvers<void>()
@@ -105,7 +120,7 @@ test(
       await moveIn
       await waitFor(
         'the Swarm runs nothing of the stack',
-        async () => (await replicas()) === '0/0\n0/0',
+        async () => (await replicas()) === '0/0\n0/0\n0/0',
       )
       await assert.rejects(
         engine.docker(
@@ -121,11 +136,14 @@ test(
       assert.equal(log(), 'start\nstop\nstart\n')
       await run('import shop --back --yes')
     }
-    const { count, failures } = await visitDuring(site, moveInAndBack())
-    t.diagnostic(`${count} requests`)
-    assert.deepEqual(failures, [])
+    const move = moveInAndBack()
+    const visits = await Promise.all([site, fileSite].map((it) => visitDuring(it, move)))
+    for (const { count, failures } of visits) {
+      t.diagnostic(`${count} requests`)
+      assert.deepEqual(failures, [])
+    }
     assert.equal(log(), 'start\nstop\nstart\nstop\nstart\n')
-    assert.equal(await replicas(), '1/1\n1/1')
+    assert.equal(await replicas(), '1/1\n1/1\n1/1')
     assert.equal((await daemon.meshctl('service', 'ls', '-q')).stdout, '')
 
     await run('import --yes proxy --back')

@@ -6,6 +6,7 @@ import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import { errorsOf } from '../rollout/convergence.ts'
 import type { Session } from '../session/session.ts'
+import { fileRoutersOf } from './links.ts'
 import type { BothSides, MovingService } from './plan.ts'
 import {
   markOf,
@@ -235,10 +236,13 @@ export class Handover {
   }
 
   async #findRouteProblems(needsTasks: boolean): Promise<string[]> {
-    const { session, traefik, isForced } = this.#deps
+    const { session, sides, traefik, isForced } = this.#deps
     const routes = traefik === null ? [] : await session.client.call('GET /mesh/routes')
+    const ofFile = this.#active
+      .filter(({ Spec }) => this.#monitored.includes(Spec.Name))
+      .flatMap(({ Spec }) => fileRoutersOf(Spec, sides.here.edge).map(({ name }) => name))
     return routes.flatMap(({ Name, ServiceName, State, Targets = [], Tasks, Problems }) => {
-      if (Name === undefined || !this.#monitored.includes(ServiceName)) return []
+      if (!Name || !(this.#monitored.includes(ServiceName) || ofFile.includes(Name))) return []
       const isBroken = State !== 'active' || Problems.some((it) => it.includes('no service has'))
       const isFailing = isBroken ? !isForced : needsTasks && Targets.length > 0 && Tasks === 0
       return isFailing ? `route ${Name} would fail: ${Problems.at(-1) ?? 'it has no task'}` : []

@@ -18,6 +18,7 @@ import {
   checkLinks,
   checkNodes,
   checkReturn,
+  describeLink,
   describeService,
   hasMoved,
   type BothSides,
@@ -25,7 +26,7 @@ import {
   type MovingService,
 } from './plan.ts'
 import { markOf, unmarked } from '../swarm/import-mark.ts'
-import { isTraefik, SwarmTraefik } from './swarm-traefik.ts'
+import { isTraefik, restartNote, SwarmTraefik } from './swarm-traefik.ts'
 import { networksOf, SwarmClient } from './swarm.ts'
 
 /** The flags of `import`. */
@@ -101,7 +102,7 @@ async function readSides({ client }: Session, swarm: SwarmClient): Promise<BothS
     client.services(),
     client.call('GET /tasks'),
     client.call('GET /mesh/volumes'),
-    client.call('GET /mesh/edge', { query: { brief: true } }),
+    client.call('GET /mesh/edge'),
   ])
   if (there.nodes.some((node) => 'Mesh' in node))
     throw usageError(
@@ -197,7 +198,7 @@ async function planTakeOver(
 ): Promise<() => Promise<void>> {
   const { session, swarm, sides, services, traefik, includesTraefik, report } = move
   checkNodes(sides, report)
-  if (includesTraefik || services.some((it) => !it.phase)) await traefik?.checkGuards(report)
+  if (includesTraefik || services.some((it) => !it.phase)) traefik?.checkGuards(report)
   for (const service of services)
     checkImport(
       service,
@@ -261,17 +262,17 @@ function planReturn(move: StackMove): () => Promise<void> {
     if (stacks.has(stackOf(Spec)) && !services.some((it) => it.Spec.Name === Spec.Name))
       report.obstacles.push(`the Swarm has no service ${Spec.Name}; remove it here first`)
     else if (!stacks.has(stackOf(Spec)) && traefik?.needs(Spec))
-      report.obstacles.push(
-        `${stackOf(Spec)} must move too, so add its name: Traefik needs ${Spec.Name}`,
-      )
+      report.obstacles.push(describeLink(sides.there, stackOf(Spec), `Traefik needs ${Spec.Name}`))
   }
   describeSteps(move, 'here', 'in the Swarm')
   if (services.length > 0)
     report.notes.push(
       'the Swarm runs its own specs; the services here are removed, with any changes',
     )
-  if (includesTraefik)
+  if (includesTraefik) {
     report.steps.push(`disable the edge, and give ${traefik?.spec.Name} its ports`)
+    report.notes.push(restartNote)
+  }
   return async () => {
     if (services.length > 0) {
       await traefik?.moveBehindEdge()

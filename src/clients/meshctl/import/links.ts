@@ -1,4 +1,5 @@
 // Finds the services that cannot be on different sides. It is pure.
+import { memoize } from '#model/catalog-object.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import { noDeclarations, type Declarations } from '#model/edge/declarations.ts'
@@ -6,6 +7,7 @@ import { splitReference } from '#model/edge/reference.ts'
 import { entryPointsFor, withDefaults } from '#model/edge/router-defaults.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
+import { readDynamicFile } from '#model/edge/traefik/dynamic-file.ts'
 import { readTraefikLabels } from '#model/edge/traefik/labels.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { attachmentsOf, networksOf } from './swarm.ts'
@@ -27,12 +29,28 @@ function declarationsOf(
   return { ...declarations, routers }
 }
 
+const dynamicFileOf = memoize(({ Dynamic = {} }: EdgeSettings) => readDynamicFile(Dynamic))
+
+/** Lists the routers of the dynamic file that lead to a service, by its name or by a backend in its labels. */
+export function fileRoutersOf(spec: ServiceSpec, edge: EdgeSettings): Declarations['routers'] {
+  const { routers, backends } = dynamicFileOf(edge)
+  const names = referencesTo(spec, edge).map((it) => it.toLowerCase())
+  const named = backends.filter((it) =>
+    it.servers?.some((to) => names.includes(serviceAt(to.host))),
+  )
+  const own = describeAll('backend', [...named, ...declarationsOf(spec, edge).backends])
+  return routers
+    .filter(({ backend }) => describeAll('backend', [backend]).some((it) => own.includes(it)))
+    .flatMap((router) => withDefaults(router, edge))
+}
+
 /** Stands for the traffic of a router that the edge cannot tell from Traefik's by a host name. */
 export const anyHost = '*'
 
 /** Lists the hosts of a service's routers, possibly with `anyHost`. */
 export function routedHostsOf(spec: ServiceSpec, edge: EdgeSettings): string[] {
-  const hosts = declarationsOf(spec, edge).routers.flatMap((router) => {
+  const routers = [...declarationsOf(spec, edge).routers, ...fileRoutersOf(spec, edge)]
+  const hosts = routers.flatMap((router) => {
     const named = router.entryPoints.length > 0 ? entryPointsFor(router, edge) : []
     const matchers = router.matcher === null ? [] : hostMatchersOf(router.matcher)
     return [
@@ -49,12 +67,14 @@ const describeAll = (kind: string, objects: readonly (string | { name: string })
     .map((it) => splitReference(typeof it === 'string' ? it : it.name))
     .map((it) => `${kind} ${it.name}@${it.provider}`)
 
+const serviceAt = (host: string): string => `service ${host.replace(/^tasks\./, '')}`
+
 /** Lists what a configuration refers to: the hosts of its URLs, and the middlewares in the Swarm's labels. */
 export function referencesIn(configuration: unknown): string[] {
   const text = JSON.stringify(configuration)
   const hosts = text.match(/(?<=:\/\/)[\w.-]+/g) ?? []
   return [
-    ...hosts.map((host) => `service ${host.replace(/^tasks\./, '')}`),
+    ...hosts.map(serviceAt),
     ...describeAll('middleware', text.match(/[\w-]+@(?:swarm|docker)\b/g) ?? []),
   ]
 }
@@ -80,9 +100,10 @@ function resourcesOf(spec: ServiceSpec, networks: ReadonlyMap<string, string>, e
   const chained = middlewares.flatMap(({ definition: it }) =>
     it.kind === 'chain' ? it.references : [],
   )
+  const routed = [...routers, ...fileRoutersOf(spec, edge)].flatMap((it) => it.middlewares)
   const used = [
     ...referencesIn(middlewares),
-    ...describeAll('middleware', [...routers.flatMap((it) => it.middlewares), ...chained]),
+    ...describeAll('middleware', [...routed, ...chained]),
     ...describeAll(
       "Traefik's service",
       routers.map(({ backend }) => backend),

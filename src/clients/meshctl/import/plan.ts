@@ -111,6 +111,12 @@ export function checkNodes({ there, here }: BothSides, { obstacles }: MoveReport
   }
 }
 
+/** Says what to do about a stack that cannot stay behind. Only a stack that the Swarm has can be named. */
+export const describeLink = ({ services }: SwarmState, stack: string, reason: string): string =>
+  services.some((it) => stackOf(unmarked(it).Spec) === stack)
+    ? `${stack} must move too, so add its name: ${reason}`
+    : `${stack} exists only in meshd, so remove it here and deploy it to the Swarm first: ${reason}`
+
 /**
  * Names the stacks that must move too.
  *
@@ -149,8 +155,7 @@ export function checkLinks(
     for (const { Name } of staying.filter(isHostless))
       notes.push(`service ${Name}: its routers without a host name do not get the hosts that move`)
   }
-  for (const [stack, reason] of linked)
-    obstacles.push(`${stack} must move too, so add its name: ${reason}`)
+  for (const [stack, reason] of linked) obstacles.push(describeLink(there, stack, reason))
   for (const name of exempt.filter((it) => moving.flatMap(namesOf).includes(it))) {
     const others = staying.filter((it) => namesOf(it).includes(name)).map(({ Name }) => Name)
     if (others.length > 0)
@@ -161,7 +166,7 @@ export function checkLinks(
 /** @param imageVolumes - The paths that the service's image declares as volumes. */
 export function checkImport(
   { ID, Spec, UpdateStatus, order, places, phase, counterpart }: MovingService,
-  { there }: BothSides,
+  { there, here }: BothSides,
   imageVolumes: readonly string[],
   { obstacles, risks, notes }: MoveReport,
 ): void {
@@ -202,6 +207,19 @@ export function checkImport(
     refuse(
       `would start empty, because ${source} holds an id that changes; move the data to a name with {{.Node.Hostname}} or {{.Service.Name}} first`,
     )
+  for (const { name, hostname } of homesOf(Spec, places)) {
+    // A home outlasts `--back`. With several users of the name, only the daemon knows whose home it is.
+    const users = there.services.filter((it) =>
+      localDataOf(it.Spec).some((to) => to.source === name),
+    )
+    if (users.length > 1) continue
+    const homes = here.volumes.filter((it) => it.Name === name && it.Kind === 'kept' && it.HomeID)
+    const old = homes.find(({ Services }) => Services.every((it) => it === Name))
+    if (old && !homes.some(({ HomeID }) => hostnameOf(here.nodes, HomeID) === hostname))
+      refuse(
+        `runs on ${hostname}, but volume ${name} has its home on ${old.Home}; if ${hostname} has the current data, run \`meshctl volume restore ${old.Reference} --from ${hostname}\`, and otherwise constrain the Swarm's service to ${old.Home}`,
+      )
+  }
   const mounts = classifyMounts(Spec)
   if (Mode?.Replicated && mounts.some((it) => it.isPerSlot)) {
     if (places.some(({ slot }, at) => slot !== at + 1))

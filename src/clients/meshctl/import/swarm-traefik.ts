@@ -35,6 +35,10 @@ const keepAliveMs = 4000
 /** A stopping Traefik holds its ports but accepts nothing, so its last requests get only this long. */
 const stopSeconds = 1
 
+/** The engine binds a port while it starts a container, and Traefik listens before it has read its routes. */
+export const restartNote =
+  'while Traefik restarts, its sites refuse connections and then answer 404, for a few seconds in all'
+
 const hostPortsOf = (holder?: { readonly Ports?: readonly PortConfig[] }): Set<number> =>
   new Set(holder?.Ports?.flatMap((it) => (it.PublishMode === 'host' && it.PublishedPort) || []))
 
@@ -199,12 +203,13 @@ export class SwarmTraefik {
     )
     report.notes.push(
       `ports ${to} of ${hosts.join(', ')} must be open to the nodes, and to no one else`,
+      restartNote,
     )
   }
 
   /** Reports a difference from the edge's copy of Traefik's guards. A move can take weeks. */
-  async checkGuards({ risks }: MoveReport): Promise<void> {
-    const edge = await this.#session.client.call('GET /mesh/edge')
+  checkGuards({ risks }: MoveReport): void {
+    const { edge } = this.#sides.here
     if (this.#imported === undefined || edge.RuleSyntax === undefined) return
     const own = storedFormOf(this.#imported.settings)
     const pairs = {

@@ -99,6 +99,16 @@ test('a volume that has moved does not go back, also if it moves after the plan'
   assert.deepEqual(sides.swarm.running, [])
 })
 
+test('the plan refuses a task that has left the home of an earlier import', async (t) => {
+  const sides = new TwoSides(t)
+  sides.home = 'n1'
+  await assertRefused(
+    sides,
+    'shop --dry-run',
+    /shop_db runs on n2, but volume data has its home on n1/,
+  )
+})
+
 test('a stack that was changed here does not go back unasked', async (t) => {
   const sides = new TwoSides(t)
   await sides.run('shop')
@@ -109,7 +119,7 @@ test('a stack that was changed here does not go back unasked', async (t) => {
   await assertRefused(
     sides,
     'shop --back --force',
-    /report must move too.*volume data[^]*no service shop_new/,
+    /report exists only in meshd.*volume data[^]*no service shop_new/,
   )
 })
 
@@ -236,6 +246,23 @@ test('Traefik moves last, with what it needs and with the routers that have no h
   await assertRefused(needing, 'shop', /Traefik needs shop_db/)
   sides.edge = { ...defaultEdgeSettings, Enabled: true }
   await assertRefused(sides, 'shop', /`meshctl edge import proxy_traefik`/)
+})
+
+test("the dynamic file routes a service by its name, or by a backend in the service's labels", async (t) => {
+  const sides = behindTraefik(t, { Args: ['--entrypoints.web.address=:8000'] })
+  const labels = { 'traefik.http.services.api.loadbalancer.server.port': '80' }
+  sides.swarm.put(specOf('shop_api', {}, {}, labels))
+  sides.swarm.put(specOf('shop_help'))
+  const routers = {
+    api: { rule: 'Host(`api.test`)', service: 'api@swarm' },
+    help: { rule: 'Host(`b.test`) && Path(`/help`)', service: 'help' },
+  }
+  const services = { help: { loadBalancer: { servers: [{ url: 'http://tasks.shop_help' }] } } }
+  sides.edge = { ...sides.edge, Dynamic: { http: { routers, services } } }
+  const { out, err } = await sides.run('shop --dry-run')
+  assert.match(out, /start shop_api here, switch .*api.test/)
+  assert.match(out, /start shop_help here, switch b.test,/)
+  assert.match(err, /blog must move too.*host b.test/)
 })
 
 test('a deploy to the Swarm does not find a moved service in its stack', async (t) => {

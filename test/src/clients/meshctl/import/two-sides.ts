@@ -200,6 +200,7 @@ export class TwoSides {
         Name: 'data',
         Reference: 'data',
         Kind: 'kept',
+        Home: this.home ?? '',
         HomeID: this.home ?? '',
         Services: [],
         Copies,
