@@ -307,10 +307,8 @@ export class SwarmTraefik {
     return this.#swarm.wait(`${Name} does not run on its new ports`, async () => {
       const tasks = await this.#swarm.tasksOf(this.#service.ID)
       const ready = this.#sides.there.nodes.filter(isReady)
-      const old = tasks.filter(
-        (it) =>
-          it.DesiredState === 'shutdown' && mayRun(it) && ready.some(({ ID }) => ID === it.NodeID),
-      )
+      const live = tasks.filter((it) => mayRun(it) && ready.some(({ ID }) => ID === it.NodeID))
+      const old = live.filter((it) => it.DesiredState === 'shutdown')
       for (const { Status } of old)
         await this.#swarm
           .post(`/containers/${Status.ContainerStatus?.ContainerID}/stop`, undefined, {
@@ -326,7 +324,10 @@ export class SwarmTraefik {
       const wanted = this.#places.filter(({ hostname }) =>
         ready.map(hostOf).includes(hostname),
       ).length
-      if (old.length === 0 && current.length >= Math.max(1, wanted)) return []
+      // With start-first, the Swarm tells the old task to stop only some time after the new task runs.
+      const isReplaced =
+        old.length === 0 && live.filter(isRunning).every((it) => current.includes(it))
+      if (isReplaced && current.length >= Math.max(1, wanted)) return []
       return [`${current.length} of ${wanted} tasks run`, ...errorsOf(tasks)]
     })
   }
