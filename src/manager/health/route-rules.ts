@@ -138,11 +138,13 @@ export function closedEdge(view: ClusterView): Condition[] {
   if (compiled === null) return []
   const about = { kind: 'edge', severity: 'error' } as const
   const closed = compiled.routers.filter(
-    ({ target, problems, isDuplicate, isInactive }) =>
+    ({ target, problems, entryPoints, isDuplicate, isInactive }) =>
       !isDuplicate &&
       !isInactive &&
       problems.length > 0 &&
-      (target.kind === 'none' || (target.kind === 'respond' && target.status === 503)),
+      (entryPoints.length === 0 ||
+        target.kind === 'none' ||
+        (target.kind === 'respond' && target.status === 503)),
   )
   const ofRoutes = [...Map.groupBy(closed, (it) => it.service)].map(([{ id, name }, routers]) => {
     const what = `the edge does not serve a route of ${name}`

@@ -329,3 +329,15 @@ test('a job whose node is removed during a run has one finding, which names the 
   )
   assert.equal(problemsOf(cluster, 'services'), '')
 })
+
+test('a route whose entry point does not exist is reported', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  const Labels = {
+    'traefik.enable': 'true',
+    'traefik.http.routers.web.entrypoints': 'missing',
+    'traefik.http.services.web.loadbalancer.server.port': '80',
+  }
+  cluster.addService('web', { Labels })
+  await expectEvents(cluster, /^The edge does not serve a route of web/)
+})
