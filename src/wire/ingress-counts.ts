@@ -2,10 +2,12 @@
 // names are wire names, because the ingress may be of an older build than the daemon.
 
 import * as z from 'zod'
+import { asData, printable } from '#mesh/base/mesh-error.ts'
+import type { IngressError } from '#model/responses/extensions.ts'
 import { maxFigure } from '#model/stats/sum-counts.ts'
 import { clientCells } from '#model/traffic/client-groups.ts'
 import { emptyVersionCount, latencyBuckets } from '#model/traffic/figures.ts'
-import { ingressErrorsSchema } from './ingress-errors.ts'
+import { maxErrorRows } from './ingress-errors.ts'
 import {
   capacityBounds,
   dropReasons,
@@ -13,6 +15,28 @@ import {
   latencyBoundsMs,
   maxSeries,
 } from './ingress-series.ts'
+
+const maxErrorTextLength = 256
+
+/** A client chooses host names and subjects, and a worker can report any text. */
+const errorText = z
+  .string()
+  .overwrite((value) => asData(printable(value)).slice(0, maxErrorTextLength))
+
+/** Validates the rows of an `ErrorTable`. */
+export const ingressErrorsSchema: z.ZodType<readonly IngressError[]> = z
+  .array(
+    z.object({
+      Status: errorText,
+      Reason: errorText,
+      Target: errorText,
+      Detail: errorText,
+      Client: errorText,
+      Count: z.int().min(0),
+      LastAtMs: z.number().min(0).max(8e15),
+    }),
+  )
+  .max(maxErrorRows)
 
 /** Validates a counter, a gauge or a rate that an ingress or another node reports. */
 export const figureSchema = z.number().min(0).max(maxFigure)

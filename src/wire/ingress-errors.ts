@@ -1,6 +1,4 @@
 // Why requests and TLS handshakes have failed, for `meshctl ingress errors` and the metrics.
-import * as z from 'zod'
-import { asData, printable } from '#mesh/base/mesh-error.ts'
 import type { IngressError } from '#model/responses/extensions.ts'
 
 /** One failed request or handshake. */
@@ -11,25 +9,8 @@ export const sentByTask = 'the application itself sent this status'
 
 const maxReasons = 128
 const maxRowsPerReason = 8
-const maxTextLength = 256
-
-/** A client chooses host names and subjects, and a worker can report any text. */
-const text = z.string().overwrite((value) => asData(printable(value)).slice(0, maxTextLength))
-
-/** Validates the rows of an `ErrorTable`. */
-export const ingressErrorsSchema: z.ZodType<readonly IngressError[]> = z
-  .array(
-    z.object({
-      Status: text,
-      Reason: text,
-      Target: text,
-      Detail: text,
-      Client: text,
-      Count: z.int().min(0),
-      LastAtMs: z.number().min(0).max(8e15),
-    }),
-  )
-  .max(maxReasons * (maxRowsPerReason + 1))
+/** The most rows of an `ErrorTable`. Their schema is in `ingress-counts.ts`, which no worker thread loads. */
+export const maxErrorRows = maxReasons * (maxRowsPerReason + 1)
 
 /**
  * Counts equal errors in bounded memory. Each reason keeps its own latest rows, so that a scanner's

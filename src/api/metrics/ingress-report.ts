@@ -1,8 +1,7 @@
 import * as z from 'zod'
 import type { IngressPort } from '#model/observed.ts'
 import type { ApiIngressPort, IngressReport } from '#model/responses/extensions.ts'
-import { figureSchema, type KeyedHttpCount } from '#wire/ingress-counts.ts'
-import { ingressErrorsSchema } from '#wire/ingress-errors.ts'
+import { figureSchema, ingressErrorsSchema, type KeyedHttpCount } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema: z.ZodType<IngressReport> = z.object({

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ErrorTable, ingressErrorsSchema } from '#wire/ingress-errors.ts'
+import { ingressErrorsSchema } from '#wire/ingress-counts.ts'
+import { ErrorTable } from '#wire/ingress-errors.ts'
 
 const error = {
   Status: '502',
