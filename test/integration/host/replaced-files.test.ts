@@ -13,7 +13,7 @@ import { relayPidOf, SocketRelay } from '#node/containers/socket-relay/socket-re
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { DaemonCluster, waitUntilUp } from '#test/support/daemon.ts'
+import { DaemonCluster, sleep, waitUntilUp } from '#test/support/daemon.ts'
 import { expectFindings } from '#test/support/doctor.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
@@ -63,8 +63,11 @@ for (const [name, script] of [
     install(env.LD_PRELOAD)
     let requests = 0
     const load = (async () => {
-      for (; old.exitCode === null && old.signalCode === null; requests++)
+      for (; old.exitCode === null && old.signalCode === null; requests++) {
         assert.equal(await text(connect(path).end('request')), 'request')
+        // The relay of 0.6 ends only at a moment without connections, which a busy machine may never have.
+        if (held.destroyed) await sleep(5)
+      }
     })()
     assert.deepEqual(await restart(), [], 'no container has lost its socket')
     const atHandover = requests

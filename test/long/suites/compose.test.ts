@@ -93,6 +93,7 @@ const serviceKeys: Record<string, Text> = {
       '{target: 70, published: 71, mode: host}',
     ),
   ),
+  // If one list mounts both `/a/` and `/a`, meshd takes the last entry. Compose's choice depends on earlier files.
   volumes: listOf(
     oneOf(
       '/anon',
@@ -103,7 +104,7 @@ const serviceKeys: Record<string, Text> = {
       '{type: tmpfs, target: /t, tmpfs: {size: 1m}}',
       '{type: bind, source: z, target: /d}',
     ),
-  ),
+  ).filter((list) => !(list.includes(':/a/:') && list.includes(':/a"'))),
   networks: oneOf(
     '[front]',
     '[front, back]',
