@@ -135,7 +135,10 @@ export class HttpConnectionManager {
     const nowMs = this.context.nowMs()
     for (const connection of this.#connections) {
       const { tls } = connection.peer
-      if (tls !== null && this.context.edge.isPassed(connection.listener.port, tls.serverName))
+      const { port, entryPoint } = connection.listener
+      // Another program may serve the port of a removed entry point, which would answer only 404.
+      const isRemoved = entryPoint !== null && this.context.deps.routes.listener(port) === undefined
+      if (isRemoved || (tls !== null && this.context.edge.isPassed(port, tls.serverName)))
         connection.announceShutdown()
       if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }

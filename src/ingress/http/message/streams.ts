@@ -34,7 +34,7 @@ export interface DownstreamCodec extends Indexed {
   listWaiting(): WaitingDownload[]
   /** Ends an idle connection at once. The client still gets what was sent. */
   closeIdle(): void
-  readonly listener: { readonly port: number }
+  readonly listener: { readonly port: number; readonly entryPoint: object | null }
   /** Ends the connection without failing a request. It may be called again. */
   announceShutdown(): void
   /** Call this after the worker has begun to drain. */

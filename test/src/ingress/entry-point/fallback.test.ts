@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:http2'
 import type { Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
+import { buildEdgeTable } from '../router/edge-table.ts'
 import { readAll } from '../test-tasks.ts'
 import { EntryFixture, labelOf } from './entry-fixture.ts'
 import { hostRoute, tcpRoute } from './entry-table.ts'
@@ -66,4 +67,14 @@ test('the connections of a host that returns to the fallback end gracefully', as
   assert.equal(String(await readAll(idle)), '')
   busy.write('Host: a.test\r\n\r\n')
   assert.match(String(await readAll(busy)), /Connection: close\r\n[^]*new$/i)
+})
+
+test('a connection ends when its port returns to Traefik, instead of getting 404 for ever', async (t) => {
+  const { edge } = await open(t)
+  const kept = edge.plain()
+  kept.write('GET / HTTP/1.1\r\nHost: a.test\r\n\r\n')
+  await once(kept, 'data')
+  const table = buildEdgeTable(edge.node.id, { entryPoints: [], upstreams: {} })
+  edge.node.worker.receive({ kind: 'routes', table })
+  await once(kept, 'end', { signal: AbortSignal.timeout(30_000) })
 })
