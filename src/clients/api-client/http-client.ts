@@ -37,7 +37,7 @@ export interface ApiCall {
 /** A response whose body is read incrementally. */
 export interface HttpStream {
   readonly contentType: string
-  readonly headers?: IncomingMessage['headers']
+  readonly headers: IncomingMessage['headers']
   readonly chunks: AsyncIterable<Buffer>
 }
 

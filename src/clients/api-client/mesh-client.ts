@@ -118,14 +118,13 @@ export class MeshClient implements Disposable {
     return buffer(chunks)
   }
 
-  /** Streams the dump of a volume. A manager of version 0.6 states no origin. */
+  /** Streams the dump of a volume, and says which backup it comes from. */
   async dump(reference: string, { At: at, Target: target }: BackupFilter) {
     const query = { at, target }
     const { headers, chunks } = await this.#stream('GET /mesh/volumes/{}/dump', reference, {
       query,
     })
-    const header = headers?.[dumpOriginHeader]
-    if (typeof header !== 'string') return { origin: null, chunks }
+    const header = String(headers[dumpOriginHeader])
     return { origin: JSON.parse(Buffer.from(header, 'base64').toString()) as DumpOrigin, chunks }
   }
 

@@ -37,7 +37,7 @@ const commandModules: readonly CommandModule[] = [
   [[], loadCompletion],
   [['import'], async () => (await import('./import/commands.ts')).addImportCommand],
   [['dashboard'], async () => (await import('./dashboard/commands.ts')).addDashboardCommand],
-  [['doctor', 'debug'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
+  [['doctor'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
   [['top'], async () => (await import('./top/commands.ts')).addTopCommand],
   [['context'], async () => (await import('./context/commands.ts')).addContextCommands],
   [['user', 'audit'], async () => (await import('./user/commands.ts')).addUserCommands],

@@ -42,15 +42,11 @@ export async function printDump(
   const { client, io } = session
   const filter = { At: parseBackupTime(flags.at, io.nowMs()), Target: flags.target }
   const { origin, chunks } = await client.dump(volume, filter)
-  if (origin === null)
-    io.err(`warning: the age of this dump is unknown; see meshctl backup ls ${volume}\n`)
-  else {
-    const { TakenAt, Snapshot, Target, IsVerified } = origin.Backup
-    const state = IsVerified ? 'verified' : 'not verified'
-    io.err(
-      `The dump of ${volume} is ${describeAge(TakenAt, origin.Now)}: ${Snapshot} on ${Target}, ${state}.\n`,
-    )
-    printWarnings(session, origin)
-  }
+  const { TakenAt, Snapshot, Target, IsVerified } = origin.Backup
+  const state = IsVerified ? 'verified' : 'not verified'
+  io.err(
+    `The dump of ${volume} is ${describeAge(TakenAt, origin.Now)}: ${Snapshot} on ${Target}, ${state}.\n`,
+  )
+  printWarnings(session, origin)
   await pipeline(chunks, io.output('stdout'), { end: false })
 }

@@ -7,7 +7,7 @@ import {
   withOptions,
   withPsFlags,
 } from '../flags/common-flags.ts'
-import { configOptions, deployOptions, fileOptions, planOptions, removeOptions } from './flags.ts'
+import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
 
 /** Declares `stack`. Its actions are imported on demand, because the Compose parser is large. */
@@ -17,11 +17,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
     withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
   const withFiles = (usage: string, description: string, options: readonly Option[]): Command =>
     withOptions(stack.command(usage).description(description), [...fileOptions, ...options])
-  withFiles('deploy [stack]', 'Create or update a stack', [
-    ...planOptions,
-    ...deployOptions,
-    ...waitFlagOptions,
-  ])
+  withFiles('deploy [stack]', 'Create or update a stack', [...deployOptions, ...waitFlagOptions])
     .alias('up')
     .addHelpText(
       'after',

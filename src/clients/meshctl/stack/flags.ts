@@ -22,17 +22,13 @@ export const configOptions: readonly Option[] = [
   ...booleanOptions('--skip-interpolation', 'Leave variables as they are written'),
 ]
 
-/** The flags that affect the plan. */
-export const planOptions: readonly Option[] = [
+/** The flags that only `stack deploy` has. */
+export const deployOptions: readonly Option[] = [
   ...booleanOptions('--prune', 'Remove the services that the files no longer define'),
   valueOption(
     '--resolve-image <when>',
     'When to look up image digests in the registry: always, changed or never (default always)',
   ),
-]
-
-/** The flags that only `stack deploy` has. */
-export const deployOptions: readonly Option[] = [
   ...booleanOptions(
     '--build',
     'Build the images of the services that have a build key, and push them to the cluster',

@@ -12,7 +12,7 @@ import {
   splitCsv,
 } from '../flags/value-parsers.ts'
 import { readText, type Session } from '../session/session.ts'
-import { clusterLabelsOf, parseSwitch, type ClusterFlags } from '../flags/cluster-flags.ts'
+import { parseSwitch } from '../flags/cluster-flags.ts'
 
 type Spec = ApiSwarm['Spec']
 
@@ -22,7 +22,7 @@ export interface CaSettingFlags {
   readonly externalCa?: readonly string[]
 }
 
-interface SpecFlags extends CaSettingFlags, ClusterFlags {
+interface SpecFlags extends CaSettingFlags {
   readonly autolock?: string
   readonly taskHistoryLimit?: string
   readonly dispatcherHeartbeat?: string
@@ -122,7 +122,7 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
 export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
   const { externalCa } = flags
   const changes = {
-    Labels: clusterLabelsOf(flags),
+    Labels: {},
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {
       TaskHistoryRetentionLimit: ifGiven(flags.taskHistoryLimit, parseHistoryLimit),
