@@ -5,9 +5,8 @@ import { tryParseJson } from '#mesh/base/json.ts'
 export interface TraefikCertificate {
   /** The main domain, for messages. */
   readonly name: string
-  /** PEM in Base64. */
-  readonly certificate: string
-  readonly key: string
+  readonly ChainPem: string
+  readonly KeyPem: string
 }
 
 /**
@@ -29,8 +28,8 @@ export function parseAcmeJson(text: string, only?: string): TraefikCertificate[]
     .flatMap((list): unknown[] => list ?? [])
     .map((entry) => ({
       name: textOf(field(field(entry, 'domain'), 'main')),
-      certificate: textOf(field(entry, 'certificate')),
-      key: textOf(field(entry, 'key')),
+      ChainPem: pemOf(field(entry, 'certificate')),
+      KeyPem: pemOf(field(entry, 'key')),
     }))
 }
 
@@ -40,3 +39,5 @@ function field(object: unknown, name: string): unknown {
 }
 
 const textOf = (value: unknown): string => (typeof value === 'string' ? value : '')
+
+const pemOf = (base64: unknown): string => Buffer.from(textOf(base64), 'base64').toString()

@@ -37,8 +37,6 @@ export async function addCertificate(
   session.io.out(`${ID}\n`)
 }
 
-const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
-
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
 async function addFromAcmeJson(session: Session, file: string, text: string): Promise<void> {
   const { client, io } = session
@@ -51,9 +49,8 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
     })
   }
   if (entries.length === 0) return io.out(`${file} has no certificates\n`)
-  await forEachItem(entries, session, async ({ name, certificate, key }) => {
+  await forEachItem(entries, session, async ({ name, ...pair }) => {
     try {
-      const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
       const { Names } = await client.call('POST /mesh/certificates', {
         body: { ...pair, Source: 'imported' },
       })
