@@ -1,12 +1,10 @@
 // `meshctl backup target`.
-import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { hasZonePrefix } from '#model/labels/schedule-labels.ts'
 import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
-import { fileError, usageError } from '../session/command-error.ts'
-import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { usageError } from '../session/command-error.ts'
+import { forEachItem, printWarnings, readText, type Session } from '../session/session.ts'
 
 interface TargetFlags {
   readonly secret?: string
@@ -49,10 +47,7 @@ export async function updateTarget(
 
 /** @throws CommandError (usage) if the file is unreadable or empty. `-` is standard input. */
 export async function readPassword({ io }: Session, file: string): Promise<string> {
-  const read = file === '-' ? text(io.input()) : readFile(file, 'utf8')
-  const content = await read.catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
+  const content = await readText(file, io)
   if (content.trim() === '') throw usageError(`the password file ${file} is empty`)
   return content.trim()
 }

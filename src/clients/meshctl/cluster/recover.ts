@@ -1,5 +1,4 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
-import { readFile } from 'node:fs/promises'
 import { countOf } from '#model/diagnosis/report.ts'
 import type {
   LostMount,
@@ -11,15 +10,9 @@ import { isTransient } from '../../api-client/client-error.ts'
 import { readPassword } from '../backup/targets.ts'
 import { describeAge, parseBackupTime } from '../flags/backup-time.ts'
 import { setServicesState } from '../service/start-stop.ts'
-import {
-  CommandError,
-  exitCodes,
-  fileError,
-  formatError,
-  toCommandError,
-} from '../session/command-error.ts'
+import { CommandError, exitCodes, formatError, toCommandError } from '../session/command-error.ts'
 import { createRepeat, type Repeat } from '../session/repeat.ts'
-import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { confirm, printWarnings, readText, type Session } from '../session/session.ts'
 import { restoreMount } from '../volume/restore-mount.ts'
 import { describeBackup, describeSources, startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
@@ -55,11 +48,7 @@ export async function recoverCluster(
   // A daemon that is absent, or no manager, is an error at once.
   await client.call('GET /swarm')
   const { credentials: file, passwordFile } = flags
-  const Credentials =
-    file &&
-    (await readFile(file, 'utf8').catch((error: unknown) => {
-      throw fileError(`cannot read ${file}`, error)
-    }))
+  const Credentials = file && (await readText(file))
   const Password = passwordFile
     ? await readPassword(session, passwordFile)
     : (await io.readSecret('Password of the target: ')).trim()

@@ -3,7 +3,7 @@ import { type ContainerInspectInfo, type PortMap } from 'dockerode'
 import { existsSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { TraefikDeployment, TraefikPort } from '#model/edge/import/deployment.ts'
-import { splitKeyValue } from '#model/formats/key-value.ts'
+import { keyValueMap } from '#model/formats/key-value.ts'
 import type { ApiData, ApiService } from '#model/responses/objects.ts'
 import { parseDaemonAddress } from '../../api-client/daemon-address.ts'
 import { HttpClient } from '../../api-client/http-client.ts'
@@ -117,9 +117,6 @@ export async function findNodeOf(
   return node?.Description.Runtime === 'docker' && other === undefined ? node.ID : null
 }
 
-const variablesOf = (list: readonly string[] | null | undefined): Record<string, string> =>
-  Object.fromEntries((list ?? []).map(splitKeyValue).map(([name, value = '']) => [name, value]))
-
 /** Clients reach every port of a container on such a network. */
 const isOpenNetwork = (driver: string | undefined): boolean =>
   /^(?:host|macvlan|ipvlan)$/.test(driver ?? '')
@@ -194,7 +191,7 @@ async function fromContainer(
     name: `container ${Name.slice(1)}`,
     image: Config.Image,
     args: [Path, ...Args],
-    env: variablesOf(Config.Env),
+    env: keyValueMap(Config.Env ?? []),
     ports: areOpen.includes(true) ? null : ports.filter(({ published }) => published > 0),
     constraints: [],
     serviceLabels: {},
@@ -235,7 +232,7 @@ async function fromService(
     name: `service ${Spec.Name}`,
     image: spec.Image,
     args: [...(spec.Command ?? []), ...(spec.Args ?? [])],
-    env: variablesOf(spec.Env),
+    env: keyValueMap(spec.Env ?? []),
     ports: isOpen
       ? null
       : ports.map((port) => ({

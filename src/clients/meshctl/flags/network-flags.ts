@@ -68,16 +68,14 @@ async function targetOf(client: Pick<MeshClient, 'call'>, name: string): Promise
 
 function parseAttachment(flag: string, text: string): NetworkAttachmentConfig {
   if (text !== '' && !text.includes('=')) return { Target: text }
-  const fields: Record<string, string[]> = { name: [], alias: [], 'driver-opt': [] }
+  const fields = new Map(['name', 'alias', 'driver-opt'].map((key) => [key, [] as string[]]))
   for (const part of splitCsv(flag, text)) {
     const [, key = '', value = ''] = /^([^=]*)=(.*)$/s.exec(part) ?? []
-    const list = Object.hasOwn(fields, key.trim().toLowerCase())
-      ? fields[key.trim().toLowerCase()]
-      : undefined
+    const list = fields.get(key.trim().toLowerCase())
     if (list === undefined) throw invalidValue(flag, text, 'use name=, alias= and driver-opt=')
     list.push(value.trim())
   }
-  const { name = [], alias: Aliases = [], 'driver-opt': options = [] } = fields
+  const [name = [], Aliases = [], options = []] = fields.values()
   const Target = name.at(-1)
   if (!Target) throw invalidValue(flag, text, 'add name=NETWORK')
   return {

@@ -14,6 +14,7 @@ import { CommandError, exitCodes, toCommandError } from '../session/command-erro
 import { createRepeat } from '../session/repeat.ts'
 import { printWarnings, type Session } from '../session/session.ts'
 import { decodersOf, findArchivedImage, unpackArchive, type UnpackedFile } from './archive.ts'
+import type { ArchivedImage } from './archive.ts'
 import { LayerProgress } from './layer-progress.ts'
 import { inspectLocalImage, runDocker, type LocalImage } from './local-docker.ts'
 
@@ -71,13 +72,11 @@ function isInterruption(error: unknown): boolean {
     : text.what.startsWith('the cluster lacks')
 }
 
-type ExportedImage = NonNullable<Awaited<ReturnType<typeof findArchivedImage>>>
-
 class BlobUpload implements AsyncDisposable {
   /** What has succeeded at least once: the offer, each upload, and each part of an upload. */
   readonly steps = new Set<string>()
   readonly #folders = new AsyncDisposableStack()
-  #exported: ExportedImage | null = null
+  #exported: ArchivedImage | null = null
   #offsets: Readonly<Record<string, number>> = {}
   readonly #session: Session
   readonly #name: string

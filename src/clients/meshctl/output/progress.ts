@@ -1,7 +1,7 @@
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { readPortWarning } from '#model/task-ports.ts'
-import { slotOf } from './task-listing.ts'
+import { bySlot, slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
 export interface ServiceProgress {
@@ -93,11 +93,6 @@ function isNewer(task: ApiTask, other: ApiTask): boolean {
   if (isLive(task) !== isLive(other)) return isLive(task)
   if (task.CreatedAt !== other.CreatedAt) return task.CreatedAt > other.CreatedAt
   return task.Version.Index > other.Version.Index
-}
-
-function bySlot(left: ApiTask, right: ApiTask): number {
-  if ((left.Slot ?? 0) !== (right.Slot ?? 0)) return (left.Slot ?? 0) - (right.Slot ?? 0)
-  return slotOf(left) < slotOf(right) ? -1 : 1
 }
 
 /** The scheduler's reasons that are part of a healthy deploy, and end by themselves. */

@@ -93,12 +93,13 @@ export function taskName(task: ApiTask): string {
 export const slotOf = (task: ApiTask): string =>
   `${task.ServiceID}/${task.Slot ?? task.NodeID ?? ''}`
 
+/** Orders tasks that are in different slots. */
+export const bySlot = (left: ApiTask, right: ApiTask): number =>
+  (left.Slot ?? 0) - (right.Slot ?? 0) || (slotOf(left) < slotOf(right) ? -1 : 1)
+
 function bySlotThenNewest(left: ApiTask, right: ApiTask): number {
   if (left.ServiceName !== right.ServiceName) return left.ServiceName < right.ServiceName ? -1 : 1
-  const slot = left.Slot ?? 0
-  const other = right.Slot ?? 0
-  if (slot !== other) return slot - other
-  if (slotOf(left) !== slotOf(right)) return slotOf(left) < slotOf(right) ? -1 : 1
+  if (slotOf(left) !== slotOf(right)) return bySlot(left, right)
   if (left.CreatedAt !== right.CreatedAt) return left.CreatedAt > right.CreatedAt ? -1 : 1
   return right.Version.Index - left.Version.Index
 }

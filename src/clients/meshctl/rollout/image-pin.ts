@@ -8,6 +8,7 @@ import { ClientError } from '../../api-client/client-error.ts'
 import type { ImageDistribution } from '#model/responses/system.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { dockerHub, hostOfImage } from '#model/formats/registry-auth.ts'
+import { containerPath, withValue } from '../flags/flag-specs.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
 
@@ -85,19 +86,13 @@ export function withPinnedImage(
   Image: string,
   platforms: ImageDistribution['Platforms'],
 ): ServiceSpec {
-  const { TaskTemplate: task } = spec
   const Platforms = (platforms ?? []).map(({ architecture = '', os = '' }) => ({
     Architecture: architecture,
     OS: os,
   }))
-  return {
-    ...spec,
-    TaskTemplate: {
-      ...task,
-      ContainerSpec: { ...task.ContainerSpec, Image },
-      ...(Platforms.length > 0 && { Placement: { ...task.Placement, Platforms } }),
-    },
-  }
+  const pinned = withValue(spec, containerPath('Image'), Image)
+  if (Platforms.length === 0) return pinned
+  return withValue(pinned, ['TaskTemplate', 'Placement', 'Platforms'], Platforms)
 }
 
 interface DockerConfig {

@@ -1,9 +1,9 @@
 // `stack ls`, `ps`, `logs`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
+import { hasEnded } from '#model/task.ts'
 import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
-import { taskStates } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
@@ -142,12 +142,7 @@ async function removeStack(
     io.out(`removed service ${Spec.Name}\n`)
   }
   if (timeoutMs !== null && services.length > 0)
-    await waitForTasks(
-      session,
-      stack,
-      services.map(({ ID }) => ID),
-      timeoutMs,
-    )
+    await waitForTasks(session, stack, services, timeoutMs)
   await forEachItem(others, session, async ({ what, remove }) => {
     await remove()
     io.out(`removed ${what}\n`)
@@ -160,9 +155,10 @@ const pollMs = 100
 async function waitForTasks(
   { client, io }: Session,
   stack: string,
-  service: readonly string[],
+  services: readonly ApiService[],
   timeoutMs: number,
 ): Promise<void> {
+  const service = services.map(({ ID }) => ID)
   const deadlineMs = io.nowMs() + timeoutMs
   for (;;) {
     try {
@@ -172,9 +168,7 @@ async function waitForTasks(
       ])
       const reporting = nodes.filter(({ Status }) => Status.State !== 'down').map(({ ID }) => ID)
       const isStopping = tasks.some(
-        ({ NodeID = '', Status }) =>
-          reporting.includes(NodeID) &&
-          taskStates.indexOf(Status.State) <= taskStates.indexOf('running'),
+        ({ NodeID = '', Status }) => reporting.includes(NodeID) && !hasEnded(Status.State),
       )
       if (!isStopping) return
     } catch (error) {
