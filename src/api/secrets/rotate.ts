@@ -13,7 +13,7 @@ import {
   type DataSpec,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import { withDataVersion } from '#model/secrets/data-reference.ts'
+import { mapReferences } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
 import { servingOf, type ServiceView } from '#model/service.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
@@ -153,6 +153,5 @@ function withCurrentVersion(
   const current = dataByName(catalog, kind, name)
   if (current === undefined) return spec
   const ids = new Set(versionsOf(catalog, current).map(({ id }) => id))
-  const ContainerSpec = withDataVersion(spec.TaskTemplate.ContainerSpec, ids, current.id)
-  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+  return mapReferences(spec, (_kind, _name, id) => ({ id: ids.has(id) ? current.id : id }))
 }

@@ -1,5 +1,6 @@
 // The references of a container spec to secrets and configs.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { ServiceSpec } from '../docker.ts'
 import { cleanPath } from '../formats/posix-path.ts'
 import { memoize } from '../catalog-object.ts'
 import type { ContainerSettings, FileTarget } from '../container-spec.ts'
@@ -36,16 +37,22 @@ export const findMissingData = (
 ): DataReference | undefined =>
   referencesOf(spec).find(({ kind, id }) => dataById(catalog, kind, id) === undefined)
 
-/** Returns `spec` with every reference to one of `formerIds` changed to the version `id`. */
-export function withDataVersion<Spec extends Referrer>(
-  spec: Spec,
-  formerIds: ReadonlySet<string>,
-  id: string,
-): Spec {
-  const replace = (old: string): string => (formerIds.has(old) ? id : old)
-  const Secrets = spec.Secrets?.map((one) => ({ ...one, SecretID: replace(one.SecretID) }))
-  const Configs = spec.Configs?.map((one) => ({ ...one, ConfigID: replace(one.ConfigID) }))
-  return { ...spec, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
+/** Returns `spec` with the id, and optionally the name, that `resolve` gives for each reference. */
+export function mapReferences(
+  spec: ServiceSpec,
+  resolve: (kind: DataKind, name: string, id: string) => { id: string; name?: string },
+): ServiceSpec {
+  const container = spec.TaskTemplate.ContainerSpec
+  const Secrets = container.Secrets?.map((one) => {
+    const { id, name = one.SecretName } = resolve('secret', one.SecretName, one.SecretID)
+    return { ...one, SecretID: id, SecretName: name }
+  })
+  const Configs = container.Configs?.map((one) => {
+    const { id, name = one.ConfigName } = resolve('config', one.ConfigName, one.ConfigID)
+    return { ...one, ConfigID: id, ConfigName: name }
+  })
+  const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
 }
 
 /**

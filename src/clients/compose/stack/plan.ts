@@ -1,10 +1,10 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
 import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { withReplicas } from '#model/service.ts'
+import { mapReferences } from '#model/secrets/data-reference.ts'
+import { namespaceLabel, withReplicas } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
-import { namespaceLabel } from '#model/service.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
@@ -258,19 +258,11 @@ function withReferences(
   data: readonly DeployedData[],
   ForceUpdate = 0,
 ): ServiceSpec {
-  const find = (kind: DataKind, name: string) =>
-    data.find((each) => each.kind === kind && each.name === name) ?? { id: '', storedName: name }
-  const container = spec.TaskTemplate.ContainerSpec
-  const Secrets = container.Secrets?.map((each) => {
-    const { id, storedName } = find('secret', each.SecretName)
-    return { ...each, SecretID: id, SecretName: storedName }
+  const { TaskTemplate } = mapReferences(spec, (kind, name) => {
+    const stored = data.find((each) => each.kind === kind && each.name === name)
+    return { id: stored?.id ?? '', name: stored?.storedName ?? name }
   })
-  const Configs = container.Configs?.map((each) => {
-    const { id, storedName } = find('config', each.ConfigName)
-    return { ...each, ConfigID: id, ConfigName: storedName }
-  })
-  const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
-  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec, ForceUpdate } }
+  return { ...spec, TaskTemplate: { ...TaskTemplate, ForceUpdate } }
 }
 
 function withNetworkNames(spec: ServiceSpec, networks: readonly DeployedNetwork[]): ServiceSpec {

@@ -1,41 +1,32 @@
 // `--secret` and `--config`, with their `-add` and `-rm` forms.
+import { mapReferences, referencesOf } from '#model/secrets/data-reference.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
-import type { ConfigReference, FileTarget, SecretReference } from '#model/container-spec.ts'
+import type { FileTarget } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
-import type { DataKind } from '#model/secrets/data-object.ts'
+import { dataKinds } from '#model/secrets/data-object.ts'
+import { capitalize } from '../output/format.ts'
 import { CommandError, exitCodes, invalidValue } from '../session/command-error.ts'
-import { containerPath, listFlag, withValue, type FlagSpec } from './flag-specs.ts'
+import { containerPath, listFlag, type FlagSpec } from './flag-specs.ts'
 import { splitCsv } from './value-parsers.ts'
 
 const syntax = 'NAME, or source=NAME,target=PATH,uid=0,gid=0,mode=0444'
 
 /** The flags leave the ids of new references empty, and `resolveData` fills them in. */
-export const dataFlags: readonly FlagSpec[] = [
-  listFlag<SecretReference>('--secret <secret>', `a secret: ${syntax}`, {
-    path: containerPath('Secrets'),
+export const dataFlags: readonly FlagSpec[] = dataKinds.map((kind) => {
+  const prefix = capitalize(kind)
+  return listFlag<Record<string, unknown>>(`--${kind} <${kind}>`, `a ${kind}: ${syntax}`, {
+    path: containerPath(`${prefix}s`),
     removeArgument: '<name>',
     parse(flag, text) {
       const { source, File } = parseReference(flag, text)
-      return [{ File, SecretID: '', SecretName: source }]
+      return [{ File, [`${prefix}ID`]: '', [`${prefix}Name`]: source }]
     },
     merge: ({ before, added, removed }) => [
-      ...before.filter(({ SecretName }) => !removed.includes(SecretName)),
+      ...before.filter((one) => !removed.some((name) => name === one[`${prefix}Name`])),
       ...added,
     ],
-  }),
-  listFlag<ConfigReference>('--config <config>', `a config: ${syntax}`, {
-    path: containerPath('Configs'),
-    removeArgument: '<name>',
-    parse(flag, text) {
-      const { source, File } = parseReference(flag, text)
-      return [{ File, ConfigID: '', ConfigName: source }]
-    },
-    merge: ({ before, added, removed }) => [
-      ...before.filter(({ ConfigName }) => !removed.includes(ConfigName)),
-      ...added,
-    ],
-  }),
-]
+  })
+})
 
 /**
  * Points each new reference to the current version of its name. The others keep their version.
@@ -46,29 +37,16 @@ export async function resolveData(
   client: Pick<MeshClient, 'call'>,
   spec: ServiceSpec,
 ): Promise<ServiceSpec> {
-  const { Secrets, Configs } = spec.TaskTemplate.ContainerSpec
-  const find = async (kind: DataKind, name: string): Promise<readonly [string, string]> => {
+  const added = referencesOf(spec.TaskTemplate.ContainerSpec).filter(({ id }) => id === '')
+  const lookups = added.map(async ({ kind, name }) => {
     // By name only: a mistyped name must not select another secret as a prefix of its id.
     const [found] = await client.call(`GET /${kind}s`, { query: { filters: { names: [name] } } })
-    if (found !== undefined) return [found.ID, found.Spec.Name]
+    if (found) return [`${kind} ${name}`, { id: found.ID, name: found.Spec.Name }] as const
     const hint = `list the names with \`meshctl ${kind} ls\``
     throw new CommandError(exitCodes.notFound, { what: `${kind} not found: ${name}`, hint })
-  }
-  const secrets = Secrets?.map(async (one) => {
-    if (one.SecretID !== '') return one
-    const [SecretID, SecretName] = await find('secret', one.SecretName)
-    return { ...one, SecretID, SecretName }
   })
-  const configs = Configs?.map(async (one) => {
-    if (one.ConfigID !== '') return one
-    const [ConfigID, ConfigName] = await find('config', one.ConfigName)
-    return { ...one, ConfigID, ConfigName }
-  })
-  const lists = await Promise.all(
-    [secrets, configs].map(async (list) => list && Promise.all<object>(list)),
-  )
-  const withSecrets = withValue(spec, containerPath('Secrets'), lists[0])
-  return withValue(withSecrets, containerPath('Configs'), lists[1])
+  const current = new Map(await Promise.all(lookups))
+  return mapReferences(spec, (kind, name, id) => (!id && current.get(`${kind} ${name}`)) || { id })
 }
 
 const fieldNames = ['source', 'src', 'target', 'uid', 'gid', 'mode']

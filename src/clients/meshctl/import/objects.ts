@@ -5,7 +5,7 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
-import { referencesOf } from '#model/secrets/data-reference.ts'
+import { mapReferences, referencesOf } from '#model/secrets/data-reference.ts'
 import { refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
 import { registryLogin } from '../rollout/image-pin.ts'
 import { toCommandError } from '../session/command-error.ts'
@@ -207,11 +207,6 @@ export class ObjectImporter {
   }
 
   #withDataIds(spec: ServiceSpec): ServiceSpec {
-    const { ContainerSpec } = spec.TaskTemplate
-    const idOf = (id: string): string => this.#dataIds.get(id) ?? id
-    const Secrets = ContainerSpec.Secrets?.map((one) => ({ ...one, SecretID: idOf(one.SecretID) }))
-    const Configs = ContainerSpec.Configs?.map((one) => ({ ...one, ConfigID: idOf(one.ConfigID) }))
-    const resolved = { ...ContainerSpec, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
-    return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: resolved } }
+    return mapReferences(spec, (_kind, _name, id) => ({ id: this.#dataIds.get(id) ?? id }))
   }
 }

@@ -1,9 +1,9 @@
 // Lets the API check a plan before anything is changed.
+import { mapReferences } from '#model/secrets/data-reference.ts'
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
 import { positionOfError } from '../../compose/stack/error-position.ts'
 import type { StackPlan } from '../../compose/stack/plan.ts'
 import { Diagnostics, type SourcePosition } from '../../compose/syntax/diagnostics.ts'
-import type { ServiceSpec } from '#model/docker.ts'
 import type { Session } from '../session/session.ts'
 import { orFail } from './stack-files.ts'
 
@@ -37,20 +37,11 @@ export async function validatePlan(
     ChangedServices: [...removed, ...changed.map(({ id }) => id)],
   }
   for (const { spec, written } of changed) {
+    // A reference needs an id, which a secret or config does not have before it is created.
+    const Spec = mapReferences(spec, () => ({ id: 'new' }))
     await client
-      .call('POST /mesh/services/validate', { body: { Spec: withPlaceholderIds(spec), ...others } })
+      .call('POST /mesh/services/validate', { body: { Spec, ...others } })
       .catch((error) => report(error, (what) => positionOfError(written, what)))
   }
   orFail(io, diagnostics, plan)
-}
-
-/** A reference needs an id, which a secret or config does not have before it is created. */
-function withPlaceholderIds(spec: ServiceSpec): ServiceSpec {
-  const container = spec.TaskTemplate.ContainerSpec
-  const ContainerSpec = {
-    ...container,
-    Secrets: (container.Secrets ?? []).map((each) => ({ ...each, SecretID: 'new' })),
-    Configs: (container.Configs ?? []).map((each) => ({ ...each, ConfigID: 'new' })),
-  }
-  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
 }
