@@ -13,6 +13,7 @@ import type {
 import type { ApiService, ApiSwarm, CreatedNetwork, WriteResult } from '#model/responses/objects.ts'
 import { dumpOriginHeader, type BackupFilter, type DumpOrigin } from '#model/responses/recovery.ts'
 import type { ApiEvent } from '#model/responses/system.ts'
+import { retryOutOfSequence } from './client-error.ts'
 import type { DaemonAddress } from './daemon-address.ts'
 import { toRequest, type CallArguments } from './endpoint-call.ts'
 import { HttpClient, type HttpStream } from './http-client.ts'
@@ -43,6 +44,8 @@ const timeoutsMs: { readonly [Name in EndpointName]?: number } = {
   'POST /mesh/volumes/{}/failover': 900_000,
   'POST /mesh/recovery': 900_000,
 }
+
+type SwarmSpec = ApiSwarm['Spec']
 
 /** The service or task whose logs are read. */
 export interface LogSubject {
@@ -93,10 +96,13 @@ export class MeshClient implements Disposable {
     return this.call('POST /services/{}/update', id, { query, body })
   }
 
-  /** Replaces the spec of `swarm`, and returns the warnings. */
-  async updateSwarm(swarm: ApiSwarm, body: ApiSwarm['Spec'], rotation: RotationQuery = {}) {
-    const query = { version: swarm.Version.Index, ...rotation }
-    return (await this.call('POST /swarm/update', { query, body }))?.Warnings ?? []
+  /** Changes the swarm's spec, again if it loses to a concurrent update. Returns the warnings. */
+  updateSwarm(change: (spec: SwarmSpec) => Promise<SwarmSpec>, rotation: RotationQuery = {}) {
+    return retryOutOfSequence(async () => {
+      const { Version, Spec } = await this.call('GET /swarm')
+      const options = { query: { version: Version.Index, ...rotation }, body: await change(Spec) }
+      return (await this.call('POST /swarm/update', options))?.Warnings ?? []
+    })
   }
 
   createNetwork(network: NetworkCreateBody): Promise<CreatedNetwork> {

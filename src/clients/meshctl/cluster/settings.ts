@@ -1,5 +1,4 @@
 // `cluster update` and `cluster settings`.
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { clusterLabelsOf, type ClusterFlags } from '../flags/cluster-flags.ts'
 import { truncate } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
@@ -18,12 +17,12 @@ export async function updateCluster(session: Session, flags: ClusterFlags): Prom
   )
   if (given.length === 0)
     throw usageError('nothing to change', 'add a flag; `meshctl cluster update --help` lists them')
-  await retryOutOfSequence(async () => {
-    const swarm = await client.call('GET /swarm')
-    const Labels = { ...swarm.Spec.Labels, ...Object.fromEntries(given) }
+  const Warnings = await client.updateSwarm(async (spec) => {
+    const Labels = { ...spec.Labels, ...Object.fromEntries(given) }
     for (const [label, value] of given) if (value === '') delete Labels[label]
-    printWarnings(session, { Warnings: await client.updateSwarm(swarm, { ...swarm.Spec, Labels }) })
+    return { ...spec, Labels }
   })
+  printWarnings(session, { Warnings })
   io.out('Cluster updated.\n')
 }
 

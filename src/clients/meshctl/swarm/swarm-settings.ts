@@ -1,5 +1,4 @@
 // `swarm init`, `join` and `update`, and the flags that change the swarm's spec.
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { ApiSwarm } from '#model/responses/objects.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
@@ -107,11 +106,7 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
     throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
   }
   const { UnlockKey: keyBefore } = await client.call('GET /swarm/unlockkey')
-  let warnings: readonly string[] = []
-  await retryOutOfSequence(async () => {
-    const swarm = await client.call('GET /swarm')
-    warnings = await client.updateSwarm(swarm, await applySpecFlags(swarm.Spec, flags))
-  })
+  const warnings = await client.updateSwarm((spec) => applySpecFlags(spec, flags))
   for (const warning of warnings) io.err(`Warning: ${warning}\n`)
   io.out('Swarm updated.\n')
   const key = keyBefore === '' ? (await client.call('GET /swarm/unlockkey')).UnlockKey : ''

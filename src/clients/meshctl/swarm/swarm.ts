@@ -1,7 +1,6 @@
 // The `swarm` commands for tokens, keys and the CA, and `swarm leave`. Keys come from files or standard
 // input, never from arguments.
 import type { RotationQuery } from '#model/responses/endpoints/requests.ts'
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
 import { printWarnings, readText, type Session } from '../session/session.ts'
@@ -37,10 +36,7 @@ export async function showJoinToken(
 }
 
 const rotate = ({ client }: Session, flag: keyof RotationQuery) =>
-  retryOutOfSequence(async () => {
-    const swarm = await client.call('GET /swarm')
-    return client.updateSwarm(swarm, swarm.Spec, { [flag]: 'true' })
-  })
+  client.updateSwarm(async (spec) => spec, { [flag]: 'true' })
 
 /** `swarm rotate-gossip-key`. */
 export async function rotateGossipKey({ client, io }: Session): Promise<void> {
@@ -138,14 +134,13 @@ async function startRotation({ client, io }: Session, flags: CaFlags): Promise<v
     SigningCACert: caCert === undefined ? '' : await readText(caCert),
     SigningCAKey: caKey === undefined ? '' : await readText(caKey),
   }
-  await retryOutOfSequence(async () => {
-    const swarm = await client.call('GET /swarm')
-    const spec = await applySpecFlags(swarm.Spec, flags)
+  const warnings = await client.updateSwarm(async (stored) => {
+    const spec = await applySpecFlags(stored, flags)
     const current = spec.CAConfig
     const CAConfig = { ...current, ...externalCa, ForceRotate: (current?.ForceRotate ?? 0) + 1 }
-    const warnings = await client.updateSwarm(swarm, { ...spec, CAConfig })
-    for (const warning of warnings) io.err(`Warning: ${warning}\n`)
+    return { ...spec, CAConfig }
   })
+  for (const warning of warnings) io.err(`Warning: ${warning}\n`)
 }
 
 /** Returns false if the user interrupts the wait. */
