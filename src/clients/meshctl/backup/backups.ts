@@ -58,19 +58,11 @@ export async function listBackups(
   const reports = await client.call('GET /mesh/backups', { query: { name, target: flags.target } })
   const nowMs = io.nowMs()
   if (name === undefined) {
-    printListing(
-      io,
-      summaryColumns,
-      reports.map((it) => summaryRow(it, nowMs)),
-      flags,
-    )
+    const rows = reports.map((it) => summaryRow(it, nowMs))
+    printListing(io, summaryColumns, rows, flags)
   } else {
-    printListing(
-      io,
-      backupColumns,
-      reports.flatMap((it) => backupRows(it, nowMs)),
-      flags,
-    )
+    const rows = reports.flatMap((it) => backupRows(it, nowMs))
+    printListing(io, backupColumns, rows, flags)
     for (const report of reports) {
       const problem = formatCause(readBackupProblem(report))
       if (problem)
@@ -132,23 +124,10 @@ const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
     },
   }))
 
-/** Takes backups, and fails unless all of them succeed. */
-export const runBackups = (
-  session: Session,
-  name: string | undefined,
-  flags: RunFlags,
-): Promise<void> => requestAndWait(session, 'backup', name, flags)
-
-/** Makes trial restores, and fails unless all of them succeed. */
-export const verifyBackups = (
-  session: Session,
-  name: string | undefined,
-  flags: RunFlags,
-): Promise<void> => requestAndWait(session, 'verify', name, flags)
-
-async function requestAndWait(
-  session: Session,
+/** Takes backups or makes trial restores, and fails unless all of them succeed. */
+export async function requestAndWait(
   action: BackupAction,
+  session: Session,
   name: string | undefined,
   { target, detach, acceptSize }: RunFlags,
 ): Promise<void> {

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { listFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
-import { listBackups, runBackups, verifyBackups } from './backups.ts'
+import { listBackups, requestAndWait } from './backups.ts'
 import { printDump, printPasswords } from './by-hand.ts'
 import { addTarget, listTargets, removeTargets, updateTarget } from './targets.ts'
 
@@ -66,14 +66,14 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .description("Back up a service, a volume or everything now, and the cluster's state")
     .option('--target <name>', 'Only to this target')
     .option('-d, --detach', 'Do not wait for the result')
-    .action(withSession(runBackups))
+    .action(withSession(requestAndWait.bind(null, 'backup')))
   backup
     .command('verify [name]')
     .description('Restore the newest backup of a service, a volume or everything as a trial')
     .option('--target <name>', 'Only from this target')
     .option('--accept-size', 'Accept that the backup has lost most of its size')
     .option('-d, --detach', 'Do not wait for the result')
-    .action(withSession(verifyBackups))
+    .action(withSession(requestAndWait.bind(null, 'verify')))
   backup
     .command('dump <volume>')
     .description('Print the stored output of mesh.backup.dump, and its age on standard error')

@@ -21,14 +21,11 @@ type BundleFile = readonly [path: string, text: string]
  *
  * @throws CommandError if the file cannot be written.
  */
-export async function saveBundle(
-  session: Session,
-  { output }: { readonly output?: string },
-): Promise<void> {
+export async function saveBundle(session: Session, file: string | true): Promise<void> {
   const { io, client } = session
   const now = new Date(io.nowMs())
   const root = `meshd-debug-${now.toISOString().replace(/[-:]|\.\d+/g, '')}`
-  const path = output ?? `${root}.tar.gz`
+  const path = file === true ? `${root}.tar.gz` : file
   // The state comes first, because it needs a higher role and no waiting.
   const state = await client.call('GET /mesh/debug/state')
   const report = await client.call('GET /mesh/doctor')

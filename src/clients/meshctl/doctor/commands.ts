@@ -20,12 +20,6 @@ values or arguments, but it does hold names and addresses.`
 
 /** Declares `doctor`. Its code is loaded only when it runs. */
 export function addDoctorCommands(program: Command, withSession: WithSession): void {
-  const saveBundle = withSession(async (session, flags: { readonly output?: string }) =>
-    (await import('./bundle.ts')).saveBundle(session, flags),
-  )
-  const runDoctor = withSession(async (session, flags: DoctorFlags) =>
-    (await import('./doctor.ts')).runDoctor(session, flags),
-  )
   const bundleOption = new Option(
     '--bundle [file]',
     'Save the report, logs and state for a bug report (default meshd-debug-TIME.tar.gz)',
@@ -38,9 +32,11 @@ export function addDoctorCommands(program: Command, withSession: WithSession): v
     .option('--verbose', 'Also list each check, with what it has covered and what not')
     .addOption(bundleOption.conflicts(['format', 'strict']))
     .addHelpText('after', `${doctorHelp}\n${bundleHelp}`)
-    .action(({ bundle, ...flags }: DoctorFlags & { readonly bundle?: string | true }) =>
-      bundle === undefined
-        ? runDoctor(flags)
-        : saveBundle(bundle === true ? {} : { output: bundle }),
+    .action(
+      withSession(async (session, flags: DoctorFlags) =>
+        flags.bundle === undefined
+          ? (await import('./doctor.ts')).runDoctor(session, flags)
+          : (await import('./bundle.ts')).saveBundle(session, flags.bundle),
+      ),
     )
 }

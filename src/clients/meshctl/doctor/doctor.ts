@@ -10,6 +10,7 @@ export interface DoctorFlags {
   readonly format?: 'text' | 'json'
   readonly strict?: boolean
   readonly verbose?: boolean
+  readonly bundle?: string | true
 }
 
 /**

@@ -38,26 +38,13 @@ export interface PinnedSpec {
  * Adds the digest to the spec's image, as Docker's CLI does, so that every node runs the same
  * image. If the registry cannot be queried, it keeps the name.
  */
-export function pinImage(
+export async function pinImage(
   session: Session,
   spec: ServiceSpec,
   flags: FlagValues,
+  queriesRegistry = flags.isOn('no-resolve-image') !== true,
 ): Promise<PinnedSpec> {
-  return resolveImage(session, spec, {
-    sendsAuth: flags.isOn('with-registry-auth') === true,
-    queriesRegistry: flags.isOn('no-resolve-image') !== true,
-  })
-}
-
-/** Like `pinImage`, for a command with other flags. */
-export async function resolveImage(
-  session: Session,
-  spec: ServiceSpec,
-  {
-    sendsAuth,
-    queriesRegistry,
-  }: { readonly sendsAuth: boolean; readonly queriesRegistry: boolean },
-): Promise<PinnedSpec> {
+  const sendsAuth = flags.isOn('with-registry-auth') === true
   const { Image } = spec.TaskTemplate.ContainerSpec
   const found = sendsAuth || queriesRegistry ? registryLogin(Image, session.io) : null
   const login = found ?? null

@@ -52,11 +52,16 @@ export async function showLogs(
     since: parseTimestamp(io, 'since', flags.since),
     until: parseTimestamp(io, 'until', flags.until),
   })
-  const names = new TaskNames(session, flags, subject.padding)
+  const cache = new Map<string, string>()
+  const prefixOf = async (details: string): Promise<string> => {
+    const prefix = cache.get(details) ?? (await fetchPrefix(session, details, flags, subject))
+    if (cache.size < maxCachedNames) cache.set(details, prefix)
+    return prefix
+  }
   // A chunk or a message can end in the middle of a character.
   const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
   for await (const { stream, message } of frames) {
-    const text = isRaw ? message : await prefixTaskName(Buffer.from(message), names, flags)
+    const text = isRaw ? message : await prefixTaskName(Buffer.from(message), prefixOf, flags)
     if (stream === 'stderr') io.err(decoders.stderr.write(text), 'raw')
     else io.out(decoders.stdout.write(text), 'raw')
   }
@@ -85,61 +90,44 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
 }
 
 /** `time details text` becomes `time name    | details text`. */
-async function prefixTaskName(message: Buffer, names: TaskNames, flags: LogFlags): Promise<Buffer> {
-  const { timestamps = false, details = false } = flags
+async function prefixTaskName(
+  message: Buffer,
+  prefixOf: (details: string) => Promise<string>,
+  { timestamps }: LogFlags,
+): Promise<Buffer> {
   const timeEnd = timestamps ? message.indexOf(' ') + 1 : 0
   const detailsEnd = message.indexOf(' ', timeEnd) + 1
-  const rawDetails = message.toString('utf8', timeEnd, detailsEnd - 1)
-  const { name, rest } = await names.resolve(rawDetails)
-  const extraDetails = details && rest !== '' ? `${rest} ` : ''
-  return Buffer.concat([
-    message.subarray(0, timeEnd),
-    Buffer.from(`${name}    | ${extraDetails}`),
-    message.subarray(detailsEnd),
-  ])
+  const prefix = Buffer.from(await prefixOf(message.toString('utf8', timeEnd, detailsEnd - 1)))
+  return Buffer.concat([message.subarray(0, timeEnd), prefix, message.subarray(detailsEnd)])
 }
 
-/** Builds line prefixes from the ids in a message's details. Each task is looked up once. */
-class TaskNames {
-  readonly #session: Session
-  readonly #flags: LogFlags
-  readonly #padding: number
-  readonly #cache = new Map<string, Promise<string>>()
-
-  constructor(session: Session, flags: LogFlags, padding: number) {
-    this.#session = session
-    this.#flags = flags
-    this.#padding = padding
+/** Builds `name    | ` from the ids in a message's details. With `--details`, the other details follow. */
+async function fetchPrefix(
+  { client }: Session,
+  details: string,
+  flags: LogFlags,
+  subject: ResolvedSubject,
+): Promise<string> {
+  const context = new Map<string, string>()
+  const rest: string[] = []
+  for (const part of details.split(',')) {
+    const [, key, value] = /^com\.docker\.swarm\.(\w+\.id)=(.*)$/.exec(part) ?? []
+    if (key === undefined || value === undefined) rest.push(part)
+    else context.set(key, decodeURIComponent(value))
   }
-
-  /** `rest` holds the details that are not part of the name. */
-  async resolve(details: string): Promise<{ readonly name: string; readonly rest: string }> {
-    const context = new Map<string, string>()
-    const rest: string[] = []
-    for (const part of details.split(',')) {
-      const [, key, value] = /^com\.docker\.swarm\.(\w+\.id)=(.*)$/.exec(part) ?? []
-      if (key === undefined || value === undefined) rest.push(part)
-      else context.set(key, decodeURIComponent(value))
-    }
-    const name = this.#cache.get(details) ?? this.#fetchName(context)
-    if (this.#cache.size < maxCachedNames) this.#cache.set(details, name)
-    return { name: await name, rest: rest.join(',') }
-  }
-
-  async #fetchName(context: ReadonlyMap<string, string>): Promise<string> {
-    const { client } = this.#session
-    const id = context.get('task.id') ?? ''
-    const node = context.get('node.id') ?? ''
-    const task = await client.call('GET /tasks/{}', id).catch(() => null)
-    const slot = String(task?.Slot ?? 0)
-    const service = this.#flags.resolve ? task?.ServiceName : context.get('service.id')
-    const nodeLabel = this.#flags.resolve
-      ? await client.call('GET /nodes/{}', node).then(nodeName, () => node)
-      : node
-    const idSuffix = this.#flags.taskIds ? `.${this.#flags.trunc ? shortId(id) : id}` : ''
-    const padding = ' '.repeat(Math.max(0, this.#padding - slot.length))
-    return `${service ?? context.get('service.id')}.${slot}${idSuffix}@${nodeLabel}${padding}`
-  }
+  const id = context.get('task.id') ?? ''
+  const node = context.get('node.id') ?? ''
+  const task = await client.call('GET /tasks/{}', id).catch(() => null)
+  const slot = String(task?.Slot ?? 0)
+  const service = flags.resolve ? task?.ServiceName : context.get('service.id')
+  const nodeLabel = flags.resolve
+    ? await client.call('GET /nodes/{}', node).then(nodeName, () => node)
+    : node
+  const idSuffix = flags.taskIds ? `.${flags.trunc ? shortId(id) : id}` : ''
+  const padding = ' '.repeat(Math.max(0, subject.padding - slot.length))
+  const name = `${service ?? context.get('service.id')}.${slot}${idSuffix}@${nodeLabel}`
+  const extra = flags.details ? rest.join(',') : ''
+  return `${name}${padding}    | ${extra && `${extra} `}`
 }
 
 const maxCachedNames = 10_000

@@ -19,7 +19,7 @@ import { formerLabelWarnings } from '#model/labels/mesh-labels.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
-import { resolveImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
+import { pinImage, withPinnedImage, type PinnedSpec } from '../rollout/image-pin.ts'
 import { waitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
@@ -167,7 +167,6 @@ async function resolveImages(
     'changed',
     'never',
   ])
-  const sendsAuth = flags.isOn('with-registry-auth') === true
   const lookups = new Map<string, Promise<PinnedSpec>>()
   const registryAuths = new Map<string, string | null>()
   const resolve = async (spec: ServiceSpec): Promise<ServiceSpec> => {
@@ -180,7 +179,7 @@ async function resolveImages(
     if (own !== undefined)
       return withImageOf(withPinnedImage(bare, own.reference, [own.platform]), spec)
     const pinned = await lookups.getOrInsertComputed(`${queriesRegistry} ${Image}`, () =>
-      resolveImage(session, bare, { sendsAuth, queriesRegistry }),
+      pinImage(session, bare, flags, queriesRegistry),
     )
     registryAuths.set(spec.Name, pinned.registryAuth)
     const wasResolved = pinned.spec.TaskTemplate.ContainerSpec.Image !== Image

@@ -64,7 +64,10 @@ export async function showUnlockKey(
 ): Promise<void> {
   const { client, io } = session
   const { UnlockKey: before } = await client.call('GET /swarm/unlockkey')
-  if (before === '') throw noUnlockKeyError()
+  if (before === '') {
+    const hint = 'turn on autolock with `meshctl swarm update --autolock=true`'
+    throw new CommandError(exitCodes.error, { what: 'no unlock key is set', hint })
+  }
   if (flags.rotate === true) await rotate(session, 'rotateManagerUnlockKey')
   const key = flags.rotate === true ? (await client.call('GET /swarm/unlockkey')).UnlockKey : before
   if (flags.quiet === true) return io.out(`${key}\n`)
@@ -86,12 +89,6 @@ export async function unlock({ client, io }: Session): Promise<void> {
   if (key === '') throw usageError('the unlock key is empty', 'type it, or pipe it to stdin')
   await client.call('POST /swarm/unlock', { body: { UnlockKey: key } })
 }
-
-const noUnlockKeyError = (): CommandError =>
-  new CommandError(exitCodes.error, {
-    what: 'no unlock key is set',
-    hint: 'turn on autolock with `meshctl swarm update --autolock=true`',
-  })
 
 interface CaFlags extends CaSettingFlags {
   readonly rotate?: boolean

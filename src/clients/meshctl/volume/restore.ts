@@ -36,11 +36,10 @@ export async function restoreVolume(
     Node: flags.node,
   }
   const plan = await client.call('POST /mesh/volumes/{}/restore', reference, { body: request })
-  const isHomeDown = plan.IsHomeDown === true
   for (const line of describeSources(plan)) io.out(`${line}\n`)
-  io.out(`${describeEffect(plan, isHomeDown, flags.as)}\n`)
+  io.out(`${describeEffect(plan, flags.as)}\n`)
   const isolation = `if ${plan.Home} is only cut off from the cluster, its task still runs and may take writes, which the new home will not have. Switch that machine off first if you can`
-  printWarnings(session, { Warnings: [...plan.Warnings, ...(isHomeDown ? [isolation] : [])] })
+  printWarnings(session, { Warnings: [...plan.Warnings, ...(plan.IsHomeDown ? [isolation] : [])] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
   const { TransferID, VolumeIDs = [] } = await startConfirmed(
     session,
@@ -96,19 +95,15 @@ export const describeSources = ({
   ...Emptied.map((name) => `Volume ${name} starts without data.`),
 ]
 
-function describeEffect(
-  plan: VolumeRestorePlan,
-  isHomeDown: boolean,
-  as: string | undefined,
-): string {
-  const { Node, Home, Backups, Copies = [], IsCopied = true } = plan
+function describeEffect(plan: VolumeRestorePlan, as: string | undefined): string {
+  const { Node, Home, Backups, Copies = [], IsCopied = true, IsHomeDown } = plan
   const services = plan.Services.join(', ')
   if (Home === '' && IsCopied) {
     const content = Backups[0]?.IsDump ? ', as the file `dump`' : ''
     const name = as ?? [...Backups, ...Copies][0]?.Volume
     return `It is restored into the new volume ${name} on ${Node}${content}.`
   }
-  if (Node === Home && !isHomeDown && Node !== '') {
+  if (Node === Home && !IsHomeDown && Node !== '') {
     if (!IsCopied && Copies.length > 0) return `${Node} stays the home, with the data that it has.`
     const kept = Backups.length + Copies.length > 0 ? 'for seven days' : 'until you remove it'
     const restart = services && ` This stops and starts ${services}.`
@@ -116,6 +111,6 @@ function describeEffect(
   }
   const start = `${Node || 'A node that fits'} becomes the home${services && `, and ${services} starts there`}.`
   if (Home === '') return start
-  if (isHomeDown) return `${start} Later writes are lost. If ${Home} returns, it keeps its copy.`
+  if (IsHomeDown) return `${start} Later writes are lost. If ${Home} returns, it keeps its copy.`
   return `${start} Later writes are lost. ${Home} keeps its copy${IsCopied ? ' for seven days' : ''}.`
 }
