@@ -12,42 +12,31 @@ export function addDockerAliases(command: Command): void {
 }
 
 const connectionOptions = [
-  [
-    'host',
-    '-H',
-    '--host',
-    '<host>',
+  new Option(
+    '-H, --host <host>',
     'Daemon to connect to: unix://, tcp:// or ssh:// (env MESH_HOST)',
-  ],
-  [
-    'context',
-    '-c',
-    '--context',
-    '<name>',
-    'Context to use (env MESH_CONTEXT, default: the current one)',
-  ],
-  [
-    'tlsDir',
-    '',
-    '--tls-dir',
-    '<folder>',
+  ),
+  new Option('-c, --context <name>', 'Context to use (env MESH_CONTEXT, default: the current one)'),
+  new Option(
+    '--tls-dir <folder>',
     'Folder with ca.pem, cert.pem and key.pem, for tcp:// (env MESH_TLS_DIR)',
-  ],
-] as const
+  ),
+]
+
+const spellingsOf = ({ short, long }: Option): string[] => [short ?? [], long ?? []].flat()
 
 /**
  * Lets the connection flags stand anywhere on the line, and stores their values in `flags`. A command
  * keeps its own meaning of a spelling, such as `service create --host` and `stack deploy -c`.
  */
 export function addConnectionFlags(command: Command, flags: ConnectionFlags): void {
-  const isTaken = (spelling: string): boolean =>
-    command.options.some(({ short, long }) => short === spelling || long === spelling)
-  for (const [key, short, long, value, help] of connectionOptions) {
-    const spellings = [short, long].filter((spelling) => spelling !== '' && !isTaken(spelling))
+  const taken = command.options.flatMap(spellingsOf)
+  for (const full of connectionOptions) {
+    const spellings = spellingsOf(full).filter((spelling) => !taken.includes(spelling))
     if (spellings.length === 0) continue
-    const option = new Option(`${spellings.join(', ')} ${value}`, help).hideHelp(
-      command.parent !== null,
-    )
+    const key = full.attributeName() as keyof ConnectionFlags
+    const syntax = `${spellings.join(', ')} ${full.flags.split(' ').at(-1)}`
+    const option = new Option(syntax, full.description).hideHelp(command.parent !== null)
     command.addOption(option.argParser((text) => (flags[key] = text)))
   }
   for (const child of command.commands) addConnectionFlags(child, flags)
@@ -55,10 +44,10 @@ export function addConnectionFlags(command: Command, flags: ConnectionFlags): vo
 
 /** Returns the first word of a command line after its connection flags. */
 export function firstWord(args: readonly string[]): string | undefined {
-  const spellings = new Set<string>(connectionOptions.flatMap(([, short, long]) => [short, long]))
+  const spellings = new Set(connectionOptions.flatMap(spellingsOf))
   for (let at = 0; at < args.length; at++) {
     const [name = '', value] = args[at]?.split('=') ?? []
-    if (name === '' || !spellings.has(name)) return args[at]
+    if (!spellings.has(name)) return args[at]
     if (value === undefined) at++
   }
   return undefined

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { AddressResult } from '#model/addresses/report.ts'
 import { humanDuration } from '#model/formats/units.ts'
-import { collect, listFormatHelp } from '../flags/common-flags.ts'
+import { collect, withFormatFlags } from '../flags/common-flags.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { printWarnings, removeEach, type Session, type WithSession } from '../session/session.ts'
 
@@ -27,11 +27,8 @@ export function addAddressCommands(program: Command, withSession: WithSession): 
     )
     .addHelpText('after', examples)
     .action(withSession(addAddress))
-  address
-    .command('ls')
+  withFormatFlags(address.command('ls'), 'the addresses')
     .description('List floating addresses, with their holders and candidates')
-    .option('-q, --quiet', 'Print only the addresses')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listAddresses))
   address
     .command('move <address> <node>')

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
-import { listFormatHelp } from '../flags/common-flags.ts'
+import { listFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { listBackups, requestAndWait } from './backups.ts'
 import { printDump, printPasswords } from './by-hand.ts'
@@ -44,11 +44,8 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .option('--schedule <cron>', 'When to back up, as for mesh.schedule')
     .option('--timezone <zone>', 'The time zone of the schedule')
     .action(withSession(updateTarget))
-  target
-    .command('ls')
+  withFormatFlags(target.command('ls'), 'names')
     .description('List targets')
-    .option('-q, --quiet', 'Print only names')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listTargets))
   target
     .command('rm <target...>')

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
+import { objectFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import {
   addCertificate,
@@ -28,11 +28,8 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .option('--default', 'Also serve it for names without a certificate')
     .addHelpText('after', addHelp)
     .action(withSession(addCertificate))
-  cert
-    .command('ls')
+  withFormatFlags(cert.command('ls'), 'IDs')
     .description('List certificates and orders, with issuer, expiry and the last error')
-    .option('-q, --quiet', 'Print only IDs')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listCertificates))
   cert
     .command('inspect <certificate...>')

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import { recoverCluster } from './recover.ts'
 import { backupTimeHelp } from '../flags/backup-time.ts'
-import { withOptions, listFormatHelp } from '../flags/common-flags.ts'
+import { listFormatHelp, withFormatFlags, withOptions } from '../flags/common-flags.ts'
 import { listSnapshots, restoreSnapshot, saveSnapshot } from './cluster.ts'
 import type { WithSession } from '../session/session.ts'
 import { clusterOptions } from '../flags/cluster-flags.ts'
@@ -51,11 +51,8 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
   const snapshot = cluster
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')
-  snapshot
-    .command('ls')
+  withFormatFlags(snapshot.command('ls'), 'IDs')
     .description('List the recent snapshots that this manager keeps by itself')
-    .option('-q, --quiet', 'Print only IDs')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listSnapshots))
   snapshot
     .command('save <file>')

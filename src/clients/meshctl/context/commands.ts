@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
+import { objectFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
 import {
@@ -34,11 +34,8 @@ export function addContextCommands(program: Command, _: WithSession, local: Loca
     .command('show')
     .description('Print the name of the current context')
     .action(showContext.bind(null, local))
-  context
-    .command('ls')
+  withFormatFlags(context.command('ls'), 'names')
     .description('List contexts')
-    .option('-q, --quiet', 'Print only names')
-    .option('--format <format>', listFormatHelp)
     .action(listContexts.bind(null, local))
   context
     .command('inspect [name...]')

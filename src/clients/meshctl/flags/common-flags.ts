@@ -19,6 +19,10 @@ export const withListFlags = (command: Command): Command =>
     .option('-f, --filter <key=value>', 'Show only entries that match this filter', collect)
     .option('--format <format>', listFormatHelp)
 
+/** Adds the flags of an `ls` command without filters. `keys` is what `--quiet` prints, such as `IDs`. */
+export const withFormatFlags = (command: Command, keys: string): Command =>
+  command.option('-q, --quiet', `Print only ${keys}`).option('--format <format>', listFormatHelp)
+
 /** Adds the flags of a `ps` command. */
 export const withPsFlags = (command: Command): Command =>
   withListFlags(command)

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { listFormatHelp } from '../flags/common-flags.ts'
+import { listFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { listErrors, listIngress } from './ingress.ts'
 
@@ -8,11 +8,8 @@ export function addIngressCommands(program: Command, withSession: WithSession): 
   const ingress = program
     .command('ingress')
     .description('Inspect published ports and failed requests')
-  ingress
-    .command('ls')
+  withFormatFlags(ingress.command('ls'), 'IDs (node/port/protocol)')
     .description('List the published ports of every node, with any problems')
-    .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
   ingress
     .command('errors')

@@ -1,6 +1,6 @@
 import { Option, type Command } from 'commander'
 import { userRoles } from '#model/cluster/user.ts'
-import { collect, listFormatHelp } from '../flags/common-flags.ts'
+import { collect, listFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { showAudit } from './audit.ts'
 import { addUser, listUsers, removeUsers } from './users.ts'
@@ -31,11 +31,8 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
     )
     .addHelpText('after', addHelp)
     .action(withSession(addUser))
-  user
-    .command('ls')
+  withFormatFlags(user.command('ls'), 'IDs')
     .description('List the certificates of users')
-    .option('-q, --quiet', 'Print only IDs')
-    .option('--format <format>', listFormatHelp)
     .action(withSession(listUsers))
   user
     .command('rm <name...>')
