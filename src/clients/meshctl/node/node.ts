@@ -6,7 +6,7 @@ import type { NodeSpec } from '#model/docker.ts'
 import { ifGiven, oneOf, parseAvailability, parsePairs } from '../flags/value-parsers.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { showHostError } from '#model/node-errors.ts'
-import { capitalize, genericResourceLines, labelLines } from '../output/format.ts'
+import { capitalize, genericResourceLines, labelLines, titled } from '../output/format.ts'
 import {
   printListing,
   printObjects,
@@ -131,11 +131,8 @@ function prettyNode(node: ApiNode): string {
 /** Published ports that this node could not bind. */
 function conflictLines({ Mesh }: ApiNode): string[] {
   const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
-  if (conflicts.length === 0) return []
-  return [
-    'Closed Ports:',
-    ...conflicts.map(([port, reason]) => ` ${port}: ${showHostError(reason)}`),
-  ]
+  const lines = conflicts.map(([port, reason]) => ` ${port}: ${showHostError(reason)}`)
+  return titled('Closed Ports:', lines)
 }
 
 /** `node ps`. */

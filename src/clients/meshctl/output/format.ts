@@ -11,10 +11,14 @@ export const shortId = (id: string): string => id.slice(0, 12)
 /** Removes the digest from an image reference. */
 export const shortImage = (image: string): string => image.replace(/@sha256:[0-9a-f]+$/, '')
 
+/** Puts a title above some lines. Without lines, the title is left out too. */
+export const titled = (title: string, lines: readonly string[]): string[] =>
+  lines.length === 0 ? [] : [title, ...lines]
+
 /** Formats the labels section of `inspect --pretty`. It is empty if there are no labels. */
 export function labelLines(title: string, labels: Readonly<Record<string, string>> = {}): string[] {
-  const entries = Object.entries(labels)
-  return entries.length === 0 ? [] : [title, ...entries.map(([key, value]) => ` - ${key}=${value}`)]
+  const lines = Object.entries(labels).map(([key, value]) => ` - ${key}=${value}`)
+  return titled(title, lines)
 }
 
 /** Shortens `text` to `maxLength` code points, ending with an ellipsis. */

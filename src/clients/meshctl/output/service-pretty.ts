@@ -5,7 +5,7 @@ import type { UpdateConfig } from '#model/docker.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { humanBytes } from '#model/formats/units.ts'
-import { capitalize, genericResourceLines, labelLines } from './format.ts'
+import { capitalize, genericResourceLines, labelLines, titled } from './format.ts'
 import { jobLines } from './job-status.ts'
 import { trafficLines } from './traffic-status.ts'
 
@@ -121,29 +121,27 @@ function dataLines({ Spec }: ApiService): string[] {
     const lines = references.flatMap(({ name, file, ...one }) =>
       one.kind === kind && file ? [` Target:\t${file.Name}`, `  Source:\t${name}`] : [],
     )
-    return lines.length === 0 ? [] : [`${capitalize(kind)}s:`, ...lines]
+    return titled(`${capitalize(kind)}s:`, lines)
   })
 }
 
 function resourceLines({ Spec }: ApiService): string[] {
   const { Limits = {}, Reservations = {} } = Spec.TaskTemplate.Resources ?? {}
-  const lines = [
+  return titled('Resources:', [
     ...quantityLines(' Reservations:', Reservations),
     ...quantityLines(' Limits:', Limits),
     ...genericResourceLines(' Generic:\t', Reservations.GenericResources),
-  ]
-  return lines.length === 0 ? [] : ['Resources:', ...lines]
+  ])
 }
 
 function quantityLines(
   title: string,
   { NanoCPUs = 0, MemoryBytes = 0 }: { readonly NanoCPUs?: number; readonly MemoryBytes?: number },
 ): string[] {
-  const lines = [
+  return titled(title, [
     ...(NanoCPUs === 0 ? [] : [`  CPU:\t\t${NanoCPUs / 1e9}`]),
     ...(MemoryBytes === 0 ? [] : [`  Memory:\t${humanBytes(MemoryBytes)}`]),
-  ]
-  return lines.length === 0 ? [] : [title, ...lines]
+  ])
 }
 
 function restartLines({ Spec }: ApiService): string[] {
@@ -165,22 +163,16 @@ function networkLines({ Spec, Endpoint }: ApiService, networks: readonly ApiNetw
       ...(Aliases.length === 0 ? [] : [`  Aliases:\t${Aliases.join(' ')}`]),
     ]
   })
-  return [
-    ...(lines.length === 0 ? [] : ['Networks:', ...lines]),
-    `Endpoint Mode:\t${Spec.EndpointSpec?.Mode || 'vip'}`,
-  ]
+  return [...titled('Networks:', lines), `Endpoint Mode:\t${Spec.EndpointSpec?.Mode || 'vip'}`]
 }
 
 function portLines({ Endpoint }: ApiService): string[] {
   const ports = Endpoint?.Ports ?? []
-  if (ports.length === 0) return []
-  return [
-    'Ports:',
-    ...ports.flatMap(({ PublishedPort, TargetPort, Protocol, PublishMode }) => [
-      ` PublishedPort = ${PublishedPort ?? ''}`,
-      `  Protocol = ${Protocol ?? 'tcp'}`,
-      `  TargetPort = ${TargetPort}`,
-      `  PublishMode = ${PublishMode ?? 'ingress'}`,
-    ]),
-  ]
+  const lines = ports.flatMap(({ PublishedPort, TargetPort, Protocol, PublishMode }) => [
+    ` PublishedPort = ${PublishedPort ?? ''}`,
+    `  Protocol = ${Protocol ?? 'tcp'}`,
+    `  TargetPort = ${TargetPort}`,
+    `  PublishMode = ${PublishMode ?? 'ingress'}`,
+  ])
+  return titled('Ports:', lines)
 }

@@ -54,12 +54,7 @@ export async function showVersion(
     Arch: process.arch === 'x64' ? 'amd64' : process.arch,
   }
   if (format === undefined)
-    io.out(
-      `Client:\n${section([
-        ['Version', Client.Version],
-        ['OS/Arch', `${Client.Os}/${Client.Arch}`],
-      ])}`,
-    )
+    io.out(section('Client', { Version: Client.Version, 'OS/Arch': `${Client.Os}/${Client.Arch}` }))
   const server = await client.call('GET /version').catch((error: unknown) => {
     if (format !== undefined && !format.includes('.Server'))
       printObjects(io, [{ Client, Server: null }], { format })
@@ -68,15 +63,14 @@ export async function showVersion(
   const versionOf = (name: string) => server.Components.find(({ Name }) => Name === name)?.Version
   const Server = { ...server, Version: versionOf('meshd') ?? 'not meshd' }
   if (format !== undefined) return printObjects(io, [{ Client, Server }], { format })
-  io.out(
-    `\nServer:\n${section([
-      ['Version', Server.Version],
-      ['API version', `${server.ApiVersion} (minimum version ${server.MinAPIVersion})`],
-      ['OS/Arch', `${server.Os}/${server.Arch}`],
-      ['Docker Engine', versionOf('Engine') ?? 'none'],
-    ])}`,
-  )
+  const fields = {
+    Version: Server.Version,
+    'API version': `${server.ApiVersion} (minimum version ${server.MinAPIVersion})`,
+    'OS/Arch': `${server.Os}/${server.Arch}`,
+    'Docker Engine': versionOf('Engine') ?? 'none',
+  }
+  io.out(`\n${section('Server', fields)}`)
 }
 
-const section = (rows: readonly (readonly [string, string])[]): string =>
-  formatTable(rows.map(([name, value]) => [` ${name}:`, value]))
+const section = (title: string, fields: Readonly<Record<string, string>>): string =>
+  `${title}:\n${formatTable(Object.entries(fields).map(([name, value]) => [` ${name}:`, value]))}`
