@@ -128,20 +128,17 @@ function Content(): JSX.Element {
   )
 }
 
+const pages = {
+  cluster: ClusterPage,
+  services: ServicesPage,
+  ingress: IngressPage,
+  networks: NetworksPage,
+  volumes: VolumesPage,
+  doctor: DoctorPage,
+}
+
 function renderPage({ section, service }: PageLocation): JSX.Element {
   if (service !== undefined) return <ServicePage name={service} />
-  switch (section) {
-    case 'cluster':
-      return <ClusterPage />
-    case 'services':
-      return <ServicesPage />
-    case 'ingress':
-      return <IngressPage />
-    case 'networks':
-      return <NetworksPage />
-    case 'volumes':
-      return <VolumesPage />
-    case 'doctor':
-      return <DoctorPage />
-  }
+  const Page = pages[section]
+  return <Page />
 }

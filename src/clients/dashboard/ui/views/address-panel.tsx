@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import type { AddressReport } from '#model/addresses/report.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
-import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements.tsx'
+import { Health, Panel, RelativeTime, Table, type TableColumn } from './elements.tsx'
 
 /** Renders nothing in a cluster without a floating address. */
 export function AddressPanel(): JSX.Element | null {
@@ -28,11 +28,8 @@ const columns: TableColumn<AddressReport>[] = [
   {
     title: 'Holder',
     class: 'wrap',
-    cell: (report) => (
-      <>
-        <Status tone={tones[report.Status]}>{report.Holders.join(', ') || 'none'}</Status>
-        {report.Reason && <div class="note">{report.Reason}</div>}
-      </>
+    cell: ({ Status, Holders, Reason }) => (
+      <Health of={{ tone: tones[Status], text: Holders.join(', ') || 'none' }} note={Reason} />
     ),
   },
   {

@@ -1,7 +1,8 @@
 // The small components from which the pages are built.
 import type { ComponentChildren, JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { formatNumber, formatRelative } from '../logic/format.ts'
+import type { EventEntry } from '../logic/activity.ts'
+import { formatClock, formatNumber, formatRelative } from '../logic/format.ts'
 import type { HealthLabel, Tone } from '../logic/health.ts'
 import type { EndpointLink } from '../logic/links.ts'
 import { sparklinePoints } from '../logic/traffic.ts'
@@ -16,9 +17,12 @@ export const Status = ({ tone, children }: Parent & { tone: Tone }): JSX.Element
   <span class={`status ${tone}`}>{children}</span>
 )
 
-/** The state of an object. */
-export const Health = ({ of }: { of: HealthLabel }): JSX.Element => (
-  <Status tone={of.tone}>{of.text}</Status>
+/** The state of an object, with an optional note below it. */
+export const Health = ({ of, note }: { of: HealthLabel; note?: ComponentChildren }) => (
+  <>
+    <Status tone={of.tone}>{of.text}</Status>
+    {note && <div class="note">{note}</div>}
+  </>
 )
 
 /** A message that stands out. With `isAlert`, a screen reader announces it. */
@@ -148,6 +152,20 @@ export function Endpoint({ link: { text, href } }: { link: EndpointLink }): JSX.
 /** A time relative to now, with the exact one as its tooltip. */
 export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
   <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>
+)
+
+/** Events with their time of day. */
+export const EventList = (props: { label: string; entries: readonly EventEntry[] }) => (
+  <ol class="events" tabIndex={0} aria-label={`${props.label}, newest first`}>
+    {props.entries.map(({ atMs, tone, text }) => (
+      <li>
+        <span class="note" title={new Date(atMs).toLocaleString()}>
+          {formatClock(atMs)}
+        </span>
+        <Status tone={tone}>{text}</Status>
+      </li>
+    ))}
+  </ol>
 )
 
 export interface TableColumn<Row> {

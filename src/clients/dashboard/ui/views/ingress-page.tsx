@@ -219,12 +219,7 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
     {
       title: 'State',
       class: 'wrap',
-      cell: (report) => (
-        <>
-          <Health of={healthOfCertificate(report, Date.now())} />
-          {report.LastError && <div class="note">{report.LastError}</div>}
-        </>
-      ),
+      cell: (it) => <Health of={healthOfCertificate(it, Date.now())} note={it.LastError} />,
     },
     { title: 'Expires', cell: ({ NotAfter }) => timeCell(NotAfter) },
     { title: 'Renews', cell: ({ RenewAt, NextAttemptAt }) => timeCell(NextAttemptAt ?? RenewAt) },

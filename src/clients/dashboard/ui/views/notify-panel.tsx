@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import type { NotifyReport, ReceiverReport } from '#model/notify/report.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
-import { Empty, Loaded, Notice, Panel, RelativeTime, Status, Table, WithCode } from './elements.tsx'
+import { Empty, Health, Loaded, Notice, Panel, RelativeTime, Table, WithCode } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
 
 const useNotifications = () => usePolled(5000, 'GET /mesh/notifications')
@@ -63,11 +63,8 @@ const receiverColumns: TableColumn<ReceiverReport>[] = [
   {
     title: 'Status',
     class: 'wrap',
-    cell: (receiver) => (
-      <>
-        <Status tone={tones[receiver.Status]}>{receiver.Status}</Status>
-        {receiver.Failure && <div class="note">{receiver.Failure.Error}</div>}
-      </>
+    cell: ({ Status, Failure }) => (
+      <Health of={{ tone: tones[Status], text: Status }} note={Failure?.Error} />
     ),
   },
   {
@@ -83,12 +80,10 @@ const alertColumns: TableColumn<NotifyReport['Alerts'][number]>[] = [
     title: 'Alert',
     class: 'wrap',
     cell: ({ Severity, Title, Detail, Remedy }) => (
-      <>
-        <Status tone={Severity === 'error' ? 'bad' : 'warn'}>{Title}</Status>
-        <div class="note">
-          <WithCode text={`${Detail && `${Detail}. `}Try: ${Remedy}`} />
-        </div>
-      </>
+      <Health
+        of={{ tone: Severity === 'error' ? 'bad' : 'warn', text: Title }}
+        note={<WithCode text={`${Detail && `${Detail}. `}Try: ${Remedy}`} />}
+      />
     ),
   },
   { title: 'Reported', cell: ({ SinceMs }) => <RelativeTime atMs={SinceMs} /> },

@@ -69,47 +69,28 @@ function TrafficCharts({ id, current, marks = [] }: ServiceChartsProps) {
         const bytes = { ...shared, format: formatThroughput, color: '--teal', minTop: 1024 }
         const latency = { ...shared, format: formatLatency, color: '--teal', minTop: 1 }
         const share = { ...shared, format: formatPercent, color: '--bad', minTop: 0.01 }
-        return Http === null ? (
-          <div class="charts" key="connections">
-            <Chart
-              {...count}
-              label="Open connections"
-              current={now?.Connections}
-              values={history.Connections}
-            />
-            <Chart
-              {...bytes}
-              label="Received"
-              current={now?.ReceivedBytesPerSecond}
-              values={history.ReceivedBytesPerSecond}
-            />
-            <Chart
-              {...bytes}
-              label="Sent"
-              current={now?.SentBytesPerSecond}
-              values={history.SentBytesPerSecond}
-            />
-          </div>
-        ) : (
+        if (Http === null) {
+          const series = (key: 'Connections' | `${'Received' | 'Sent'}BytesPerSecond`) => ({
+            current: now?.[key],
+            values: history[key],
+          })
+          return (
+            <div class="charts" key="connections">
+              <Chart {...count} {...series('Connections')} label="Open connections" />
+              <Chart {...bytes} {...series('ReceivedBytesPerSecond')} label="Received" />
+              <Chart {...bytes} {...series('SentBytesPerSecond')} label="Sent" />
+            </div>
+          )
+        }
+        const series = (key: keyof typeof Http) => ({
+          current: now?.Http?.[key],
+          values: Http[key],
+        })
+        return (
           <div class="charts" key="requests">
-            <Chart
-              {...count}
-              label="Requests per second"
-              current={now?.Http?.RequestsPerSecond}
-              values={Http.RequestsPerSecond}
-            />
-            <Chart
-              {...latency}
-              label="p95 latency"
-              current={now?.Http?.P95Ms}
-              values={Http.P95Ms}
-            />
-            <Chart
-              {...share}
-              label="Error rate"
-              current={now?.Http?.ErrorRate}
-              values={Http.ErrorRate}
-            />
+            <Chart {...count} {...series('RequestsPerSecond')} label="Requests per second" />
+            <Chart {...latency} {...series('P95Ms')} label="p95 latency" />
+            <Chart {...share} {...series('ErrorRate')} label="Error rate" />
           </div>
         )
       }}

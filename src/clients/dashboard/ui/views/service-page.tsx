@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { parseEventEntries } from '../logic/activity.ts'
-import { countOf, formatClock, withoutDigest } from '../logic/format.ts'
+import { countOf, withoutDigest } from '../logic/format.ts'
 import { hasRollout, isJobService, isOverdue, isWanted } from '../logic/health.ts'
 import { getText } from '../api.ts'
 import { usePolled, useRepeated } from '../polling.ts'
@@ -10,13 +10,13 @@ import { colors, currentHealthOf, services, tasksByServiceId } from '../store.ts
 import {
   Bar,
   Empty,
+  EventList,
   Health,
   Loaded,
   Notice,
   PageHeader,
   Panel,
   RelativeTime,
-  Status,
 } from './elements.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { ServiceCharts } from './service-charts.tsx'
@@ -168,16 +168,7 @@ function Events({ service, tasks }: { service: ServiceSummary; tasks: readonly T
           entries.length === 0 ? (
             <Empty title="No events">The manager has no recent events of this service.</Empty>
           ) : (
-            <ol class="events" tabIndex={0} aria-label="Events, newest first">
-              {entries.map(({ atMs, tone, text }) => (
-                <li>
-                  <span class="note" title={new Date(atMs).toLocaleString()}>
-                    {formatClock(atMs)}
-                  </span>
-                  <Status tone={tone}>{text}</Status>
-                </li>
-              ))}
-            </ol>
+            <EventList label="Events" entries={entries} />
           )
         }
       </Loaded>

@@ -53,8 +53,7 @@ function TaskState({ task, service }: { task: TaskSummary; service: ServiceSumma
   const detail = task.Err ?? (isCurrent(task) ? task.Message : undefined)
   return (
     <>
-      <Health of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))} />
-      {detail && <div class="note">{detail}</div>}
+      <Health of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))} note={detail} />
       {task.Image !== service.Image && <div class="note">{withoutDigest(task.Image)}</div>}
     </>
   )

@@ -3,9 +3,9 @@ import type { JSX } from 'preact'
 import type { ApiCanary, ApiTrafficStatus } from '#model/responses/traffic.ts'
 import type { VersionFigures } from '#model/traffic/figures.ts'
 import { describeDecision } from '../logic/activity.ts'
-import { formatClock, formatLatency, formatNumber, formatPercent } from '../logic/format.ts'
+import { formatLatency, formatNumber, formatPercent } from '../logic/format.ts'
 import { usePolled } from '../polling.ts'
-import { Bar, Notice, Panel, Status, Table, WithCode, type TableColumn } from './elements.tsx'
+import { Bar, EventList, Notice, Panel, Table, WithCode, type TableColumn } from './elements.tsx'
 import { ServiceCharts, type ServiceChartsProps } from './service-charts.tsx'
 import { ErrorRate } from './service-table.tsx'
 
@@ -16,6 +16,10 @@ export function ControlledTraffic(props: ServiceChartsProps): JSX.Element {
   const { data } = usePolled(2000, 'GET /services/{}/traffic', props.id)
   const decisions = data?.Decisions ?? []
   const marks = decisions.map(({ At, Text }) => ({ atMs: Date.parse(At), text: Text }))
+  const entries = decisions.map(({ At, Kind, Text }) => ({
+    ...describeDecision(Kind, Text),
+    atMs: Date.parse(At),
+  }))
   return (
     <>
       {data?.Canary && <Canary canary={data.Canary} versions={data.Versions} />}
@@ -28,22 +32,7 @@ export function ControlledTraffic(props: ServiceChartsProps): JSX.Element {
       <ServiceCharts {...props} marks={marks} />
       {decisions.length > 0 && (
         <Panel title="Decisions">
-          <ol class="events" tabIndex={0} aria-label="Decisions, newest first">
-            {decisions
-              .slice(-maxDecisions)
-              .reverse()
-              .map(({ At, Kind, Text }) => {
-                const { tone, text } = describeDecision(Kind, Text)
-                return (
-                  <li>
-                    <span class="note" title={new Date(At).toLocaleString()}>
-                      {formatClock(Date.parse(At))}
-                    </span>
-                    <Status tone={tone}>{text}</Status>
-                  </li>
-                )
-              })}
-          </ol>
+          <EventList label="Decisions" entries={entries.slice(-maxDecisions).reverse()} />
         </Panel>
       )}
     </>
