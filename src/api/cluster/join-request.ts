@@ -170,7 +170,7 @@ export const reinitSwarm: ApiHandler<'POST /swarm/init'> = async (context, reque
  * @throws ApiError as `POST /swarm/update` does.
  */
 export async function applyInitSettings(context: ApiContext, init: InitRequest): Promise<void> {
-  const { EncryptionConfig, ...spec } = init.Spec ?? {}
+  const { EncryptionConfig, Labels = {}, ...spec } = init.Spec ?? {}
   const isLocked = init.AutoLockManagers === true || EncryptionConfig?.AutoLockManagers === true
   if (init.DefaultAddrPool?.length || init.DataPathPort) {
     context.deps.log.warn({}, 'a recovered cluster keeps its address pools and its data path port')
@@ -181,6 +181,8 @@ export async function applyInitSettings(context: ApiContext, init: InitRequest):
     const listed = spec.CAConfig?.ExternalCAs ?? []
     return changeSwarm(context, view, {
       ...spec,
+      // The meshctl of 0.7 always sends labels, and an empty map would reset the cluster's settings.
+      ...(Object.keys(Labels).length > 0 && { Labels }),
       CAConfig: { ...spec.CAConfig, ExternalCAs: listed.length > 0 ? listed : [...ExternalCAs] },
       ...(isLocked && { EncryptionConfig: { AutoLockManagers: true } }),
     })

@@ -117,7 +117,6 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
 export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
   const { externalCa } = flags
   const changes = {
-    Labels: {},
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {
       TaskHistoryRetentionLimit: ifGiven(flags.taskHistoryLimit, parseHistoryLimit),

@@ -36,6 +36,14 @@ test('swarm update stores every setting, and warns of those without effect', asy
   }
 })
 
+test('init --force-new-cluster keeps the settings of `cluster update`', async () => {
+  await using server = await startApi()
+  const Labels = { 'mesh.allow-privileged': 'true' }
+  await update(server, { Labels })
+  await server.api.applyInitSettings(parseInitRequest({ Spec: { Labels: {} } }))
+  assert.deepEqual((await swarmOf(server)).Spec['Labels'], Labels)
+})
+
 test('swarm update rejects what Swarm rejects', async () => {
   await using server = await startApi()
   const cases = [
