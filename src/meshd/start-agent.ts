@@ -148,7 +148,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     clock,
     log: options.log.child('disk'),
     stallError: () => node.stallError(),
-    onChange: (fault) => agent.setDiskFault(fault),
+    onChange: (fault) => agent.status.setDiskFault(fault),
   })
   const stopHandOvers = clock.every(
     handOverPeriodMs,
@@ -161,14 +161,14 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     secondaryHost: options.secondaryHost,
     observed: () => store.view.observed,
     slowdown: () => node.slowdown,
-    onStatus: (status) => agent.setIngress(status),
+    onStatus: (status) => agent.status.setIngress(status),
   })
   const hostMonitor = monitorHostFaults({
     clock,
     processes: () => observeProcesses(options.config.dataDir, ingress),
     engine: engine.kind === 'docker' ? options : null,
     needsForwarding: () => ingress.overlayContainerCount > 0,
-    onFaults: (faults) => agent.setHostFaults(faults),
+    onFaults: (faults) => agent.status.setHostFaults(faults),
   })
   const stopped = new AbortController()
   let hasCatalog = false
@@ -184,7 +184,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     pulled,
     catalog: () => (hasCatalog ? catalog() : null),
     onSleeperLost: options.onSleeperLost,
-    onPressure: (pressure) => agent.setDiskPressure(pressure),
+    onPressure: (pressure) => agent.status.setDiskPressure(pressure),
     clock,
     log: options.log.child('disk'),
   })

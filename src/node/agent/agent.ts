@@ -11,14 +11,7 @@ import { taskView, type TaskView } from '#model/task.ts'
 import { containerRequest } from './container-request.ts'
 import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
-import type { NodeDescription, TlsInfo } from '#model/docker.ts'
-import type {
-  DiskFault,
-  DiskPressure,
-  HostFault,
-  IngressStatus,
-  NodeRecord,
-} from '#model/observed.ts'
+import type { NodeDescription } from '#model/docker.ts'
 import { NodeStatusReporter, type NodeStatusOptions } from './node-status.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import type { TaskVolumes } from './task-data.ts'
@@ -53,10 +46,11 @@ const processCheckPeriodMs = 500
  * of this node whose task no longer exists.
  */
 export class Agent {
+  /** The node's gossiped record, to which the daemon's other monitors add their parts. */
+  readonly status: NodeStatusReporter
   readonly #options: AgentOptions
   readonly #deps: AgentDeps
   readonly #monitor: EngineMonitor
-  readonly #status: NodeStatusReporter
   readonly #controllers = new Map<string, TaskController>()
   readonly #gate: DataGate
   #isCheckingData = false
@@ -79,17 +73,17 @@ export class Agent {
     this.#options = options
     this.#deps = deps
     this.#gate = new DataGate(this.#controllers, deps.volumes)
-    this.#status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
+    this.status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
     this.#monitor = new EngineMonitor(deps, {
       onHealthy: (description) => {
-        this.#status.setEngineReady(description)
+        this.status.setEngineReady(description)
         this.#stopProcessChecks?.()
         this.#stopProcessChecks = null
         void this.#checkSecretsDir()
         for (const controller of this.#controllers.values()) void controller.refreshIfGone()
       },
       onUnhealthy: (reason) => {
-        this.#status.setEngineDown(reason)
+        this.status.setEngineDown(reason)
         this.#secretsCheckDueMs = 0
         this.#startProcessChecks()
       },
@@ -103,7 +97,7 @@ export class Agent {
       (id) => this.#onEngineEvent(id),
       () => this.#monitor.resync(),
     )
-    this.#deps.overlays?.start((status) => this.#status.setNetworks(status))
+    this.#deps.overlays?.start((status) => this.status.setNetworks(status))
     this.#deps.volumes?.start()
     await this.#monitor.start()
   }
@@ -135,26 +129,6 @@ export class Agent {
     for (const task of tasks) this.#updateTask(task)
   }
 
-  setIngress(ingress: IngressStatus): void {
-    this.#status.setIngress(ingress)
-  }
-
-  setDiskFault(fault: DiskFault | null): void {
-    this.#status.setDiskFault(fault)
-  }
-
-  setDiskPressure(pressure: DiskPressure | null): void {
-    this.#status.setDiskPressure(pressure)
-  }
-
-  setCertificate(info: TlsInfo, validity: NonNullable<NodeRecord['certificate']>): void {
-    this.#status.setCertificate(info, validity)
-  }
-
-  setHostFaults(faults: readonly HostFault[]): void {
-    this.#status.setHostFaults(faults)
-  }
-
   /** The longest drain timeout of any task on this node. */
   get drainMs(): number {
     return Math.max(0, ...Array.from(this.#controllers.values(), ({ drainMs }) => drainMs))
@@ -166,7 +140,7 @@ export class Agent {
    * @param isServedElsewhere - The last task of a service takes connections for as long as it can.
    */
   async withdraw(isServedElsewhere: (taskId: string) => boolean): Promise<void> {
-    this.#status.setStopping()
+    this.status.setStopping()
     const controllers = [...this.#controllers.values()].filter(({ id }) => isServedElsewhere(id))
     await Promise.all(controllers.map((controller) => controller.withdraw()))
   }
@@ -177,7 +151,7 @@ export class Agent {
    */
   async stop(): Promise<void> {
     this.#isStopping = true
-    this.#status.setStopping()
+    this.status.setStopping()
     if (this.#deps.engine.kind === 'process') {
       for (const controller of this.#controllers.values()) controller.stopWithDaemon()
       await this.#waitUntil(() => this.#isIdle)
@@ -195,7 +169,7 @@ export class Agent {
    */
   async retire(): Promise<void> {
     this.#isRetiring = true
-    this.#status.setStopping()
+    this.status.setStopping()
     this.update([])
     this.#isStopping = true
     // The wait does not end if the engine is down. Running containers keep the files they mounted.
@@ -218,11 +192,11 @@ export class Agent {
     const controller = new TaskController(task, {
       ...this.#deps,
       request: (overlays) => {
-        const { platform } = this.#status
+        const { platform } = this.status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts, overlays })
       },
       deliverFiles: async (request) => {
-        const context = templateContext(task, { node, hostname, platform: this.#status.platform })
+        const context = templateContext(task, { node, hostname, platform: this.status.platform })
         return (await this.#deps.secrets?.deliver(request, context)) ?? request
       },
       deleteFiles: () => void this.#deps.secrets?.prune((id) => id === task.id),
@@ -251,7 +225,7 @@ export class Agent {
       const expanded = expandContainer({ Mounts }, context)
       return expanded.kind === 'spec' ? expanded.spec.Mounts : Mounts
     })
-    return () => expand(this.#status.platform)
+    return () => expand(this.status.platform)
   }
 
   /** Checks tasks again, because a container that they wait for may have started or stopped. */
@@ -315,7 +289,7 @@ export class Agent {
     this.#secretsCheckDueMs = Infinity
     const reason = await secrets.check()
     if (reason !== '') this.#secretsCheckDueMs = clock.monotonicMs() + secretsRetryMs
-    if (this.#isStopping || !this.#status.setSecretsError(reason) || reason === '') return
+    if (this.#isStopping || !this.status.setSecretsError(reason) || reason === '') return
     const hint = 'set --secrets-dir to a tmpfs that the engine sees under the same path'
     log.warn({ reason, hint }, 'this node takes no tasks with secrets or configs')
   }

@@ -63,7 +63,7 @@ export function feedCertificate(
   node: Pick<MeshNode, 'identity' | 'onIdentity'>,
 ): void {
   const feed = (identity: NodeIdentity): void =>
-    agent.setCertificate(tlsInfoOf(identity), validityOf(identity.certificatePem))
+    agent.status.setCertificate(tlsInfoOf(identity), validityOf(identity.certificatePem))
   feed(node.identity)
   node.onIdentity(feed)
 }

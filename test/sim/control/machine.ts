@@ -233,7 +233,7 @@ export class ControlMachine {
 
   /** Only the report is simulated, so that the scheduler reacts to it. */
   setDiskFault(fault: DiskFault | null): void {
-    this.#agent?.setDiskFault(fault)
+    this.#agent?.status.setDiskFault(fault)
   }
 
   async #runAgent({ clock, session, store, daemon }: Incarnation): Promise<void> {
@@ -293,7 +293,7 @@ export class ControlMachine {
       publish: (key, value) => gossip.publish(id, key, value),
     })
     await agent.start()
-    agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
+    agent.status.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)
     await feedAgent(agent, { node: { self: id, role, barrier, isCurrent: true }, store, clock })
   }

@@ -415,7 +415,7 @@ test('a stopping node reports that at once, and accepts no new tasks', async () 
   await fixture.assign('t2')
   assert.equal(fixture.task('t2'), null)
   // A later change of the engine or the ingress does not make the node ready again.
-  fixture.agent.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
+  fixture.agent.status.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
   await fixture.clock.run(60_000)
   assert.equal(fixture.node()?.engineReady, false)
   fixture.drains[0]?.resolve()
@@ -438,7 +438,7 @@ test('a leaving node removes its containers, and keeps their final records', asy
 
 test("the node's record has the port conflicts and the I/O engine of its ingress", async () => {
   const fixture = await startAgent()
-  fixture.agent.setIngress({
+  fixture.agent.status.setIngress({
     ingressReady: true,
     ingressEngine: 'node',
     portConflicts: { '80': 'in use' },
