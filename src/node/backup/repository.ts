@@ -27,7 +27,7 @@ import { openPipe } from '../streams/pipe.ts'
 import { findFullError } from './full-target.ts'
 import { requireOpenSsh } from './program.ts'
 import { SftpFolder } from './sftp-folder.ts'
-import { interruption, soundsInterrupted } from './restic-errors.ts'
+import { backupFault, interruption, soundsInterrupted } from './restic-errors.ts'
 
 /** What a stream to a store or a proxy is for. `repair` first lets a manager rebuild the index. */
 export type RepositoryUse = 'read' | 'add' | 'repair'
@@ -83,7 +83,7 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
       const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
       const reason = `the target ${address} ${state}: ${describeFault(error)}`
-      throw soundsInterrupted(reason) ? interruption(reason) : failure(reason)
+      throw soundsInterrupted(reason) ? interruption(reason) : backupFault(reason)
     })
   }
   return { ...repository, connect }
@@ -123,7 +123,7 @@ export function throughManagers(
         refusals.push(`${manager.name}${isRefusal ? '' : ' does not respond'}: ${reason}`)
         hint ||= remedy
         // Every manager reaches the same target.
-        if (isRefusal && findFullError(reason) !== null) throw failure(reason)
+        if (isRefusal && findFullError(reason) !== null) throw backupFault(reason)
       }
     }
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
@@ -156,7 +156,7 @@ export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[
   const { output } = await runProgram(await requireOpenSsh('ssh-keyscan'), args, limits)
   const keys = [...String(output).matchAll(/^[^#\s]+ (\S+ \S+)$/gm)].map(([, key = '']) => key)
   if (keys.length > 0) return keys.toSorted()
-  throw failure(`no SSH server responds on ${host}, port ${port}`)
+  throw backupFault(`no SSH server responds on ${host}, port ${port}`)
 }
 
 /** The options and variables of restic for one repository. They are valid until disposal. */
@@ -170,8 +170,6 @@ export interface ResticSettings extends AsyncDisposable {
   /** Only if a stream leads to the repository. It aborts if that stream ends before restic does. */
   readonly cut: AbortSignal | null
 }
-
-const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
 
 /**
  * Prepares one run of restic. Only `env` and files in memory hold passwords and keys.
@@ -232,7 +230,7 @@ export async function prepareRestic(
  */
 export function directAddressOf({ address: text }: Repository): S3Address | SftpAddress | null {
   const address = text === null ? null : parseTargetAddress(text)
-  if (address !== null && 'problem' in address) throw failure(address.problem)
+  if (address !== null && 'problem' in address) throw backupFault(address.problem)
   return address?.kind === 'node' ? null : address
 }
 
@@ -248,7 +246,7 @@ export function connectTo(
   scope: AsyncDisposableStack,
   signal = new AbortController().signal,
 ): Promise<Duplex> {
-  if (connect === undefined) throw failure(`${address} is not a node of this cluster`)
+  if (connect === undefined) throw backupFault(`${address} is not a node of this cluster`)
   const closed = scope.adopt(new AbortController(), (it) => it.abort())
   return untilAborted(signal, () => connect(use, closed.signal))
 }
@@ -261,7 +259,7 @@ export function connectTo(
  */
 export function s3VariablesOf(secret: string | null): S3Credentials {
   const credentials = secret === null ? { variables: {} } : parseS3Credentials(secret)
-  if ('problem' in credentials) throw failure(credentials.problem)
+  if ('problem' in credentials) throw backupFault(credentials.problem)
   return credentials.variables
 }
 
@@ -284,7 +282,7 @@ export async function sshFilesOf(
   alias: string,
   files: AsyncDisposableStack,
 ): Promise<{ readonly key: string; readonly knownHosts: string }> {
-  if (secret === null) throw failure('an SFTP target needs a secret with a private SSH key')
+  if (secret === null) throw backupFault('an SFTP target needs a secret with a private SSH key')
   return {
     // OpenSSH rejects a key without a final newline.
     key: await memoryFile(`${secret.replaceAll('\r', '').trim()}\n`, files),

@@ -43,6 +43,10 @@ export function classifyFailure(
   return known?.kind ?? 'failed'
 }
 
+/** Creates the error of an operation that has failed for an expected reason. */
+export const backupFault = (reason: string, hint?: string): MeshError =>
+  new MeshError({ code: 'backup/failed', reason, hint })
+
 /** Creates the error of an operation that was interrupted, and that may be repeated. */
 export const interruption = (reason: string): MeshError =>
   new MeshError({ code: 'backup/interrupted', reason })

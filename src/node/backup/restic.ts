@@ -17,6 +17,7 @@ import { requireProgram } from './program.ts'
 import { directAddressOf, openSftpFolder } from './repository.ts'
 import { inheritedVariables, prepareRestic, type Repository } from './repository.ts'
 import {
+  backupFault,
   cannotOpen,
   classifyFailure,
   describeErrors,
@@ -427,17 +428,14 @@ export class Restic {
       return { ...summaries[0], error: describeFault(error) }
     }
     if (summaries[0]) return summaries[0]
-    throw new MeshError({ code: 'backup/failed', reason: 'restic backup reported no snapshot' })
+    throw backupFault('restic backup reported no snapshot')
   }
 
   async #query<T>(args: readonly string[], schema: z.ZodType<T>, call?: ResticCall): Promise<T> {
     const output = await this.#run([...args, '--json', '--no-lock'], call)
     const parsed = schema.safeParse(orNull((): unknown[] => [JSON.parse(output.toString())])?.[0])
     if (parsed.success) return parsed.data
-    throw new MeshError({
-      code: 'backup/failed',
-      reason: explainFailure(args[0], 'failed', 'its output is not valid JSON'),
-    })
+    throw backupFault(explainFailure(args[0], 'failed', 'its output is not valid JSON'))
   }
 
   async #run(args: readonly string[], call: ResticCall = {}): Promise<Buffer> {

@@ -2,12 +2,12 @@
 
 import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { hasEntries } from '../transfer/transfer-files.ts'
 import { withoutDamagedPacks } from './filtered-repository.ts'
-import { outageAsInterruption } from './restic-errors.ts'
+import { backupFault, outageAsInterruption } from './restic-errors.ts'
 import { isDamagedData, type Restic } from './restic.ts'
 
 /** What to restore, and where. */
@@ -26,8 +26,6 @@ export interface RestoreRequest {
 
 const progressIntervalMs = 3000
 
-const failure = (reason: string): MeshError => new MeshError({ code: 'backup/failed', reason })
-
 /**
  * Restores a snapshot and verifies it.
  *
@@ -40,10 +38,11 @@ export const restoreInto = (restic: Restic, request: RestoreRequest): Promise<vo
 async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   const { folder, idRange, signal, onProgress } = request
   const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
-  if (snapshot === undefined) throw failure(`the target no longer has backup ${request.snapshot}`)
+  if (snapshot === undefined)
+    throw backupFault(`the target no longer has backup ${request.snapshot}`)
   const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
-    throw failure('the backup is from an engine that maps other user ids (userns-remap)')
+    throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
   }
   await restic.prepareRestore()
   const bytes = await restic.sizeOf(snapshot.id)
@@ -52,7 +51,7 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   const usable = (await usableBytes(folder)) + (isResumed ? await diskUsage(folder, signal) : 0)
   if (bytes > usable) {
     const free = `${humanBytes(Math.max(0, usable))} are free beyond the reserve`
-    throw failure(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
+    throw backupFault(`the node has too little space: ${humanBytes(bytes)} are needed, and ${free}`)
   }
   onProgress(0, bytes)
   const stopWatching = watchSize(folder, signal, (done) => onProgress(Math.min(done, bytes), bytes))
@@ -104,7 +103,9 @@ export async function restoredEntryOf(
     return '_data'
   }
   if (isAlone && entry?.name === 'dump' && entry.isFile()) return 'dump'
-  throw failure(`backup ${snapshot} is not that of a volume: it must hold one folder or one dump`)
+  throw backupFault(
+    `backup ${snapshot} is not that of a volume: it must hold one folder or one dump`,
+  )
 }
 
 /** restic 0.14 reports no progress of a restore. */

@@ -5,7 +5,7 @@ import { connect, type ClientHttp2Session, type ClientHttp2Stream } from 'node:h
 import type { Http2Session, IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http2'
 import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
-import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
 import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
@@ -16,6 +16,7 @@ import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
 import { caFilesOf, openSftpFolder, sshFilesOf, type Repository } from './repository.ts'
+import { backupFault } from './restic-errors.ts'
 import { Restic } from './restic.ts'
 
 /** The flow-control window of a stream. With the default of 64 KiB, a backup waits for round trips. */
@@ -133,7 +134,7 @@ export class TargetSession implements AsyncDisposable {
       return await untilAborted(signal, () => readNames(this.request('GET', `/${type}/`)))
     } catch (error) {
       const reason = (await this.#endServer()) || describeFault(error)
-      throw new MeshError({ code: 'backup/failed', reason })
+      throw backupFault(reason)
     }
   }
 
@@ -239,7 +240,7 @@ export async function listFolders(root: Repository, signal: AbortSignal): Promis
     const stream = await connectTo(root, 'read', scope, signal)
     const text = String(await untilAborted(signal, () => readAtMost(stream, maxFolderListBytes)))
     if (text.endsWith(endOfFolders)) return namesIn(text)
-    throw new MeshError({ code: 'backup/failed', reason: 'the list of folders is incomplete' })
+    throw backupFault('the list of folders is incomplete')
   }
   const { rclone, remote, flags, options } = await prepareRclone(address, root, scope)
   const args = ['lsf', '--dirs-only', '--config=/dev/null', '--retries=1', ...flags, remote]
@@ -249,10 +250,7 @@ export async function listFolders(root: Repository, signal: AbortSignal): Promis
     maxOutputBytes: maxFolderListBytes,
   })
   if (exit.code === 0) return namesIn(String(exit.output))
-  throw new MeshError({
-    code: 'backup/failed',
-    reason: firstErrorOf(exit.errors) || `rclone ${exit.ending}`,
-  })
+  throw backupFault(firstErrorOf(exit.errors) || `rclone ${exit.ending}`)
 }
 
 /**

@@ -10,13 +10,13 @@ import { toJson } from '#model/catalog-object.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
+import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
 import { isInterruption } from './repeat.ts'
 import {
   bindScratchRoot,
-  runFault,
   scratchRoot,
   type BackupContext,
   type RunDeps,
@@ -172,7 +172,7 @@ async function performStep(
   }
   // Such a leader would record a success without listing the backup.
   if (Run.Folder === undefined) {
-    throw runFault(
+    throw backupFault(
       'backups on this node wait until the leader is upgraded',
       dataRemedies.upgradeManagers,
     )

@@ -9,7 +9,8 @@ import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
-import { createScratch, emptyFault, poll, requireSpace, runFault } from './run-context.ts'
+import { backupFault } from '../restic-errors.ts'
+import { createScratch, emptyFault, poll, requireSpace } from './run-context.ts'
 import { stepDeadline, type BackupContext, type RunItem } from './run-context.ts'
 
 const maxStartWaitMs = 300_000
@@ -119,7 +120,7 @@ async function runDump(
   const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
   const detail = line === null ? '' : `: ${line}`
   if (code !== 0) {
-    return runFault(
+    return backupFault(
       `mesh.backup.dump exited with ${code}${detail}`,
       code === brokenPipeCode ? dataRemedies.readAllInput : undefined,
     )

@@ -11,9 +11,10 @@ import { copyPath, unlessMissing } from '../../transfer/transfer-files.ts'
 import { classifyFolder, setAside } from '../../volumes/set-aside.ts'
 import { replaceFile, volumePaths } from '../../volumes/volume-files.ts'
 import { identifyFolder } from '../../volumes/volume-folder.ts'
+import { backupFault } from '../restic-errors.ts'
 import { restoreInto } from '../restore.ts'
 import { repeatInterrupted } from './repeat.ts'
-import { createScratch, requireEngine, runFault } from './run-context.ts'
+import { createScratch, requireEngine } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /**
@@ -27,18 +28,18 @@ export async function folderOfMount(source: string, context: BackupContext): Pro
   const dataRoot = await volumes.dataRoot()
   if (!source.startsWith('/')) {
     const found = await volumes.inspect(source)
-    if (found === null) throw runFault(`this node has no volume ${source}`)
+    if (found === null) throw backupFault(`this node has no volume ${source}`)
     const folder = isPlainVolume(found) ? volumePaths(dataRoot, source).data : boundFolderOf(found)
     if (folder !== undefined) return folder
-    throw runFault(`volume ${source} has another driver, or mount options other than o=bind`)
+    throw backupFault(`volume ${source} has another driver, or mount options other than o=bind`)
   }
   const folder = await realpath(source).catch(() => null)
-  if (folder === null) throw runFault(`${source} does not exist`, dataRemedies.createSource)
+  if (folder === null) throw backupFault(`${source} does not exist`, dataRemedies.createSource)
   if (!(await stat(folder)).isDirectory()) {
-    throw runFault(`${source} is not a folder`, dataRemedies.includeParent)
+    throw backupFault(`${source} is not a folder`, dataRemedies.includeParent)
   }
   if (folder === '/' || `${await realpath(dataRoot)}/`.startsWith(`${folder}/`)) {
-    throw runFault(`${source} contains the engine's data root`, dataRemedies.exclude)
+    throw backupFault(`${source} contains the engine's data root`, dataRemedies.exclude)
   }
   return folder
 }
@@ -77,12 +78,12 @@ export async function restoreMount(
     const users = await patiently(() => volumes.usersOf([Into]))
     const user = users.find(({ isWriter }) => isWriter || isReplaced)
     if (user !== undefined)
-      throw runFault(`container ${user.name} uses ${Into}`, dataRemedies.stopContainer)
+      throw backupFault(`container ${user.name} uses ${Into}`, dataRemedies.stopContainer)
   }
   await requireUnused()
   if (noted.startsWith(`${ID} `)) {
     if (noted !== filling)
-      throw runFault(`${Into} is not the folder that was half filled; is its disk mounted?`)
+      throw backupFault(`${Into} is not the folder that was half filled; is its disk mounted?`)
     // After a power cut, a file may have its size and time without its content.
     await emptyFolder(folder, signal)
     await syncFileSystem(`${folder}/`, signal)

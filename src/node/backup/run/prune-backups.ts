@@ -5,9 +5,9 @@ import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { dataRemedies, unreadableRemedy } from '#model/remedies.ts'
-import { outageAsInterruption } from '../restic-errors.ts'
+import { backupFault, outageAsInterruption } from '../restic-errors.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
-import { runFault, type BackupContext, type RunItem } from './run-context.ts'
+import type { BackupContext, RunItem } from './run-context.ts'
 
 /** A pruning pauses no task, so it can wait for the reboot of a store. */
 const patienceMs = 300_000
@@ -65,7 +65,7 @@ async function prune(
   }
   const ofNewest = reasons.get(item.Backups[0]?.ID ?? '')
   if (ofNewest !== undefined && item.Run.Pruning?.Error === undefined)
-    return unconfirmed(item, runFault(ofNewest))
+    return unconfirmed(item, backupFault(ofNewest))
   const Backups = item.Backups.filter(
     ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
   )

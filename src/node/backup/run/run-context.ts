@@ -13,6 +13,7 @@ import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
+import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import type { VolumeEngine } from './volume-engine.ts'
 
@@ -59,17 +60,13 @@ export interface BackupContext extends RunDeps {
   readonly requestStop: (items: readonly RunItem[]) => Disposable
 }
 
-/** Creates the error of a run that has failed for an expected reason. */
-export const runFault = (reason: string, hint?: string): MeshError =>
-  new MeshError({ code: 'backup/failed', reason, hint })
-
 /** Creates the error of a run that has nothing to back up. */
 export const emptyFault = (reason: string, hint?: string): MeshError =>
   new MeshError({ code: 'backup/empty', reason, hint })
 
 /** @throws MeshError with the `process` runtime. */
 export function requireEngine({ engine }: RunDeps): VolumeEngine {
-  if (engine === null) throw runFault('this node has no container engine')
+  if (engine === null) throw backupFault('this node has no container engine')
   return engine
 }
 
@@ -80,7 +77,7 @@ export const stepDeadline = (
   step: string,
 ): Deadline =>
   deadline(clock, limitMs, signal, () =>
-    runFault(`${step} did not end within ${limitMs / 60_000} minutes`),
+    backupFault(`${step} did not end within ${limitMs / 60_000} minutes`),
   )
 
 /** The folder that holds the scratch folders of all bind mounts. */
@@ -124,7 +121,7 @@ export async function requireSpace(
 ): Promise<void> {
   const usable = await usableBytes(path)
   if (bytes <= usable) return
-  throw runFault(
+  throw backupFault(
     `not enough disk space: ${what} needs ${megabytes(bytes)}, and only ${megabytes(usable)} can be spared at ${path}`,
     remedy,
   )
@@ -149,7 +146,7 @@ export async function poll<T>(
     const found = await look()
     if (found !== undefined) return found
     if (clock.monotonicMs() >= deadlineMs)
-      throw runFault(`${failure} after ${timeoutMs / 60_000} minutes`)
+      throw backupFault(`${failure} after ${timeoutMs / 60_000} minutes`)
     await sleep(clock, pollMs, signal)
   }
 }

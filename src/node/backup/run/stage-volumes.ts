@@ -11,16 +11,10 @@ import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import { readFolder } from '../../volumes/volume-folder.ts'
+import { backupFault } from '../restic-errors.ts'
 import { writeDump } from './dump.ts'
 import { folderOfMount } from './node-mounts.ts'
-import {
-  createScratch,
-  poll,
-  stepDeadline,
-  requireEngine,
-  requireSpace,
-  runFault,
-} from './run-context.ts'
+import { createScratch, poll, stepDeadline, requireEngine, requireSpace } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 import { maxPauseMs } from './volume-engine.ts'
 
@@ -88,11 +82,11 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
     return { item, volume: volumeOfMount(item.Mount), directory, data }
   }
   const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
-  if (volume?.home !== context.self) throw runFault('this node is not the home of the volume')
+  if (volume?.home !== context.self) throw backupFault('this node is not the home of the volume')
   const paths = volumePaths(await requireEngine(context).volumes.dataRoot(), volume.name)
   const marker = await readMarker(paths)
   if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
-    throw runFault(
+    throw backupFault(
       `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory}`,
       volumeRemedies(volume.name).inspect,
     )
@@ -100,7 +94,7 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
   const found = await requireEngine(context).volumes.inspect(volume.name)
   const fault = findDataFault(volume, (await readFolder(paths, found?.options['device'])).record)
-  if (fault !== null) throw runFault(fault.text, fault.hint)
+  if (fault !== null) throw backupFault(fault.text, fault.hint)
   const data = (found && boundFolderOf(found)) ?? paths.data
   return { item, volume, directory: paths.directory, data }
 }
@@ -149,7 +143,7 @@ async function requireTaskView(
   context: BackupContext,
 ): Promise<void> {
   const problem = await requireEngine(context).volumes.findHiddenFiles(volume.name, folder)
-  if (problem !== null) throw runFault(problem.what, problem.hint)
+  if (problem !== null) throw backupFault(problem.what, problem.hint)
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
@@ -173,7 +167,7 @@ async function copyTogether(
   if (first === undefined) return staged
   const isStopping = sources.some((source) => methodOf(source) === 'stop')
   if (isStopping && sources.every(({ item }) => item.Mount !== undefined)) {
-    throw runFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
+    throw backupFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
   }
   let bytes = 0
   for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
@@ -222,14 +216,14 @@ async function whilePaused(
   const requireUnchanged = async (): Promise<void> => {
     const now = await writersOf(sources, context)
     if (now.length === writers.length && now.every(({ isPaused }) => isPaused)) return
-    throw runFault('a task was started or stopped during the copy')
+    throw backupFault('a task was started or stopped during the copy')
   }
   if (ids.length === 0) return finish(context.signal).then(requireUnchanged)
   const pause = await requireEngine(context).pause(ids)
   const copied = finish(AbortSignal.any([context.signal, pause.signal])).then(requireUnchanged)
   await copied.catch(() => {})
   if (await pause.thaw()) return copied
-  throw runFault(
+  throw backupFault(
     `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the task was thawed`,
     dataRemedies.avoidPause,
   )
@@ -251,8 +245,11 @@ async function whileStopped(
   await poll(context, maxStopWaitMs, 'the tasks of the volume did not stop', isStopped)
   using limit = stepDeadline(context, maxStopWaitMs, 'the copy of the stopped volume')
   await finish(limit.signal)
-  if (!(await isStopped())) throw runFault('a task was started during the copy')
+  if (!(await isStopped())) throw backupFault('a task was started during the copy')
   const [writer] = kept.length < sources.length ? await writersOf(sources, context) : []
   if (writer)
-    throw runFault(`${writer.name} has no kept volume, so it was not stopped`, dataRemedies.pause)
+    throw backupFault(
+      `${writer.name} has no kept volume, so it was not stopped`,
+      dataRemedies.pause,
+    )
 }

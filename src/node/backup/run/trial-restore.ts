@@ -5,16 +5,10 @@ import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { interruption, soundsUnreachable } from '../restic-errors.ts'
+import { backupFault, interruption, soundsUnreachable } from '../restic-errors.ts'
 import { restoredEntryOf } from '../restore.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
-import {
-  createScratch,
-  stepDeadline,
-  requireEngine,
-  requireSpace,
-  runFault,
-} from './run-context.ts'
+import { createScratch, stepDeadline, requireEngine, requireSpace } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** One service's check of one restored volume. */
@@ -39,7 +33,7 @@ export async function verifyBackups(
   const complete = new Set<RunItem>()
   for (const item of items) {
     const [backup] = item.Backups
-    if (backup === undefined) throw runFault('there is no backup')
+    if (backup === undefined) throw backupFault('there is no backup')
     const checked = await repeatInterrupted(context, () =>
       restore(item, backup, context).catch(async (error: unknown) => {
         if (isFault(error, 'backup/failed')) await requireTarget(item, context)
@@ -89,7 +83,7 @@ async function restore(
     (await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)) !==
     (backup.IsDump ? 'dump' : '_data')
   )
-    throw runFault(`backup ${backup.ID} does not hold what was recorded for it`)
+    throw backupFault(`backup ${backup.ID} does not hold what was recorded for it`)
   // The check of a dump mounts this folder, and may run as any user.
   await chmod(scratch, 0o777)
   const folder = backup.IsDump ? scratch : join(scratch, '_data')
@@ -109,5 +103,5 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
     limit.signal,
   )
   if (code !== 0)
-    throw runFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
+    throw backupFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
 }
