@@ -1,7 +1,8 @@
 // Reads why restic has failed. Only a missing repository may be created, and only that means "no backup", so
 // whatever is not recognized exactly is an unknown failure.
 import * as z from 'zod'
-import { describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { tryParseJson } from '#mesh/base/json.ts'
+import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
@@ -117,10 +118,7 @@ export function describeErrors({ errors, code }: Ending): string {
   const lines = errors
     .replaceAll(configRetry, 'unable to open config file: $1\n')
     .split(/[\r\n]+/)
-    .flatMap(
-      (line) =>
-        errorLine.safeParse(orNull((): unknown => JSON.parse(line))).data?.split('\n') ?? line,
-    )
+    .flatMap((line) => errorLine.safeParse(tryParseJson(line)).data?.split('\n') ?? line)
     .filter((line) => line.trim() !== '' && !noise.test(line))
   const text = [...new Set(lines)]
     .slice(-4)

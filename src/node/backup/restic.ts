@@ -6,7 +6,8 @@ import { join, resolve } from 'node:path'
 import type { Writable } from 'node:stream'
 import split from 'split2'
 import * as z from 'zod'
-import { asData, describeFault, isFault, MeshError, orNull } from '#mesh/base/mesh-error.ts'
+import { tryParseJson } from '#mesh/base/json.ts'
+import { asData, describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
@@ -407,8 +408,7 @@ export class Restic {
     const summaries: ResticSummary[] = []
     const onLine = (text: string): void => {
       // With progress enabled, a line may begin with a control sequence.
-      const json = text.slice(text.indexOf('{'))
-      const line = backupLine.safeParse(orNull((): unknown => JSON.parse(json))).data
+      const line = backupLine.safeParse(tryParseJson(text.slice(text.indexOf('{')))).data
       if (line?.message_type === 'status') onProgress?.(line.bytes_done, line.total_bytes)
       if (line?.message_type !== 'summary') return
       const { snapshot_id: id, total_files_processed: files, total_bytes_processed: bytes } = line
@@ -433,7 +433,7 @@ export class Restic {
 
   async #query<T>(args: readonly string[], schema: z.ZodType<T>, call?: ResticCall): Promise<T> {
     const output = await this.#run([...args, '--json', '--no-lock'], call)
-    const parsed = schema.safeParse(orNull((): unknown[] => [JSON.parse(output.toString())])?.[0])
+    const parsed = schema.safeParse(tryParseJson(output.toString()))
     if (parsed.success) return parsed.data
     throw backupFault(explainFailure(args[0], 'failed', 'its output is not valid JSON'))
   }
@@ -442,10 +442,6 @@ export class Restic {
     // The lease of a worker's restic is held by its proxy.
     const isWriter = this.#repository.address !== null && lockingCommands.has(args[0] ?? '')
     using lease = isWriter ? await this.#options.locks?.lease(this.#repository) : undefined
-    return await this.#execute(args, call, lease?.signal)
-  }
-
-  async #execute(args: readonly string[], call: ResticCall, lease?: AbortSignal): Promise<Buffer> {
     const { signal, queryTimeoutMs = 120_000, run = runProgram } = this.#options
     const {
       output,
@@ -502,7 +498,7 @@ export class Restic {
       output,
       maxOutputBytes,
       timeoutMs,
-      signal: AbortSignal.any([stuck.signal, signal ?? [], lease ?? []].flat()),
+      signal: AbortSignal.any([stuck.signal, signal ?? [], lease?.signal ?? []].flat()),
       maxDaemonPauseMs: lease && access.cut === null ? maxDaemonPauseMs : undefined,
       cwd,
       input,

@@ -135,13 +135,9 @@ async function admit(
 
 /** rclone answers 404 for every file that it cannot read, which restic takes for a missing repository. */
 async function requireReadableConfig(folder: string): Promise<void> {
-  try {
-    await stat(join(folder, 'config'))
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-    if ((await readdir(join(folder, 'snapshots')).catch(() => [])).length === 0) return
-    throw new Error(`${folder} has backups, but lacks the file config`, { cause: error })
-  }
+  if ((await ifExists(stat(join(folder, 'config')))) !== null) return
+  if ((await readdir(join(folder, 'snapshots')).catch(() => [])).length === 0) return
+  throw new Error(`${folder} has backups, but lacks the file config`)
 }
 
 /**

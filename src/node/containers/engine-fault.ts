@@ -1,4 +1,4 @@
-import { MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
+import { isFault, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
 
 /** Why a `ContainerEngine` call failed. The code decides whether the agent retries the call. */
 export interface EngineFault extends Fault {
@@ -25,8 +25,7 @@ export const isEngineFault = (error: unknown): error is MeshError<EngineFault> =
   error instanceof MeshError && error.fault.code.startsWith('engine/')
 
 /** Whether a request got no response, so that the engine may or may not have acted on it. */
-export const isUnreachable = (error: unknown): boolean =>
-  isEngineFault(error) && error.fault.code === 'engine/unreachable'
+export const isUnreachable = (error: unknown): boolean => isFault(error, 'engine/unreachable')
 
 /** Whether the same call may succeed later without any change by the operator. */
 export const isRetryable = (error: unknown): boolean =>

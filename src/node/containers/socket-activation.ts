@@ -7,7 +7,7 @@
  */
 import { existsSync, readlinkSync, statSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath } from 'node:fs/promises'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
 /** The engine's unit is stopped or stopping. The message ends with a remedy. */
@@ -72,11 +72,8 @@ class ActivationGuard {
 
   /** An engine closes its copy of the listener as the first step of a shutdown. */
   isAccepting(): boolean {
-    try {
-      return this.#listener !== null && readlinkSync(this.#listener.link) === this.#listener.target
-    } catch {
-      return false
-    }
+    const listener = this.#listener
+    return listener !== null && orNull(() => readlinkSync(listener.link)) === listener.target
   }
 
   /** Callers at the same time share one answer. */

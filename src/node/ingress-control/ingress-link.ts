@@ -2,6 +2,7 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '#mesh/wire/frames.ts'
 import { diffNetworks } from '#wire/tables/network-delta.ts'
@@ -57,9 +58,6 @@ const defaultHangTimeoutMs = 10_000
 const maxReportGapMs = 2000
 /** Time for a process to disappear after SIGKILL. */
 const killTimeoutMs = 5000
-/**
- * Equal to the period of the event-loop delay timer, so that an idle process wakes once for both.
- */
 /** With the default timeout, the watchdog shares the wake-up of the daemon's other timers. */
 const ticksPerTimeout = 10
 /** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
@@ -356,13 +354,8 @@ export function watchForHang(
 }
 
 function kill(pid: number): void {
-  // Other numbers would name groups of processes.
-  if (pid <= 0) return
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch {
-    // The process has already exited.
-  }
+  // Other numbers would name groups of processes. The process may have exited already.
+  if (pid > 0) orNull(() => process.kill(pid, 'SIGKILL'))
 }
 
 /**

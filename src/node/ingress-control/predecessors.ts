@@ -2,6 +2,7 @@ import { readdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { IngressCounts } from '#wire/ingress-counts.ts'
 import { firstTunnelMs } from '#wire/tables/route-table.ts'
@@ -115,7 +116,7 @@ export class Predecessors {
   /** Adds the ingress at the active control socket, and frees that path for its successor. */
   add(link: IngressLink): Promise<void> {
     const path = join(this.#options.dataDir, `old-${link.pid}.sock`)
-    ignoreFileError(() => renameSync(join(this.#options.dataDir, controlSocketName), path))
+    orNull(() => renameSync(join(this.#options.dataDir, controlSocketName), path))
     return this.#watch(link, path)
   }
 
@@ -211,7 +212,8 @@ export class Predecessors {
       known.resolve()
       closed.resolve()
       if (!this.#all.delete(predecessor)) return
-      ignoreFileError(() => rmSync(path))
+      // The process may have removed the file itself.
+      orNull(() => rmSync(path))
       this.#options.log.info({ pid }, 'the old ingress has exited')
       this.#forgetPeers(predecessor)
       this.#events.onClosed(link)
@@ -239,12 +241,4 @@ export async function stopIngresses(options: Omit<IngressLinkOptions, 'version'>
 function shutDown(predecessor: Predecessor, limitMs: number): void {
   predecessor.state = 'stopping'
   predecessor.link.send({ kind: 'shutdown', graceful: true, limitMs })
-}
-
-function ignoreFileError(action: () => void): void {
-  try {
-    action()
-  } catch {
-    // The process removed the file itself, or another one has taken the path.
-  }
 }

@@ -2,7 +2,7 @@
 // it. A signature (HMAC) shows that daemon that a daemon of this node wrote it.
 
 import { createHmac } from 'node:crypto'
-import { blockContains, ipv4ToNumber, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
+import { isInCidr } from '#mesh/base/ipv4.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /**
@@ -43,10 +43,8 @@ export function verifyTable(table: NetworkTable | null, key: Uint8Array): Networ
 }
 
 function withinSubnet(network: OverlayNetwork): OverlayNetwork {
-  const blocks = parseIpv4Blocks([network.subnet])
   const isInside = (address: string): boolean =>
-    address !== network.gateway &&
-    blocks.some((block) => blockContains(block, ipv4ToNumber(address) ?? -1))
+    address !== network.gateway && isInCidr(address, network.subnet)
   return {
     ...network,
     endpoints: network.endpoints.filter(({ address }) => isInside(address)),
