@@ -52,6 +52,20 @@ export async function runCopyProgram(
 /** Returns the job of a program that lists the files of a folder. */
 export const listing = (folder: string): ProgramJob => ({ access: 'list', read: [folder] })
 
+/** Returns the short output of a program that walks the tree at `path`. It throws as `runCopyProgram`. */
+export async function queryTree(
+  program: 'du' | 'find',
+  args: readonly string[],
+  path: string,
+  signal: AbortSignal,
+): Promise<string> {
+  let output = ''
+  const onOutput = (text: string): void => void (output += text)
+  // It exits with 1 if a file disappears meanwhile.
+  await runCopyProgram(program, args, { signal, job: listing(path), onOutput, allowedCodes: [1] })
+  return output
+}
+
 /** Calls syncfs(2) for the file system that holds `path`. */
 export const syncFileSystem = (path: string, signal: AbortSignal): Promise<void> =>
   runCopyProgram('sync', ['--file-system', path], { signal, job: null })
@@ -67,15 +81,7 @@ export async function diskUsage(
   signal: AbortSignal,
   flags: readonly string[] = [],
 ): Promise<number> {
-  let output = ''
-  const onOutput = (text: string): void => void (output += text)
-  // It exits with 1 if a file disappears meanwhile.
-  await runCopyProgram('du', ['-s', '-B1', ...flags, path], {
-    signal,
-    job: listing(path),
-    onOutput,
-    allowedCodes: [1],
-  })
+  const output = await queryTree('du', ['-s', '-B1', ...flags, path], path, signal)
   const bytes = Number.parseInt(output, 10)
   if (Number.isNaN(bytes)) throw copyFault(`cannot read ${path}`)
   return bytes

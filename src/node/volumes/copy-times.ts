@@ -6,7 +6,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
-import { listing, runCopyProgram } from '../copy/programs.ts'
+import { queryTree } from '../copy/programs.ts'
 import type { VolumePaths } from './volume-files.ts'
 
 const maxCachedTimes = 10_000
@@ -66,13 +66,8 @@ export class CopyTimes {
 }
 
 async function lastWriteMs(path: string, signal: AbortSignal): Promise<number | null> {
-  let output = ''
-  await runCopyProgram('du', ['-sxD', '--time', '--time-style=+%s%3N', path], {
-    signal,
-    job: listing(path),
-    onOutput: (text) => void (output += text),
-    allowedCodes: [1],
-  }).catch(() => {})
+  const args = ['-sxD', '--time', '--time-style=+%s%3N', path]
+  const output = await queryTree('du', args, path, signal).catch(() => '')
   // A task can give a file any time, and a record with one after the year 2286 would be refused.
   const [, time] = /^\d+\t(\d{1,13})\t/.exec(output) ?? []
   return time === undefined ? null : Number(time)

@@ -180,7 +180,8 @@ export function diskMeasures(
   const times = new CopyTimes()
   return {
     measure: async (name, record, signal) => measureVolume(await dataRoot(), name, record, signal),
-    measureFileSystem: async (name, record) => measureFileSystemOf(await dataRoot(), name, record),
+    measureFileSystem: async (name, record) =>
+      (await measureDisk(folderOf(await dataRoot(), name, record)))?.space.used ?? null,
     dateCopies: async (name, record, signal) =>
       times.measure(volumePaths(await dataRoot(), name), record, signal),
   }
@@ -203,14 +204,6 @@ export const measureVolume = (
   record: VolumeRecord,
   signal: AbortSignal,
 ): Promise<number> => diskUsage(folderOf(dataRoot, name, record), signal, ['-xD'])
-
-/** Returns the used bytes of the file system with a volume's data, or null if it cannot be seen. */
-const measureFileSystemOf = async (
-  dataRoot: string,
-  name: string,
-  record: VolumeRecord,
-): Promise<number | null> =>
-  (await measureDisk(folderOf(dataRoot, name, record)))?.space.used ?? null
 
 function folderOf(dataRoot: string, name: string, { device = '' }: VolumeRecord): string {
   const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')

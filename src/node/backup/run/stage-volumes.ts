@@ -8,7 +8,7 @@ import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volum
 import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
-import { diskUsage, listing, runCopyProgram } from '../../copy/programs.ts'
+import { diskUsage, queryTree } from '../../copy/programs.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import { readFolder } from '../../volumes/volume-folder.ts'
 import { backupFault } from '../restic-errors.ts'
@@ -147,15 +147,8 @@ async function requireTaskView(
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {
-  let isFound = false
   const args = [`${folder}/`, '!', '-type', 'd', '-print', '-quit']
-  await runCopyProgram('find', args, {
-    signal,
-    job: listing(folder),
-    allowedCodes: [1],
-    onOutput: () => (isFound = true),
-  })
-  return isFound
+  return (await queryTree('find', args, folder, signal)) !== ''
 }
 
 async function copyTogether(
