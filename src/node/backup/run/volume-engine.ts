@@ -10,11 +10,11 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { TrialCheck } from '#model/backup/repository.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { DockerCalls } from '../../containers/docker/calls.ts'
-import { lastLineOfLog, ownerFilter } from '../../containers/docker/container-state.ts'
+import { ownerFilter } from '../../containers/docker/container-state.ts'
 import type { ContainerOwner } from '../../containers/docker/container-state.ts'
 import { limitsConfig } from '../../containers/docker/create-options.ts'
 import { dial, type DockerClient, type Modem } from '../../containers/docker/docker-client.ts'
-import { readDockerLogOnce } from '../../containers/docker/log.ts'
+import { readLastLine } from '../../containers/docker/log.ts'
 import { engineFault } from '../../containers/engine-fault.ts'
 import type { EngineVolumes } from '../../containers/engine-volumes.ts'
 
@@ -150,9 +150,8 @@ export class DockerVolumeEngine implements VolumeEngine {
         const wait = { path, method: 'POST', statusCodes: { 200: true }, isStream: true } as const
         return json((await dial(this.#docker.modem as Modem, { ...wait, abortSignal })) as Readable)
       })) as { StatusCode: number }
-      const query = { stdout: true, stderr: true, follow: false, tail: 5, since: null, until: null }
-      const lines = readDockerLogOnce({ container, isTerminal: false, calls, signal }, query)
-      return [exit.StatusCode, lastLineOfLog(await Array.fromAsync(lines).catch(() => []))]
+      const line = readLastLine({ container, isTerminal: false, calls, signal })
+      return [exit.StatusCode, await line.catch(() => null)]
     } finally {
       await this.#remove(container.id)
     }

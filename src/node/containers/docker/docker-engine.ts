@@ -35,7 +35,6 @@ import {
   allocatedAddress,
   hasTaskName,
   isOwnedBy,
-  lastLineOfLog,
   ownerFilter,
   ownerLabels,
   stateOf,
@@ -59,7 +58,7 @@ import {
   wasInterrupted,
   type InterruptionDeps,
 } from './interruption.ts'
-import { openDockerLog, readDockerLogOnce } from './log.ts'
+import { openDockerLog, readLastLine } from './log.ts'
 import { apiRequirements } from './min-api-version.ts'
 import { ResolvConfFiles, withEngineDns, withOverlayDns } from './resolv-conf.ts'
 import { ScopedNetworks } from './scoped-networks.ts'
@@ -94,15 +93,6 @@ const lastLineTimeoutMs = 3_000
 /** The wait for the removal of a container that has never run. */
 const removalPollMs = 50
 const maxRemovalPolls = 200
-/** More than one line is read, because Docker may interleave stdout and stderr out of order. */
-const lastLinesQuery: LogQuery = {
-  stdout: true,
-  stderr: true,
-  follow: false,
-  tail: 5,
-  since: null,
-  until: null,
-}
 
 const noObserver: CreateObserver = { onProgress: () => {}, signal: new AbortController().signal }
 
@@ -545,19 +535,11 @@ export class DockerEngine implements ContainerEngine {
   }
 
   /** Returns the last line of the log, or null if there is none or the log driver is write-only. */
-  async #readLastLine(id: string, hasTty: boolean): Promise<string | null> {
-    try {
-      // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
-      const container = this.#docker.getContainer(id)
-      return await this.#calls.run(async (signal) => {
-        const source = { container, isTerminal: hasTty, calls: this.#calls, signal }
-        const lines: LogLine[] = []
-        for await (const line of readDockerLogOnce(source, lastLinesQuery)) lines.push(line)
-        return lastLineOfLog(lines)
-      }, lastLineTimeoutMs)
-    } catch {
-      return null
-    }
+  #readLastLine(id: string, isTerminal: boolean): Promise<string | null> {
+    // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
+    const source = { container: this.#docker.getContainer(id), isTerminal, calls: this.#calls }
+    const read = (signal: AbortSignal) => readLastLine({ ...source, signal })
+    return this.#calls.run(read, lastLineTimeoutMs).catch(() => null)
   }
 }
 

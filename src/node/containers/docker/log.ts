@@ -1,6 +1,7 @@
 import type Docker from 'dockerode'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { toEngineFault, type DockerCalls } from './calls.ts'
+import { lastLineOfLog } from './container-state.ts'
 import { dial, type Modem } from './docker-client.ts'
 import { parseDockerLog } from './log-stream.ts'
 
@@ -12,6 +13,15 @@ export interface DockerLogSource {
   readonly signal: AbortSignal
   /** The time of the client's request, in the format of `LogLine.at`. */
   readonly openedAt: string
+}
+
+/** Returns the last line of a container's log, or null if it has none. It throws as `DockerCalls.run`. */
+export async function readLastLine(
+  source: Omit<DockerLogSource, 'openedAt'>,
+): Promise<string | null> {
+  // More than one line is read, because Docker may interleave stdout and stderr out of order.
+  const query = { stdout: true, stderr: true, follow: false, tail: 5, since: null, until: null }
+  return lastLineOfLog(await Array.fromAsync(readDockerLogOnce(source, query)))
 }
 
 /**
@@ -42,7 +52,7 @@ export async function* openDockerLog(
  *
  * @throws MeshError with an `engine/…` code if the request fails.
  */
-export async function* readDockerLogOnce(
+async function* readDockerLogOnce(
   { container, isTerminal, calls, signal }: Omit<DockerLogSource, 'openedAt'>,
   query: LogQuery,
 ): AsyncGenerator<LogLine> {
