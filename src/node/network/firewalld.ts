@@ -9,7 +9,7 @@ import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps, Log } from '#mesh/base/log.ts'
 import { bridgeNameOf, replyBridgeNameOf } from '../containers/docker/container-state.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import type { CommandResult, RunCommand } from './host-command.ts'
@@ -127,17 +127,7 @@ export class FirewalldBridges {
   #lastError: string | null = null
   #isPending = false
 
-  constructor({
-    self,
-    run,
-    log,
-    clock,
-  }: {
-    self: NodeId
-    run: RunCommand
-    log: Log
-    clock: Clock
-  }) {
+  constructor({ self, run, log, clock }: DriverDeps & { self: NodeId; run: RunCommand }) {
     this.#self = self
     this.#run = async (...command) => {
       const result = await run(...command)

@@ -154,17 +154,14 @@ export class TransferSender implements Disposable {
     const path = step === 'patch' ? session.final?.largeFiles[Number(file)] : undefined
     if (path !== undefined)
       return (stream) => sendPatch(stream, folder, path).then(() => null, describeFault)
-    if (step === 'pre-copy') session.baseline = await takeBaseline(folder, this.#clock, signal)
+    if (step === 'pre-copy')
+      session.baseline = await takeBaseline(folder, this.#context.clock, signal)
     else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
     const pass = step as CopyPass
     const listPath = session.final?.passes.get(pass) ?? ''
     const args = senderArguments(pass, features, listPath)
     const job = { access: 'read', read: [folder, listPath] } as const
     return (stream) => serveProgram(stream, 'rsync', args, { cwd: folder, job })
-  }
-
-  get #clock(): TransferContext['clock'] {
-    return this.#context.clock
   }
 
   async #authorize({ peer, params, signal }: StreamRequest): Promise<VolumeView> {
@@ -177,7 +174,7 @@ export class TransferSender implements Disposable {
       return isForPeer && from === this.#context.self ? volume : undefined
     }
     const known = waitForView(this.#context, signal, (view) => find(view) !== undefined)
-    await withTimeout(this.#clock, catalogLagMs, known, () => {})
+    await withTimeout(this.#context.clock, catalogLagMs, known, () => {})
     const volume = find(this.#context.view())
     if (volume === undefined) throw new StreamInterruptedError('its catalog has no such move')
     return volume
@@ -226,7 +223,7 @@ export class TransferSender implements Disposable {
       const writer = (await engine.usersOf([volume.name])).find(({ isWriter }) => isWriter)
       if (writer === undefined) break
       if (writer.taskId === '' || check === maxUserChecks) throw foreignWriter(writer.name, volume)
-      await sleep(this.#clock, userCheckPeriodMs, signal)
+      await sleep(this.#context.clock, userCheckPeriodMs, signal)
     }
     await this.#validFolder(volume)
     return this.#plan(session, folder, { signal })
@@ -234,7 +231,7 @@ export class TransferSender implements Disposable {
 
   /** Plans another round while the tasks run, which leaves less for the final copy. */
   async #catchUp(session: Session, folder: string, signal: AbortSignal): Promise<FinalPlan> {
-    const next = await takeBaseline(folder, this.#clock, signal)
+    const next = await takeBaseline(folder, this.#context.clock, signal)
     const plan = await this.#plan(session, folder, { signal, isLive: true })
     session.baseline = next
     return plan
@@ -246,7 +243,7 @@ export class TransferSender implements Disposable {
     options: Parameters<typeof planFinalCopy>[3],
   ): Promise<FinalPlan> {
     if (session.baseline === undefined) throw copyFault('there was no pre-copy')
-    const final = await planFinalCopy(folder, session.baseline, this.#clock, options)
+    const final = await planFinalCopy(folder, session.baseline, this.#context.clock, options)
     const dispose = (): void => void Promise.resolve(final[Symbol.asyncDispose]()).catch(() => {})
     if (session.ended.signal.aborted) dispose()
     session.ended.signal.addEventListener('abort', dispose)

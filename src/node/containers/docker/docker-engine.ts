@@ -115,14 +115,10 @@ export class DockerEngine implements ContainerEngine {
   readonly #logRotation: LogRotation
   readonly #bridges: readonly [ordinary: TaskBridge, replyOnly: TaskBridge]
   readonly #scoped: ScopedNetworks
-  readonly #relay: SocketRelay | undefined
-  readonly #pausedForBackup: ReadonlySet<string> | undefined
-  readonly #dockerd: DockerdSettingsReader | undefined
-  readonly #deps: InterruptionDeps
+  readonly #deps: DockerEngineDeps & InterruptionDeps
   readonly #startChecks: StartChecks
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
-  readonly #log: DockerEngineDeps['log']
   #isRootless = false
   #hasListed = false
   /** Null until the first `ping` after a `describe`. */
@@ -133,38 +129,29 @@ export class DockerEngine implements ContainerEngine {
 
   constructor(
     { client, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
-    {
-      clock,
-      log,
-      disk,
-      clusterAddresses,
-      relay,
-      pausedForBackup,
-      dockerd,
-      pulls,
-      pushed,
-    }: DockerEngineDeps,
+    deps: DockerEngineDeps,
   ) {
+    const { clock, log } = deps
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
-    this.#log = log
-    this.#relay = relay
-    this.#dockerd = dockerd
-    this.#pausedForBackup = pausedForBackup
     this.#client = client
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
-    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log, pulls, pushed })
+    this.#images = new DockerImages(this.#docker, this.#calls, deps)
     this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
     this.volumes = new DockerVolumes(this.#owner, client, this.#calls)
     this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
-    const shared = { docker: this.#docker, calls: this.#calls, clock }
-    this.#logRotation = new LogRotation(node, { ...shared, log })
+    this.#deps = {
+      ...deps,
+      docker: this.#docker,
+      calls: this.#calls,
+      socketPath: client.socketPath,
+    }
+    this.#logRotation = new LogRotation(node, this.#deps)
     const bridgeOf = (onlyReplies: boolean): TaskBridge =>
-      new TaskBridge(this.#owner, { ...shared, log, disk, clusterAddresses }, onlyReplies)
+      new TaskBridge(this.#owner, this.#deps, onlyReplies)
     this.#bridges = [bridgeOf(false), bridgeOf(true)]
-    this.#deps = { ...shared, socketPath: client.socketPath }
     this.#startChecks = new StartChecks({
       clock,
       inspect: (id) => this.#findOwned(id),
@@ -217,7 +204,7 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireContainerd(info)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
     this.#hasSelinux = info.SecurityOptions?.includes('name=selinux') === true
-    if (isRootless(info) && !this.#isRootless) this.#log.warn({}, rootlessWarning)
+    if (isRootless(info) && !this.#isRootless) this.#deps.log.warn({}, rootlessWarning)
     this.#isRootless = isRootless(info)
     this.#idOffsets = idOffsetsOf(info).idOffsets
     return {
@@ -242,7 +229,7 @@ export class DockerEngine implements ContainerEngine {
       ])
       if (!isResponding) await this.#requireContainerd((await this.#client.info()) as EngineInfo)
     })
-    for (const id of (await this.#relay?.findLost()) ?? []) this.#report(id)
+    for (const id of (await this.#deps.relay?.findLost()) ?? []) this.#report(id)
   }
 
   readonly exposedPorts: DockerImages['exposedPorts'] = (image, pull) =>
@@ -254,8 +241,8 @@ export class DockerEngine implements ContainerEngine {
     await this.#requireApiSupport(request)
     request = { ...request, image: await this.#images.ensure(request, observer) }
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
-    request = (await this.#relay?.redirect(request, this)) ?? request
-    const dockerd = request.overlays?.length ? await this.#dockerd?.read() : null
+    request = (await this.#deps.relay?.redirect(request, this)) ?? request
+    const dockerd = request.overlays?.length ? await this.#deps.dockerd?.read() : null
     if (dockerd) request = withEngineDns(request, dockerd.dns)
     await this.#scoped.ensure(request.scopedNetworks ?? [])
     // The listing shows which addresses are in use.
@@ -332,9 +319,9 @@ export class DockerEngine implements ContainerEngine {
     if (info?.State.Running !== true && info?.State.Status !== 'created')
       this.#startChecks.remove(id)
     if (info === null) return null
-    if (this.#pausedForBackup?.has(info.Id)) info.State.Paused = false
+    if (this.#deps.pausedForBackup?.has(info.Id)) info.State.Paused = false
     const state = this.#startChecks.apply(stateOf(info, null))
-    if (state.running && (await this.#relay?.isLost(info.Config.Labels)))
+    if (state.running && (await this.#deps.relay?.isLost(info.Config.Labels)))
       return { ...state, hasLostSocket: true }
     if (state.exitCode === null) return state
     if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
@@ -348,7 +335,7 @@ export class DockerEngine implements ContainerEngine {
     const addresses = live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? [])
     for (const bridge of this.#bridges) await bridge.observe(addresses)
     this.#hasListed = true
-    for (const id of (await this.#relay?.observe(live)) ?? []) this.#report(id)
+    for (const id of (await this.#deps.relay?.observe(live)) ?? []) this.#report(id)
     return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
   }
 
@@ -379,7 +366,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async leave(): Promise<void> {
-    await this.#relay?.stop()
+    await this.#deps.relay?.stop()
     await this.#resolvConfs?.removeAll()
     for (const bridge of this.#bridges) await bridge.remove()
   }
@@ -433,7 +420,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async #probeContainerd(): Promise<boolean> {
-    this.#containerdSockets ??= (await this.#dockerd?.read())?.containerdSockets ?? []
+    this.#containerdSockets ??= (await this.#deps.dockerd?.read())?.containerdSockets ?? []
     return isContainerdResponding(this.#containerdSockets, this.#deps.clock)
   }
 

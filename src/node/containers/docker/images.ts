@@ -1,6 +1,6 @@
 import type Docker from 'dockerode'
-import { afterRunning, type Clock, Watchdog } from '#mesh/base/clock.ts'
-import type { DriverDeps, Log } from '#mesh/base/log.ts'
+import { afterRunning, Watchdog } from '#mesh/base/clock.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import { asData, describeFault } from '#mesh/base/mesh-error.ts'
 import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
@@ -72,20 +72,14 @@ interface TransferObserver extends CreateObserver {
 export class DockerImages {
   readonly #docker: Docker
   readonly #calls: DockerCalls
-  readonly #clock: Clock
-  readonly #log: Log
-  readonly #pulls: PullTracker | undefined
-  readonly #pushed: PushedImages | undefined
+  readonly #deps: DockerImagesDeps
   /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
   readonly #transfers = new Map<string, Transfer>()
 
-  constructor(docker: Docker, calls: DockerCalls, { clock, log, pulls, pushed }: DockerImagesDeps) {
+  constructor(docker: Docker, calls: DockerCalls, deps: DockerImagesDeps) {
     this.#docker = docker
     this.#calls = calls
-    this.#clock = clock
-    this.#log = log
-    this.#pulls = pulls
-    this.#pushed = pushed
+    this.#deps = deps
   }
 
   /**
@@ -98,7 +92,7 @@ export class DockerImages {
    */
   async ensure(options: ImagePullOptions, observer: CreateObserver): Promise<string> {
     const { image } = options
-    const pushed = await this.#pushed?.locate(image)
+    const pushed = await this.#deps.pushed?.locate(image)
     if (!pushed) return this.#ensure(options, observer).then(() => image)
     const { local, registryAuth } = pushed
     const onProgress = (text: string): void =>
@@ -122,7 +116,7 @@ export class DockerImages {
   ): Promise<string[] | null> {
     const local = pull
       ? await this.ensure({ image, ...pull }, { signal: pull.signal, onProgress: () => {} })
-      : ((await this.#pushed?.locate(image))?.local ?? image)
+      : ((await this.#deps.pushed?.locate(image))?.local ?? image)
     const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(local)).inspect())
     return found && Object.keys(found.Config?.ExposedPorts ?? {})
   }
@@ -174,7 +168,7 @@ export class DockerImages {
 
   async #fetch(options: ImagePullOptions, observer: TransferObserver): Promise<void> {
     const { image } = options
-    await this.#pulls?.afterRemoval()
+    await this.#deps.pulls?.afterRemoval()
     const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(image)).inspect())
     if (isWhoami(image)) {
       if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
@@ -184,7 +178,7 @@ export class DockerImages {
     const pull = () =>
       this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
     try {
-      await (this.#pulls?.track(image, found?.Id ?? null, pull) ?? pull())
+      await (this.#deps.pulls?.track(image, found?.Id ?? null, pull) ?? pull())
     } catch (error) {
       if (isUnreachable(error)) throw error
       const reason = describeFault(error)
@@ -193,12 +187,12 @@ export class DockerImages {
         const message = `No such image: ${image}, and it cannot be pulled: ${reason}`
         throw engineFault(code, message, error)
       }
-      this.#log.warn({ image, id: found.Id, reason }, 'pull failed, using the local image')
+      this.#deps.log.warn({ image, id: found.Id, reason }, 'pull failed, using the local image')
     }
   }
 
   #build(observer: TransferObserver): Promise<void> {
-    this.#log.info({ image: whoamiImage }, 'building the built-in image')
+    this.#deps.log.info({ image: whoamiImage }, 'building the built-in image')
     const onProgress = (): void => observer.onProgress('building the built-in image')
     const request = (signal: AbortSignal) => buildWhoamiImage(this.#docker, signal)
     return this.#transfer(whoamiImage, request, { ...observer, onProgress }, withoutLocalImage)
@@ -209,7 +203,7 @@ export class DockerImages {
     observer: TransferObserver,
     timeouts: StallTimeouts,
   ): Promise<void> {
-    this.#log.info({ image }, 'pulling image')
+    this.#deps.log.info({ image }, 'pulling image')
     const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
     const request = (abortSignal: AbortSignal) =>
       // Without a tag, Docker would pull every tag.
@@ -231,15 +225,15 @@ export class DockerImages {
     const deadline = new AbortController()
     const timeOut = (reason: string): void =>
       deadline.abort(engineFault('engine/registry-silent', reason))
-    using watchdog = new Watchdog(this.#clock, stallCheckMs, (silentMs) => {
+    using watchdog = new Watchdog(this.#deps.clock, stallCheckMs, (silentMs) => {
       const stalled = `no progress for ${silentMs / 1000} s`
       if (silentMs >= progressMs) timeOut(stalled)
       else if (silentMs > 0) onProgress(`${summary.text}: ${stalled}`)
     })
-    const cancelResponseTimer = afterRunning(this.#clock, responseMs, () =>
+    const cancelResponseTimer = afterRunning(this.#deps.clock, responseMs, () =>
       timeOut(`no response from the registry within ${responseMs / 1000} s`),
     )
-    const cancelTransferTimer = this.#clock.after(transferTimeoutMs, () =>
+    const cancelTransferTimer = this.#deps.clock.after(transferTimeoutMs, () =>
       timeOut(`not done after ${transferTimeoutMs / 60_000} minutes`),
     )
     try {
