@@ -37,7 +37,7 @@ export function startTransfers(options: StartTransfersOptions): AsyncDisposable 
   if (volumes === undefined) return scope
   const log = options.log.child('transfer')
   const imageDeps = { clock, log, pulls, pushed: options.images.pushed }
-  const images = new DockerImages(options.docker.docker, new DockerCalls(clock), imageDeps)
+  const images = new DockerImages(new DockerCalls(options.docker.docker, clock), imageDeps)
   const context: TransferContext = {
     self: node.self,
     view: () => store.view,

@@ -41,7 +41,7 @@ interface StorageInfo {
 
 /** Returns the `EngineStorage` of a Docker engine. */
 export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineStorage {
-  const calls = new DockerCalls(clock)
+  const calls = new DockerCalls(docker, clock)
   return {
     async directories() {
       const info = (await calls.run(() => docker.info())) as StorageInfo
@@ -57,9 +57,7 @@ export function dockerStorage({ docker }: DockerClient, clock: Clock): EngineSto
       return found && imageOf(found)
     },
     async containers() {
-      const all = await calls.run((abortSignal) =>
-        docker.listContainers({ all: true, abortSignal }),
-      )
+      const all = await calls.listContainers({ all: true })
       return all.map(({ Id, Names, ImageID, State, Labels }) => ({
         id: Id,
         name: Names[0]?.slice(1) ?? Id,

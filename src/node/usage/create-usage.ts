@@ -32,7 +32,8 @@ export function createUsage(
   let followed: Pick<IngressSupervisor, 'networks' | 'onCounts'> | null = null
   const traffic = new TrafficRecorder(deps)
   const meter = new TrafficMeter(deps)
-  const sampler = new UsageSampler(deps, client && statsOf(client, new DockerCalls(deps.clock)))
+  const calls = client && new DockerCalls(client.docker, deps.clock)
+  const sampler = new UsageSampler(deps, calls && statsOf(calls))
   const networks = () => followed?.networks ?? null
   const reporter = new TrafficReporter({ ...deps, meter, sampler, networks })
   const follow = (ingress: IngressSupervisor): void => {
@@ -43,11 +44,9 @@ export function createUsage(
   return { traffic, meter, sampler, reporter, follow }
 }
 
-const statsOf =
-  ({ docker }: DockerClient, calls: DockerCalls) =>
-  (id: string) => {
-    const options = { stream: false, 'one-shot': true } as const
-    const read = (abortSignal: AbortSignal) =>
-      docker.getContainer(id).stats({ ...options, abortSignal } as typeof options)
-    return calls.run(read, statsTimeoutMs).catch(() => null)
-  }
+const statsOf = (calls: DockerCalls) => (id: string) => {
+  const options = { stream: false, 'one-shot': true } as const
+  const read = (abortSignal: AbortSignal) =>
+    calls.docker.getContainer(id).stats({ ...options, abortSignal } as typeof options)
+  return calls.run(read, statsTimeoutMs).catch(() => null)
+}

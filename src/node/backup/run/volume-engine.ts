@@ -75,7 +75,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     this.#options = options
     this.volumes = options.volumes
     this.#docker = options.client.docker
-    this.#calls = new DockerCalls(options.clock)
+    this.#calls = new DockerCalls(options.client.docker, options.clock)
     this.#pausedFile = join(options.dataDir, 'paused-containers')
   }
 
@@ -153,7 +153,7 @@ export class DockerVolumeEngine implements VolumeEngine {
       const line = readLastLine({ container, isTerminal: false, calls, signal })
       return [exit.StatusCode, await line.catch(() => null)]
     } finally {
-      await this.#remove(container.id)
+      await this.#calls.removeContainer(container.id)
     }
   }
 
@@ -162,7 +162,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     if (ids !== '') await this.#thaw(ids.split('\n'))
     await rm(this.#pausedFile, { force: true })
     for (const { Id } of await this.#list([`${checkLabel}=${this.#options.node}`], true)) {
-      await this.#remove(Id)
+      await this.#calls.removeContainer(Id)
     }
   }
 
@@ -173,16 +173,8 @@ export class DockerVolumeEngine implements VolumeEngine {
     }
   }
 
-  async #remove(id: string): Promise<void> {
-    await this.#calls.find((abortSignal) =>
-      this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
-    )
-  }
-
   /** Newest first. */
   #list(label: string[], all: boolean): Promise<Docker.ContainerInfo[]> {
-    return this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ all, filters: { label }, abortSignal }),
-    )
+    return this.#calls.listContainers({ all, filters: { label } })
   }
 }

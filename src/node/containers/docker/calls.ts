@@ -1,4 +1,5 @@
 import { pipeline } from 'node:stream'
+import type Docker from 'dockerode'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
 import { asData, describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
@@ -16,10 +17,12 @@ const maxJsonLineLength = 1024 * 1024
 
 /** Gives each Docker API call a timeout, and converts dockerode's errors to `EngineFault`s. */
 export class DockerCalls {
+  readonly docker: Docker
   readonly #clock: Clock
   #isSlow = false
 
-  constructor(clock: Clock) {
+  constructor(docker: Docker, clock: Clock) {
+    this.docker = docker
     this.#clock = clock
   }
 
@@ -71,6 +74,25 @@ export class DockerCalls {
       if (isEngineFault(error) && error.fault.code === 'engine/no-such-container') return null
       throw error
     }
+  }
+
+  listContainers(options: Docker.ContainerListOptions = {}): Promise<Docker.ContainerInfo[]> {
+    return this.run((abortSignal) => this.docker.listContainers({ ...options, abortSignal }))
+  }
+
+  listNetworks(options: Docker.NetworkListOptions = {}): Promise<Docker.NetworkInspectInfo[]> {
+    return this.run((abortSignal) => this.docker.listNetworks({ ...options, abortSignal }))
+  }
+
+  /** Returns null if the engine has no such container. */
+  inspectContainer(idOrName: string): Promise<Docker.ContainerInspectInfo | null> {
+    return this.find((abortSignal) => this.docker.getContainer(idOrName).inspect({ abortSignal }))
+  }
+
+  /** Removes a container with its anonymous volumes, also while it runs. It may be gone already. */
+  async removeContainer(id: string): Promise<void> {
+    const container = this.docker.getContainer(id)
+    await this.find((abortSignal) => container.remove({ force: true, v: true, abortSignal }))
   }
 }
 

@@ -1,5 +1,4 @@
 import { randomUUID } from 'node:crypto'
-import type Docker from 'dockerode'
 import { httpStatusOf, type DockerCalls } from './calls.ts'
 
 /**
@@ -8,11 +7,11 @@ import { httpStatusOf, type DockerCalls } from './calls.ts'
  *
  * @throws As `DockerCalls.run`.
  */
-export async function canMount(docker: Docker, calls: DockerCalls, path: string): Promise<boolean> {
+export async function canMount(calls: DockerCalls, path: string): Promise<boolean> {
   const HostConfig = { Mounts: [{ Type: 'bind' as const, Source: path, Target: '/check' }] }
   const options = { Image: `meshd/mount-check:${randomUUID()}`, HostConfig }
   try {
-    await calls.find((abortSignal) => docker.createContainer({ ...options, abortSignal }))
+    await calls.find((abortSignal) => calls.docker.createContainer({ ...options, abortSignal }))
     return true
   } catch (error) {
     if (httpStatusOf(error) === 400) return false

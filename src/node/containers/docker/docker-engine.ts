@@ -73,7 +73,7 @@ export interface DockerEngineOptions extends ContainerOwner {
   readonly dataDir?: string
 }
 
-export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
+export type DockerEngineDeps = Omit<TaskBridgeDeps, 'calls'> & {
   /** Without it, a task that mounts the Docker socket gets the engine's. */
   readonly relay?: SocketRelay
   /** These containers are not reported as paused. Their kernel queues connections meanwhile. */
@@ -136,19 +136,14 @@ export class DockerEngine implements ContainerEngine {
     this.#hostAddress = hostAddress
     this.#client = client
     this.#docker = this.#client.docker
-    this.#calls = new DockerCalls(clock)
-    this.#images = new DockerImages(this.#docker, this.#calls, deps)
-    this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
+    this.#calls = new DockerCalls(client.docker, clock)
+    this.#images = new DockerImages(this.#calls, deps)
+    this.networks = new DockerNetworks(this.#owner, this.#calls)
     this.volumes = new DockerVolumes(this.#owner, client, this.#calls)
-    this.#scoped = new ScopedNetworks(this.#docker, this.#calls)
+    this.#scoped = new ScopedNetworks(this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
-    this.#deps = {
-      ...deps,
-      docker: this.#docker,
-      calls: this.#calls,
-      socketPath: client.socketPath,
-    }
-    this.#logRotation = new LogRotation(node, this.#deps)
+    this.#deps = { ...deps, calls: this.#calls, socketPath: client.socketPath }
+    this.#logRotation = new LogRotation(node, this.#calls, log)
     const bridgeOf = (onlyReplies: boolean): TaskBridge =>
       new TaskBridge(this.#owner, this.#deps, onlyReplies)
     this.#bridges = [bridgeOf(false), bridgeOf(true)]
@@ -258,7 +253,7 @@ export class DockerEngine implements ContainerEngine {
       const created = isUnreachable(error) ? null : await this.#findByTask(request)
       if (created !== null) return created
       // The engine reserves the name first. If no container has it, a create is still in progress.
-      if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
+      if (isNameConflict(error) && (await this.#calls.inspectContainer(request.name)) === null) {
         throw engineFault('engine/unreachable', 'an earlier create is still in progress', error)
       }
       if (httpStatusOf(error) === 404 && /^No such image/i.test(describeFault(error)))
@@ -307,9 +302,7 @@ export class DockerEngine implements ContainerEngine {
     this.#startChecks.remove(id)
     const info = await this.#findOwned(id)
     if (info === null) return
-    await this.#calls.find((abortSignal) =>
-      this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
-    )
+    await this.#calls.removeContainer(id)
     this.#resolvConfs?.remove(info.Config.Labels['mesh.task'] ?? '')
     await this.#scoped.release(attachmentsOf(info))
   }
@@ -362,7 +355,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   canMount(path: string): Promise<boolean> {
-    return canMount(this.#docker, this.#calls, path)
+    return canMount(this.#calls, path)
   }
 
   async leave(): Promise<void> {
@@ -436,19 +429,13 @@ export class DockerEngine implements ContainerEngine {
     }
   }
 
-  #inspectAny(idOrName: string): Promise<ContainerInspectInfo | null> {
-    return this.#calls.find((abortSignal) =>
-      this.#docker.getContainer(idOrName).inspect({ abortSignal }),
-    )
-  }
-
   /**
    * Inspects a container. One that belongs to another node or to the operator counts as missing. One
    * that is being pruned before its start cannot start and still holds its name, so its removal is awaited.
    */
   async #findOwned(idOrName: string): Promise<ContainerInspectInfo | null> {
     for (let polls = 0; ; polls++) {
-      const info = await this.#inspectAny(idOrName)
+      const info = await this.#calls.inspectContainer(idOrName)
       if (info === null || !isOwnedBy(info, this.#owner)) return null
       const isBeingPruned = info.State.Status === 'removing' && !stateOf(info, null).started
       if (!isBeingPruned || polls === maxRemovalPolls) return info
@@ -465,9 +452,7 @@ export class DockerEngine implements ContainerEngine {
   /** Lists the containers, running or not, that have this node's labels and all of `labels`. */
   #listLabelled(...labels: string[]): Promise<ContainerInfo[]> {
     const filters = { label: [...ownerFilter(this.#owner), ...labels] }
-    return this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ all: true, filters, abortSignal }),
-    )
+    return this.#calls.listContainers({ all: true, filters })
   }
 
   /** Rejects a request with a field that this engine's API version would silently ignore. */

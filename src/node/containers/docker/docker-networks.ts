@@ -1,4 +1,3 @@
-import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import { besideSwarmSuffix, bridgeDevice, isSwarmNetwork, overlayLabel } from '#model/network.ts'
 import type {
@@ -18,32 +17,30 @@ const hostBindingOption = 'com.docker.network.bridge.host_binding_ipv4'
 /** The `EngineNetworks` of a Docker engine. */
 export class DockerNetworks implements EngineNetworks {
   readonly #owner: ContainerOwner
-  readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #listeners = new Set<(isUrgent: boolean) => void>()
   /** The engine's `--ip` applies only to its default bridge; tasks keep it. */
   #hostBinding: string | undefined
 
-  constructor(owner: ContainerOwner, docker: Docker, calls: DockerCalls) {
+  constructor(owner: ContainerOwner, calls: DockerCalls) {
     this.#owner = owner
-    this.#docker = docker
     this.#calls = calls
   }
 
   async list(): Promise<readonly EngineNetwork[]> {
-    const found = await this.#calls.run((abortSignal) => this.#docker.listNetworks({ abortSignal }))
+    const found = await this.#calls.listNetworks()
     this.#hostBinding = found.find(({ Name }) => Name === 'bridge')?.Options?.[hostBindingOption]
     return found.map(networkOf).sort((left, right) => (left.id < right.id ? -1 : 1))
   }
 
   async create(network: BridgeNetwork): Promise<EngineNetwork> {
     const { overlayId, subnet, gateway, range, isInternal } = network
-    const info: unknown = await this.#calls.run(() => this.#docker.info())
+    const info: unknown = await this.#calls.run(() => this.#calls.docker.info())
     const name = isSwarmMember(info) ? network.name + besideSwarmSuffix : network.name
     const { cluster, node } = this.#owner
     const device = bridgeDevice(overlayId)
     const { id } = await this.#calls.run(() =>
-      this.#docker.createNetwork({
+      this.#calls.docker.createNetwork({
         Name: name,
         Driver: 'bridge',
         CheckDuplicate: true,
@@ -69,7 +66,7 @@ export class DockerNetworks implements EngineNetworks {
   }
 
   async remove(id: string, { shouldDisconnect }: { shouldDisconnect: boolean }): Promise<boolean> {
-    const network = this.#docker.getNetwork(id)
+    const network = this.#calls.docker.getNetwork(id)
     const containers = await this.#containersOn(id)
     if (containers.length > 0 && !shouldDisconnect) return false
     for (const Container of containers) {
@@ -85,9 +82,7 @@ export class DockerNetworks implements EngineNetworks {
     )
     if (overlays.size === 0) return []
     const filters = { network: [...overlays.keys()] }
-    const found = await this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ filters, abortSignal }),
-    )
+    const found = await this.#calls.listContainers({ filters })
     return found.flatMap(({ NetworkSettings, Ports }) => {
       // The engine lists ports in random order, and null for none.
       const ports = (Ports ?? [])
@@ -115,7 +110,7 @@ export class DockerNetworks implements EngineNetworks {
   }
 
   async #containersOn(id: string): Promise<string[]> {
-    const info = await this.#calls.find(() => this.#docker.getNetwork(id).inspect())
+    const info = await this.#calls.find(() => this.#calls.docker.getNetwork(id).inspect())
     return Object.keys(info?.Containers ?? {})
   }
 }

@@ -76,9 +76,7 @@ export class DockerVolumes implements EngineVolumes {
       names.includes(Name) ||
       (Type === 'bind' && paths.some((it) => overlaps(cleanPath(Source), it)))
     const filters = paths.length > 0 ? {} : { volume: [...names] }
-    const running = await this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ filters, abortSignal }),
-    )
+    const running = await this.#calls.listContainers({ filters })
     const users = paths.length > 0 ? running.filter(({ Mounts }) => Mounts.some(isWanted)) : running
     return users.map((container) => ({
       id: container.Id,
@@ -94,7 +92,7 @@ export class DockerVolumes implements EngineVolumes {
   async findHiddenFiles(name: string, folder: string): Promise<Problem | null> {
     for (const user of await this.usersOf([name])) {
       if (!user.isOwnTask) continue
-      const info = await this.#calls.find(() => this.#docker.getContainer(user.id).inspect())
+      const info = await this.#calls.inspectContainer(user.id)
       const pid = info?.State.Pid ?? 0
       const cgroups = await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')
       if (!info || !cgroups.includes(user.id)) continue

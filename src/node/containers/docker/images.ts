@@ -76,8 +76,8 @@ export class DockerImages {
   /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
   readonly #transfers = new Map<string, Transfer>()
 
-  constructor(docker: Docker, calls: DockerCalls, deps: DockerImagesDeps) {
-    this.#docker = docker
+  constructor(calls: DockerCalls, deps: DockerImagesDeps) {
+    this.#docker = calls.docker
     this.#calls = calls
     this.#deps = deps
   }

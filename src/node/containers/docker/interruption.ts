@@ -8,7 +8,6 @@
 import { stat } from 'node:fs/promises'
 import { request } from 'node:http'
 import { uptime } from 'node:os'
-import type Docker from 'dockerode'
 import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '#mesh/base/clock.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
@@ -21,7 +20,6 @@ export const liveRestoreLabel = 'mesh.live-restore'
 /** Access to the engine, both through the API client and through its socket. */
 export interface InterruptionDeps {
   readonly socketPath: string
-  readonly docker: Docker
   readonly calls: DockerCalls
   readonly clock: Clock
 }
@@ -38,11 +36,11 @@ export async function wasInterrupted(
   container: ContainerInspectInfo,
   deps: InterruptionDeps,
 ): Promise<boolean> {
-  const { socketPath, docker, calls, clock } = deps
+  const { socketPath, calls, clock } = deps
   const finishedAtMs = Date.parse(container.State.FinishedAt)
   if (finishedAtMs < clock.nowMs() - uptime() * 1000) return true
   if (container.Config.Labels[liveRestoreLabel] === 'true') {
-    const info = (await calls.run(() => docker.info())) as { LiveRestoreEnabled?: boolean }
+    const info = (await calls.run(() => calls.docker.info())) as { LiveRestoreEnabled?: boolean }
     // Such an engine leaves its containers running when it stops and when it starts.
     if (info.LiveRestoreEnabled === true) return false
   }
@@ -77,8 +75,8 @@ export async function isShuttingDown(socketPath: string, signal: AbortSignal): P
  * network at each start, after it has stopped the containers that survived a crash. With
  * `--bridge=none`, the modification time of the socket is used.
  */
-async function engineStartMs({ socketPath, docker, calls }: InterruptionDeps): Promise<number> {
-  const bridge = await calls.find(() => docker.getNetwork('bridge').inspect())
+async function engineStartMs({ socketPath, calls }: InterruptionDeps): Promise<number> {
+  const bridge = await calls.find(() => calls.docker.getNetwork('bridge').inspect())
   if (bridge !== null) return Date.parse(bridge.Created)
   return (await calls.run(() => stat(socketPath))).mtimeMs
 }

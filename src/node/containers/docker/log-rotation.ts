@@ -1,5 +1,4 @@
 // Limits the logs of tasks. The driver `json-file`, the engine's default, has no limit of its own.
-import type Docker from 'dockerode'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
@@ -27,7 +26,6 @@ export function withLogLimits(service: Driver | null, engine: Driver): Driver | 
  * container, so one is created without settings, inspected and removed. It is never started.
  */
 export class LogRotation {
-  readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #log: Log
   readonly #name: string
@@ -35,10 +33,9 @@ export class LogRotation {
   readonly #reads = new SerialQueue()
   #defaults: Promise<Driver> | null = null
 
-  constructor(node: string, deps: { docker: Docker; calls: DockerCalls; log: Log }) {
-    this.#docker = deps.docker
-    this.#calls = deps.calls
-    this.#log = deps.log
+  constructor(node: string, calls: DockerCalls, log: Log) {
+    this.#calls = calls
+    this.#log = log
     this.#name = `meshd-${node.slice(0, 12)}-log-defaults`
   }
 
@@ -68,12 +65,12 @@ export class LogRotation {
   }
 
   async #readDefaults(Image: string): Promise<Driver> {
-    const container = this.#docker.getContainer(this.#name)
+    const container = this.#calls.docker.getContainer(this.#name)
     const remove = () => this.#calls.find(() => container.remove({ v: true }))
     // A daemon that was killed may have left it.
     await remove()
     const options = { name: this.#name, Image, Cmd: ['none'], HostConfig: { NetworkMode: 'none' } }
-    await this.#calls.run(() => this.#docker.createContainer(options), 120_000)
+    await this.#calls.run(() => this.#calls.docker.createContainer(options), 120_000)
     try {
       const { HostConfig } = await this.#calls.run(() => container.inspect())
       const { Type = '', Config } = HostConfig.LogConfig ?? {}

@@ -1,4 +1,3 @@
-import type Docker from 'dockerode'
 import type { NetworkCreateOptions, NetworkInspectInfo } from 'dockerode'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Task } from '#model/docker.ts'
@@ -12,13 +11,11 @@ import type { DockerCalls } from './calls.ts'
  * in Swarm, one exists from the first container that joins it until the last is removed.
  */
 export class ScopedNetworks {
-  readonly #docker: Docker
   readonly #calls: DockerCalls
   /** Operations run one at a time, because engines before 25 may create one name twice. */
   readonly #queue = new SerialQueue()
 
-  constructor(docker: Docker, calls: DockerCalls) {
-    this.#docker = docker
+  constructor(calls: DockerCalls) {
     this.#calls = calls
   }
 
@@ -43,7 +40,7 @@ export class ScopedNetworks {
         if (existing !== undefined) await this.#remove(existing)
         const Labels = source === '' ? { ...Spec.Labels, [overlayLabel]: ID } : {}
         const options = { ...Spec, Labels, CheckDuplicate: true } as unknown as NetworkCreateOptions
-        await this.#calls.run(() => this.#docker.createNetwork(options))
+        await this.#calls.run(() => this.#calls.docker.createNetwork(options))
       })
     }
   }
@@ -56,7 +53,7 @@ export class ScopedNetworks {
         const existing = await this.#find(name)
         if (existing === undefined || isSwarmNetwork(existing)) return
         // The engine would remove a network for which a created container still waits.
-        const all = await this.#calls.run(() => this.#docker.listContainers({ all: true }))
+        const all = await this.#calls.listContainers({ all: true })
         const isWanted = all.some(
           ({ State, Labels }) =>
             State !== 'exited' && attachmentsIn(Labels).some(({ network }) => network === name),
@@ -69,11 +66,11 @@ export class ScopedNetworks {
   }
 
   async #find(name: string): Promise<NetworkInspectInfo | undefined> {
-    const all = await this.#calls.run((abortSignal) => this.#docker.listNetworks({ abortSignal }))
+    const all = await this.#calls.listNetworks()
     return all.find(({ Name }) => Name === name)
   }
 
   async #remove({ Id }: NetworkInspectInfo): Promise<void> {
-    await this.#calls.find(() => this.#docker.getNetwork(Id).remove())
+    await this.#calls.find(() => this.#calls.docker.getNetwork(Id).remove())
   }
 }

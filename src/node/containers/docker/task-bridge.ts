@@ -1,6 +1,5 @@
 import { getServers } from 'node:dns'
 import { networkInterfaces } from 'node:os'
-import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import * as z from 'zod'
 import type { Disk } from '#mesh/base/disk.ts'
@@ -16,7 +15,6 @@ import { defaultMtu, findSmallUplink, readLinkMtus } from '../link-mtu.ts'
 
 /** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
 export interface TaskBridgeDeps extends DriverDeps {
-  readonly docker: Docker
   readonly calls: DockerCalls
   readonly disk: Pick<Disk, 'read' | 'replace' | 'remove'>
   /** The addresses of the nodes and the subnets of overlay networks, which the bridge must not cover. */
@@ -115,11 +113,11 @@ export class TaskBridge {
 
   /** Removes the network and the saved addresses. */
   async remove(): Promise<void> {
-    const { docker, calls, disk } = this.#deps
+    const { calls, disk } = this.#deps
     await this.#lastSave
     await disk.remove(this.#statePath)
     const network = await this.#find()
-    if (network !== null) await calls.find(() => docker.getNetwork(network.Id).remove())
+    if (network !== null) await calls.find(() => calls.docker.getNetwork(network.Id).remove())
   }
 
   async #findOrCreate(): Promise<string> {
@@ -143,8 +141,8 @@ export class TaskBridge {
   }
 
   async #find(): Promise<NetworkInspectInfo | null> {
-    const { docker, calls } = this.#deps
-    const network = await calls.find(() => docker.getNetwork(this.name).inspect())
+    const { calls } = this.#deps
+    const network = await calls.find(() => calls.docker.getNetwork(this.name).inspect())
     if (network === null || network.Labels?.['mesh.node'] === this.#owner.node) return network
     const reason = `network ${this.name} exists, but meshd did not create it`
     throw new MeshError({
@@ -156,9 +154,9 @@ export class TaskBridge {
 
   /** Chooses a free subnet, and the options to inherit from the default bridge. */
   async #plan(refused: readonly string[]): Promise<{ subnet: string; options: object }> {
-    const { docker, calls, clusterAddresses } = this.#deps
-    const networks = await calls.run(() => docker.listNetworks())
-    const info = (await calls.run(() => docker.info())) as {
+    const { calls, clusterAddresses } = this.#deps
+    const networks = await calls.listNetworks()
+    const info = (await calls.run(() => calls.docker.info())) as {
       DefaultAddressPools?: readonly { Base: string }[]
     }
     const subnets = networks
@@ -184,10 +182,10 @@ export class TaskBridge {
   }
 
   async #create(subnet: string, options: object): Promise<void> {
-    const { docker, calls, log } = this.#deps
+    const { calls, log } = this.#deps
     const { gateway, range } = engineRange(subnet)
     await calls.run(() =>
-      docker.createNetwork({
+      calls.docker.createNetwork({
         Name: this.name,
         Driver: 'bridge',
         CheckDuplicate: true,

@@ -55,7 +55,7 @@ export class ContainerReporter implements Disposable {
   constructor(client: DockerClient, deps: ContainerReporterDeps) {
     this.#deps = deps
     this.#client = client
-    this.#calls = new DockerCalls(deps.clock)
+    this.#calls = new DockerCalls(client.docker, deps.clock)
     this.#loop = new SerialLoop(deps.clock, minIntervalMs, () => this.#sync())
     this.#unsubscribe = deps.store.onChange(() => this.#followSettings())
     this.#followSettings()
@@ -110,11 +110,8 @@ export class ContainerReporter implements Disposable {
       for (const key of this.#published.keys()) this.#publish(key, null)
       return
     }
-    const { docker } = this.#client
-    const containers = await this.#calls.run((abortSignal) =>
-      docker.listContainers({ abortSignal }),
-    )
-    const networks = await this.#calls.run((abortSignal) => docker.listNetworks({ abortSignal }))
+    const containers = await this.#calls.listContainers()
+    const networks = await this.#calls.listNetworks()
     if (this.#isClosed || provider !== this.#provider) return
     const bridges = networks.flatMap(({ Name, Driver }) => (Driver === 'bridge' ? Name : []))
     const ruleLabels = labelsNamedBy(this.#rule)

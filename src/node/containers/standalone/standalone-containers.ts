@@ -1,7 +1,7 @@
 // Makes the operator's own containers on attachable networks part of service discovery.
 import { Resolver } from 'node:dns'
 import { join } from 'node:path'
-import type { ContainerInfo, ContainerInspectInfo, NetworkInspectInfo } from 'dockerode'
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
@@ -84,7 +84,7 @@ export class StandaloneContainers implements Disposable {
     const { clock, log, view } = deps
     this.#deps = deps
     this.#client = client
-    this.#calls = new DockerCalls(clock)
+    this.#calls = new DockerCalls(client.docker, clock)
     const loop = new SerialLoop(clock, minIntervalMs, () => this.#sync())
     const syncIfNeeded = (): void => {
       const hasAttachable = networksOf(view().catalog).some(({ isAttachable }) => isAttachable)
@@ -155,9 +155,7 @@ export class StandaloneContainers implements Disposable {
 
   async #listBridges(): Promise<OverlayBridge[]> {
     const filters = { label: [overlayLabel] }
-    const networks: NetworkInspectInfo[] = await this.#calls.run((abortSignal) =>
-      this.#client.docker.listNetworks({ filters, abortSignal }),
-    )
+    const networks = await this.#calls.listNetworks({ filters })
     // Read in advance, because the time between the create and the start of a container is short.
     if (networks.length > 0 && this.#dataRoot === null) {
       const dataRoot = await this.#calls.run(() => this.#client.dataRoot())
@@ -177,9 +175,7 @@ export class StandaloneContainers implements Disposable {
     if (bridges.length === 0) return []
     // A container that has never run knows its networks by name only.
     const filters = { network: bridges.flatMap(({ bridgeId, name }) => [bridgeId, name]) }
-    const all = await this.#calls.run((abortSignal) =>
-      this.#client.docker.listContainers({ all: true, filters, abortSignal }),
-    )
+    const all = await this.#calls.listContainers({ all: true, filters })
     const attached = all
       .filter(({ Labels, Names }) => !('mesh.task' in Labels && hasTaskName(Labels, Names)))
       .filter((container) => bridgesOf(container, bridges).length > 0)

@@ -70,7 +70,7 @@ export class StandaloneRelay implements Disposable {
     this.#mounts = join(this.#folder, linkNames.mounts)
     this.#relay = new SocketRelay({ ...options, dataDir: this.#folder }, deps.clock)
     this.#client = client
-    this.#calls = new DockerCalls(deps.clock)
+    this.#calls = new DockerCalls(client.docker, deps.clock)
     this.#loop = new SerialLoop(deps.clock, minIntervalMs, () => this.#sync())
   }
 
@@ -132,7 +132,7 @@ export class StandaloneRelay implements Disposable {
     try {
       this.#createFolder()
       const fallback = join(this.#folder, linkNames.fallback)
-      this.#isFolderUsable = await canMount(this.#client.docker, this.#calls, fallback)
+      this.#isFolderUsable = await canMount(this.#calls, fallback)
       if (!this.#isFolderUsable) this.#setError(`the engine does not see ${this.#folder}`)
     } catch (error) {
       if (isUnreachable(error)) throw error
@@ -193,9 +193,7 @@ export class StandaloneRelay implements Disposable {
   }
 
   async #syncOnce(): Promise<void> {
-    const all = await this.#calls.run((abortSignal) =>
-      this.#client.docker.listContainers({ all: true, abortSignal }),
-    )
+    const all = await this.#calls.listContainers({ all: true })
     const linksOf = ({ Mounts }: ContainerInfo): string[] =>
       (Mounts ?? []).flatMap(({ Source }) =>
         Source && dirname(Source) === this.#mounts ? Source : [],
@@ -238,7 +236,7 @@ export class StandaloneRelay implements Disposable {
     const earlier = this.#restarts.get(id)
     if (earlier?.isPending === true) return true
     const container = this.#client.docker.getContainer(id)
-    const info = await this.#calls.find((abortSignal) => container.inspect({ abortSignal }))
+    const info = await this.#calls.inspectContainer(id)
     if (info?.State.Status !== 'running') return true
     const mountInfo = await readFile(`/proc/${info.State.Pid}/mountinfo`, 'utf8').catch(() => '')
     if (!hasOtherSocket(mountInfo, basename(await realpath(this.#dockerSocket)))) return true

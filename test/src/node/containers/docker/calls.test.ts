@@ -49,7 +49,7 @@ test('the hint for missing iptables chains is the whole remedy, also in the stat
 
 test('an engine that misses a health check gets more time until it is fast again', async () => {
   const clock = new FakeClock()
-  const calls = new DockerCalls(clock)
+  const calls = new DockerCalls({} as never, clock)
   const outcomes: boolean[] = []
   for (const tookMs of [12_000, 12_000, 12_000, 10, 12_000, 60_000]) {
     const respond = () => new Promise<void>((resolve) => clock.after(tookMs, resolve))

@@ -31,7 +31,7 @@ class StubEngine {
 
   private constructor(socketPath: string) {
     const docker = new Docker({ socketPath })
-    this.images = new DockerImages(docker, new DockerCalls(this.clock), {
+    this.images = new DockerImages(new DockerCalls(docker, this.clock), {
       clock: this.clock,
       log: silentLog,
     })
