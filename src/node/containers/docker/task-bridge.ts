@@ -7,6 +7,7 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '#model/task-addresses.ts'
 import { readHostRoutes, readPolicyRoutes } from '#platform/runtime/host-routes.ts'
+import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
 import { bridgeNameOf, replyBridgeNameOf, type ContainerOwner } from './container-state.ts'
 import { deviceOption } from './docker-networks.ts'
@@ -59,8 +60,8 @@ export class TaskBridge {
   #allocator = new AddressAllocator()
   #subnet: string | null = null
   #ensuring: Promise<string> | null = null
-  #lastSave: Promise<void> = Promise.resolve()
-  #isSaveQueued = false
+  /** Allocations that arrive during a write share the next one. */
+  readonly #saves: SerialLoop
 
   /** @param isReplyOnly - Whether it is the bridge of the tasks that have only internal networks. */
   constructor(owner: ContainerOwner, deps: TaskBridgeDeps, isReplyOnly = false) {
@@ -70,6 +71,7 @@ export class TaskBridge {
     // The firewall recognises the bridge by this prefix, also before it exists.
     this.#ownOptions = isReplyOnly ? { [deviceOption]: `mr-${owner.node.slice(0, 12)}` } : {}
     this.#deps = deps
+    this.#saves = new SerialLoop(deps.clock, 0, () => this.#save())
     this.#loaded = this.#load()
   }
 
@@ -93,7 +95,7 @@ export class TaskBridge {
       throw engineFault('engine/refused', `${reason}: ${hint}`)
     }
     try {
-      await this.#save()
+      await this.#saves.run()
       return await create({ network: this.name, address })
     } finally {
       this.#allocator.markCreated(address)
@@ -114,7 +116,7 @@ export class TaskBridge {
   /** Removes the network and the saved addresses. */
   async remove(): Promise<void> {
     const { calls, disk } = this.#deps
-    await this.#lastSave
+    await this.#saves.settled
     await disk.remove(this.#statePath)
     const network = await this.#find()
     if (network !== null) await calls.find(() => calls.docker.getNetwork(network.Id).remove())
@@ -214,19 +216,13 @@ export class TaskBridge {
     }
   }
 
-  /** Allocations that arrive during a write share the next one. A full disk does not stop tasks. */
-  #save(): Promise<void> {
-    if (this.#isSaveQueued) return this.#lastSave
-    this.#isSaveQueued = true
-    const write = (): Promise<void> => {
-      this.#isSaveQueued = false
-      const state = { subnet: this.#subnet, ...this.#allocator.saved }
-      return this.#deps.disk.replace(this.#statePath, Buffer.from(JSON.stringify(state)))
-    }
-    this.#lastSave = this.#lastSave.then(write).catch((error: unknown) => {
-      this.#deps.log.warn({ path: this.#statePath, error }, 'cannot save the task addresses')
+  /** A full disk does not stop tasks. */
+  async #save(): Promise<void> {
+    const { disk, log } = this.#deps
+    const state = JSON.stringify({ subnet: this.#subnet, ...this.#allocator.saved })
+    await disk.replace(this.#statePath, Buffer.from(state)).catch((error: unknown) => {
+      log.warn({ path: this.#statePath, error }, 'cannot save the task addresses')
     })
-    return this.#lastSave
   }
 }
 
