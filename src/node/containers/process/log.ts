@@ -1,3 +1,4 @@
+import { EventEmitter, once } from 'node:events'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { lastLineOf } from '../container-engine.ts'
 
@@ -25,7 +26,7 @@ export class ProcessLog {
   #sequence = 0
   #hasEnded = false
   readonly #partial: Record<Stream, Buffer> = { stdout: Buffer.alloc(0), stderr: Buffer.alloc(0) }
-  readonly #waiters = new Set<() => void>()
+  readonly #events = new EventEmitter().setMaxListeners(0)
 
   constructor(nowMs: () => number, capacityBytes: number = defaultCapacityBytes) {
     this.#nowMs = nowMs
@@ -40,7 +41,7 @@ export class ProcessLog {
       rest = rest.subarray(end)
     }
     this.#partial[stream] = Buffer.from(rest)
-    this.#notifyReaders()
+    this.#events.emit('output')
   }
 
   /** Ends the log. As in Docker, an incomplete last line is stored without a newline. */
@@ -51,7 +52,7 @@ export class ProcessLog {
       if (rest.length > 0) this.#append(stream, rest)
     }
     this.#hasEnded = true
-    this.#notifyReaders()
+    this.#events.emit('output')
   }
 
   /** Returns the last non-blank line, shortened to fit a table, or null. */
@@ -73,7 +74,7 @@ export class ProcessLog {
         next++
         if (matchesQuery(message, query)) yield message
       } else if (!query.follow || this.#hasEnded) return
-      else await this.#waitForOutput(signal)
+      else await once(this.#events, 'output', { signal }).catch(() => {})
     }
   }
 
@@ -109,23 +110,6 @@ export class ProcessLog {
     this.#sequence = nowMs === this.#lastMs ? Math.min(this.#sequence + 1, 999_999) : 0
     this.#lastMs = nowMs
     return `${new Date(nowMs).toISOString().slice(0, -1)}${String(this.#sequence).padStart(6, '0')}Z`
-  }
-
-  #notifyReaders(): void {
-    // Each waiter removes itself.
-    for (const wake of this.#waiters) wake()
-  }
-
-  #waitForOutput(signal: AbortSignal): Promise<void> {
-    return new Promise((resolve) => {
-      const finish = (): void => {
-        this.#waiters.delete(finish)
-        signal.removeEventListener('abort', finish)
-        resolve()
-      }
-      this.#waiters.add(finish)
-      signal.addEventListener('abort', finish)
-    })
   }
 }
 
