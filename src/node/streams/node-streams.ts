@@ -1,6 +1,6 @@
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import { Socket } from 'node:net'
-import type { Duplex } from 'node:stream'
+import type { Duplex, Writable } from 'node:stream'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
@@ -127,7 +127,7 @@ export class NodeStreams implements Disposable {
       // Until the request is sent, silence means that the connection does not open.
       const bytesRead = (): number | null =>
         hasHeartbeats ? (request.socket?.bytesRead ?? 0) : request.writableFinished ? null : 0
-      const unwatch = this.#watch(node, bytesRead, (error) => request.destroy(error))
+      const unwatch = this.#watch(node, bytesRead, request)
       request
         .once('socket', (socket) => socket.setKeepAlive(true, keepAliveDelayMs))
         .once('information', () => (hasHeartbeats = true))
@@ -172,13 +172,7 @@ export class NodeStreams implements Disposable {
       const params = Object.fromEntries(url.searchParams)
       using waiting = new DisposableStack()
       // The peer sends nothing before the response.
-      waiting.defer(
-        this.#watch(
-          peer,
-          () => null,
-          (error) => socket.destroy(error),
-        ),
-      )
+      waiting.defer(this.#watch(peer, () => null, socket))
       if (isFramed) {
         const beat = (): void => void (socket.writableLength === 0 && socket.write(processing))
         beat()
@@ -202,12 +196,12 @@ export class NodeStreams implements Disposable {
   }
 
   /**
-   * Calls `end` once a peer is lost, or its connection has been silent for a little longer than that takes.
+   * Destroys `stream` once a peer is lost, or its connection has been silent for a little longer than that takes.
    * A connection can die while its node lives, as when the node gets a new address.
    *
    * @param bytesRead - Returns null if the peer sends no heartbeats.
    */
-  #watch(peer: NodeId, bytesRead: () => number | null, end: (error: Error) => void): () => void {
+  #watch(peer: NodeId, bytesRead: () => number | null, stream: Writable): () => void {
     const { clock, isDown, lostAfterMs } = this.#deps
     let downMs = 0
     let heardBytes: number | null = 0
@@ -221,16 +215,13 @@ export class NodeStreams implements Disposable {
       const isLost = downMs >= lostAfterMs()
       if (!isLost && silentMs < lostAfterMs() + retransmitMs) return
       const silence = `the connection was silent for ${silentMs / 1000} s`
-      end(new StreamInterruptedError(isLost ? 'the node is down' : silence))
+      stream.destroy(new StreamInterruptedError(isLost ? 'the node is down' : silence))
     })
   }
 
   #watchSocket(peer: NodeId, socket: Socket, isFramed: boolean): void {
     const bytesRead = (): number | null => (isFramed ? socket.bytesRead : null)
-    socket.once(
-      'close',
-      this.#watch(peer, bytesRead, (error) => socket.destroy(error)),
-    )
+    socket.once('close', this.#watch(peer, bytesRead, socket))
   }
 
   #frame(socket: Socket): Duplex {
