@@ -43,14 +43,10 @@ export interface OverlayRulesInput {
 }
 
 /** A virtual IP with the endpoints of its service that are not down. */
-export interface VirtualIp extends Pick<
-  NetworkService,
-  'siteNodes' | 'canary' | 'withdrawnTask' | 'sleepsAfterMs'
-> {
+export interface VirtualIp extends Omit<NetworkService, 'vip'> {
   readonly network: OverlayNetwork
   readonly address: string
   readonly backends: readonly NetworkEndpoint[]
-  readonly prefersLocal?: boolean
 }
 
 const anyBridge = '"mb-*"'
@@ -68,21 +64,10 @@ export function virtualIpsOf(networks: readonly OverlayNetwork[]): VirtualIp[] {
   return networks.flatMap((network) => {
     const live = network.endpoints.filter(({ state }) => state !== 'down')
     const byService = Map.groupBy(live, ({ serviceId }) => serviceId)
-    return network.services.flatMap(
-      ({ id, vip, prefersLocal, siteNodes, canary, withdrawnTask, sleepsAfterMs }) =>
-        vip === undefined
-          ? []
-          : {
-              network,
-              address: vip,
-              backends: byService.get(id) ?? [],
-              ...(prefersLocal && { prefersLocal }),
-              ...(siteNodes && { siteNodes }),
-              ...(canary && { canary }),
-              ...(withdrawnTask && { withdrawnTask }),
-              ...(sleepsAfterMs && { sleepsAfterMs }),
-            },
-    )
+    return network.services.flatMap(({ vip: address, ...service }) => {
+      const backends = byService.get(service.id) ?? []
+      return address === undefined ? [] : { ...service, network, address, backends }
+    })
   })
 }
 
