@@ -171,12 +171,6 @@ export class NetworkDeriver {
   }
 }
 
-/** Derives a network table from nothing but its input and the last table. */
-export const deriveNetworks = (
-  input: RouteInput,
-  previous: NetworkTable | null = null,
-): NetworkTable => new NetworkDeriver(previous).derive(input)
-
 /** Which tasks, or which services, are on which networks. */
 class NetworkMembers {
   readonly #networksOf = new Map<string, readonly string[]>()

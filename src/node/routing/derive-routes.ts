@@ -208,9 +208,6 @@ export class RouteDeriver {
   }
 }
 
-/** Derives a route table from nothing but its input. */
-export const deriveRoutes = (input: RouteInput): RouteTable => new RouteDeriver().derive(input)
-
 /** Whether the node reserves the same ports for the cluster, and belongs to the same sites. */
 const hasSameSettings = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
   before?.apiAddress === after?.apiAddress &&

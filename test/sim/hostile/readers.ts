@@ -12,9 +12,9 @@ import { CaRotationDriver, type CaRotationDriverDeps } from '#mesh/node/pki/ca-r
 import { waitForReceipts } from '#manager/acme/challenge-receipts.ts'
 import { manageBackups, type BackupLoopDeps } from '#manager/backup/backup-loop.ts'
 import { DrainAcks } from '#node/network/tasks/drain-acks.ts'
-import { deriveNetworks } from '#node/routing/derive-networks.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
+import { deriveNetworks } from '#test/support/derive-tables.ts'
 import type { TargetCluster } from './target-cluster.ts'
 
 /** The token of the ACME challenge for which the manager waits. */

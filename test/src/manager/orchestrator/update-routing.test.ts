@@ -12,7 +12,7 @@ import type { PortConfig, ServiceSpec, Task } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import type { TaskView } from '#model/task.ts'
 import { startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { deriveRoutes } from '#test/support/derive-tables.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 

@@ -18,7 +18,7 @@ import {
   volumesOfSleepers,
 } from '#model/traffic/sleep.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { TrafficCluster } from './traffic-cluster.ts'
 

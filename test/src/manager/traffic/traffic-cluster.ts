@@ -14,7 +14,7 @@ import {
 } from '#model/traffic/figures.ts'
 import { clientRowOf } from '#model/traffic/client-groups.ts'
 import { VersionCounter } from '#model/traffic/version-counter.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 

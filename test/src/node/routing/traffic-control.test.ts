@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { overlayRules } from '#node/network/overlay-rules.ts'
 import { readVipUse } from '#node/network/sleeping-vips.ts'
-import { deriveNetworks } from '#node/routing/derive-networks.ts'
 import { TrafficCluster } from '#test/src/manager/traffic/traffic-cluster.ts'
+import { deriveNetworks } from '#test/support/derive-tables.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 
 /** `web` has one task on an attachable network, which every node has. */

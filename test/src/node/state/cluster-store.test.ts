@@ -5,7 +5,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { DiscoveryRecord } from '#mesh/discovery/types.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { deriveRoutes } from '#node/routing/derive-routes.ts'
+import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 for (const order of ['before', 'after'] as const) {
