@@ -1,12 +1,12 @@
-// Upgrades the package of the previous release on three managers and a worker, with the steps of
-// docs/operations.md. Each test starts from the state that the one before it left.
+// Upgrades the package of the previous release on three managers and a worker, and goes back, with the steps of
+// docs/operations.md. Each test starts from the state that the previous test left.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -90,6 +90,8 @@ secrets:
   password: { file: ./password }
 `
 
+const floatingAddress = '198.18.61.50'
+
 const settingsScript = `
   meshctl cluster update --allow-privileged --volume-move-limit 3g
   meshctl edge update --limit max-body-size=1k --limit header-timeout=45s --limit idle-timeout=none --access-log none
@@ -127,21 +129,23 @@ describe(
     let oldBackup = ''
     let oldLimits: Record<string, unknown> = {}
     const h = (number: number): DebianHost => lan.hosts[number - 1] as DebianHost
+    const addresses = (): string[] => [...lan.hosts.map(({ address }) => address), floatingAddress]
     const urlsOf = (...patterns: string[]): string[] =>
-      patterns.flatMap((url) => lan.hosts.map(({ address }) => url.replace('HOST', address)))
+      patterns.flatMap((url) => addresses().map((address) => url.replace('HOST', address)))
     const deploy = 'meshctl stack deploy --resolve-image never -c stack.yaml'
+    const lastBackup = 'meshctl backup ls --quiet s_data | sed -n 1p'
     const containers = () => runOnAll(lan, 'docker ps --quiet | sort')
     const inspect = (format: string, name: string): Promise<string> =>
       h(1).run(`meshctl service inspect -f '${format}' ${name}`)
 
-    /** The first URL of each host also gets a client that keeps its connection. */
+    /** The first URL of each address also gets a client that keeps its connection. */
     async function underLoad(action: () => Promise<void>): Promise<void> {
       const urls = urlsOf(
         'http://HOST/version',
         'https://HOST/version',
         ...[80, 8080, 8081, 8082].map((port) => `http://HOST:${port}/`),
       )
-      const load = { urls, periodMs: 50, keepAliveClients: lan.hosts.length }
+      const load = { urls, periodMs: 50, keepAliveClients: addresses().length }
       const failed = await failuresDuring(load, action)
       if (failed.length > 0) {
         const log = 'journalctl --unit meshd --output short-precise --lines 200'
@@ -218,24 +222,49 @@ describe(
       await assertLabelsApply()
     }
 
-    async function upgrade(host: DebianHost): Promise<void> {
-      await host.run(`${documented('apt install')} --yes </dev/null`)
-      const version = documented('meshctl node inspect').replace('NODE', host.name)
+    async function install(host: DebianHost, version: string): Promise<void> {
+      const countHandovers = "journalctl --unit meshd | grep -c 'new ingress has taken over'"
+      const handovers = await host.run(`${countHandovers} || true`)
+      const start = version === previousVersion ? 'apt install --allow-downgrades' : 'apt install'
+      await host.run(`${documented(start)} --yes </dev/null`)
+      const printVersion = documented('meshctl node inspect').replace('NODE', host.name)
       await h(1).poll(`
-      [ "$(${version})" = ${productVersion} ]
+      [ "$(${printVersion})" = ${version} ]
       [ "$(meshctl node ls | grep -c ' Ready ')" = 4 ]
       [ "$(meshctl node ls | grep -cE 'Reachable|Leader')" = 3 ]`)
-      await host.poll("journalctl --unit meshd | grep 'new ingress has taken over'")
+      await host.poll(`[ "$(${countHandovers})" -gt ${handovers} ]`)
+    }
+
+    /** Installs `version` on one host after another. No request may fail, no connection close and no task change. */
+    async function installInTurn(hosts: readonly DebianHost[], version: string): Promise<void> {
+      const running = await containers()
+      const held = addresses().map((address) => connect(8007, address).on('error', () => {}))
+      try {
+        await Promise.all(held.map(assertEchoes))
+        await underLoad(async () => {
+          for (const host of hosts) {
+            await install(host, version)
+            await assertCanariesRun()
+            await assertLabelsApply()
+          }
+          await h(1).run('meshctl backup run s_data')
+        })
+        await Promise.all(held.map(assertEchoes))
+      } finally {
+        for (const socket of held) socket.destroy()
+      }
+      assert.deepEqual(await containers(), running)
     }
 
     before(async () => {
       lan = new DebianLan()
       await lan.boot(['bookworm', 'trixie', 'bookworm', 'trixie'])
-      cpSync(await buildPreviousPackage(), join(lan.share, 'previous.deb'))
       await buildPackages(lan.share, '--no-compress')
+      const previous = await buildPreviousPackage()
+      cpSync(previous, join(lan.share, basename(previous)))
       await runOnAll(
         lan,
-        `apt install --yes ./previous.deb restic rclone rsync
+        `apt install --yes ./${basename(previous)} restic rclone rsync
       echo '${nodeSettings}' >>/etc/meshd/config.yaml
       systemctl restart meshd`,
       )
@@ -247,10 +276,11 @@ describe(
     })
     after(() => lan[Symbol.asyncDispose]())
 
-    test('runs a stack with a volume, a backup, the edge and two canaries', async () => {
+    test('runs a stack with a volume, a backup, the edge, a floating address and two canaries', async () => {
       assert.equal(await h(1).run('meshctl version --format {{.Server.Version}}'), previousVersion)
       writeFileSync(join(lan.share, 'stack.yaml'), stackFile(1))
       await h(1).run(`${settingsScript}
+      meshctl address add ${floatingAddress}
       meshctl cert add --default site.pem site.key
       meshctl node update --label-add spare=true h4
       ${deploy} s
@@ -258,7 +288,7 @@ describe(
       ${createService('single', '--label mesh.reschedule=never')}
       meshctl backup target add spare node:h3
       meshctl backup run s_data`)
-      oldBackup = await h(1).run('meshctl backup ls --quiet s_data | sed -n 1p')
+      oldBackup = await h(1).run(lastBackup)
       await h(4).run('echo later >/var/lib/docker/volumes/s_data/_data/index.html')
       writeFileSync(join(lan.share, 'stack.yaml'), stackFile(2))
       await h(1).run(`${deploy} --detach s`)
@@ -274,24 +304,27 @@ describe(
     })
 
     test('is upgraded node by node without a failed request, a closed connection or a new task', async () => {
-      const running = await containers()
-      const held = lan.hosts.map(({ address }) => connect(8007, address).on('error', () => {}))
+      await h(1).run(documented('meshctl cluster snapshot save'))
+      await installInTurn(lan.hosts, productVersion)
+    })
+
+    test('comes back in the same way, and reads the backup of this release', async () => {
+      const newBackup = await h(1).run(lastBackup)
+      assert.notEqual(newBackup, oldBackup)
+      await installInTurn(lan.hosts.toReversed(), previousVersion)
+      await assertLimitsAreKept()
+      await h(4).run('echo damaged >/var/lib/docker/volumes/s_data/_data/index.html')
+      await h(1).run(`meshctl volume restore --yes --at ${newBackup} s_data`)
+      await assertServes('http://HOST:8080/', 'later hunter2')
+    })
+
+    test('is upgraded again while another program takes all CPU time that it can get', async () => {
+      await runOnAll(lan, 'systemd-run --unit busy sha256sum /dev/zero')
       try {
-        await Promise.all(held.map(assertEchoes))
-        await underLoad(async () => {
-          await h(1).run(documented('meshctl cluster snapshot save'))
-          for (const host of lan.hosts) {
-            await upgrade(host)
-            await assertCanariesRun()
-            await assertLabelsApply()
-          }
-          await h(1).run('meshctl backup run s_data')
-        })
-        await Promise.all(held.map(assertEchoes))
+        await installInTurn(lan.hosts, productVersion)
       } finally {
-        for (const socket of held) socket.destroy()
+        await runOnAll(lan, 'systemctl stop busy')
       }
-      assert.deepEqual(await containers(), running)
     })
 
     test('keeps every limit and the effect of every label and setting', async () => {
