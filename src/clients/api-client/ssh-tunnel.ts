@@ -22,6 +22,7 @@ export const sshArguments = ({ destination, port }: SshAddress): string[] => [
   '-oConnectTimeout=10',
   '-oServerAliveInterval=10',
   '-oControlPath=none',
+  '-oRemoteCommand=none',
   ...(port === undefined ? [] : ['-p', String(port)]),
   '--',
   destination,

@@ -75,7 +75,11 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
   test('a closed port stops a join, and a repetition completes three managers', async () => {
     const rule = 'INPUT -i eth0 -p tcp -m multiport --dports 2377,7946,4789 -j DROP'
     await h(3).run(`iptables -A ${rule}`)
-    await assertFails(add(all), 1, /ops@h3: joining .*\nerror: [^]*(2377|7946|4789)/)
+    await assertFails(
+      add(all),
+      1,
+      /ops@h3: joining .*\nwarning: .* two managers.*\nerror: [^]*(2377|7946|4789)/,
+    )
     await h(3).run(`iptables -D ${rule}`)
     const output = await laptop.run(add(all))
     assert.match(output, /3 managers and 0 workers/)
@@ -103,7 +107,20 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
       export MESH_CONFIG=/tmp/config DOCKER_CONFIG=/tmp/config
       meshctl node add --context other ops@h3 2>&1; docker node ls`)
     assert.match(output, /h2 +Ready/)
+    assert.match(output, /ops@h3: this login's docker now uses the context meshd/)
     assert.deepEqual(await daemonPids(), pids)
+  })
+
+  test('docker stays with a selected context, and on a machine with containers', async () => {
+    const output = await laptop.run(`docker context use meshd
+      meshctl node add --force --context second ops@h3; meshctl context use meshd`)
+    assert.match(output, /docker stays with meshd; use `docker -c second`/)
+    await h(3).run(`rm -r ~ops/.docker
+      tar -cT /dev/null | docker import - empty; docker create empty true`)
+    const refused = await h(1).run(`export MESH_CONFIG=/tmp/third DOCKER_CONFIG=/tmp/third
+      meshctl node add --force --context third ops@h3 2>&1`)
+    assert.match(refused, /docker was not pointed at the cluster/)
+    await h(3).run('[ ! -e ~ops/.docker ]')
   })
 
   test('an upgrade stops at the first problem, unlocks managers, and fails no request', async () => {

@@ -36,6 +36,9 @@ interface Run extends Session {
 /** How long a daemon may take to answer, and the doctor's errors to clear, after a change. */
 const settleMs = 45_000
 
+const twoManagersWarning =
+  'warning: the cluster has two managers, and needs both; add a third, or run `meshctl node demote NODE`\n'
+
 /** @throws CommandError at the first problem. A repetition does only what is still missing. */
 export async function addNodes(
   local: LocalSession,
@@ -63,18 +66,28 @@ export async function addNodes(
   for (const machine of installs) packageFor(machine, files)
 
   const run: Run = { io, client, flags, version, files }
+  for (const machine of machines) {
+    if (installs.includes(machine) || joins.includes(machine)) continue
+    machine.ssh.report(`is a member with version ${version} already, so it gets no package`)
+    // An interrupted run may have left its handover unfinished.
+    await waitForNode(run, machine.info?.Swarm.NodeID ?? '', version)
+  }
   for (const machine of upgrades) await upgradeNode(run, machine)
   for (const machine of joins) await prepareMachine(run, machine, installs.includes(machine))
   if (isNewCluster) await createCluster(run, first)
   const isBesideSwarm = machines.some(({ isInSwarm }) => isInSwarm)
-  if (context.isNew) await createContexts(io, context.name, first.ssh, isBesideSwarm)
+  if (context.isNew) await createContexts(io, context.name, first, isBesideSwarm)
   for (const { ssh } of context.isNew ? managers : []) addEndpoint(io, context.name, ssh)
 
   const joining = isNewCluster ? joins.slice(1) : joins
   const wanted = countNewManagers((await client.call('GET /info')).Swarm.Managers, joining.length)
   for (const [index, machine] of joining.entries()) {
     const isManager = role === undefined ? index < wanted : role === 'manager'
-    await joinCluster(run, machine, isManager)
+    await joinCluster(run, machine, isManager).catch(async (error: unknown) => {
+      const info = await client.call('GET /info').catch(() => null)
+      if (info?.Swarm.Managers === 2) io.err(twoManagersWarning)
+      throw error
+    })
     if (isManager) addEndpoint(io, context.name, machine.ssh)
   }
   await printResult(run)

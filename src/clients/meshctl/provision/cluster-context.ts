@@ -44,11 +44,14 @@ export function addEndpoint({ env }: CliIo, name: string, manager: SshMachine): 
   writeContexts(env, { ...file, contexts: [...others, { ...context, endpoints }] })
 }
 
-/** Creates and selects a context for meshctl and for docker. Beside a Swarm, docker stays with the Swarm. */
+/**
+ * Creates and selects a context for meshctl and for docker. docker stays with a Swarm, or with an engine that the user
+ * has selected, because the user's next command may be meant for it.
+ */
 export async function createContexts(
   io: CliIo,
   name: string,
-  manager: SshMachine,
+  { ssh: manager, hasContainers }: { ssh: SshMachine; hasContainers: boolean },
   isBesideSwarm: boolean,
 ): Promise<void> {
   const url = `ssh://${manager.name}`
@@ -59,14 +62,21 @@ export async function createContexts(
   const create = (host: string) => docker('context', 'create', name, '--docker', `host=${host}`)
   try {
     await create(url + socketPath).catch(async (error: unknown) => {
-      if (isBesideSwarm || !toCommandError(error).text.why?.includes('extra path')) throw error
       // Docker 20.10 cannot name a remote socket, and follows the login's context on that machine.
+      if (!toCommandError(error).text.why?.includes('extra path')) throw error
+      // The login's scripts for existing containers must keep reaching the engine.
+      if (isBesideSwarm || hasContainers) throw error
       const select = `docker context create meshd --docker host=unix://${socketPath}; docker context use meshd`
       await manager.run('select a docker context', select)
+      manager.report(
+        "this login's docker now uses the context meshd, as your docker 20.10 requires",
+      )
       await create(url)
     })
     await docker('--context', name, 'node', 'ls')
-    if (isBesideSwarm) return io.out(`docker stays with the Swarm; use \`docker -c ${name}\`\n`)
+    const current = io.env['DOCKER_HOST'] || (await docker('context', 'inspect', '-f', '{{.Name}}'))
+    const kept = isBesideSwarm ? 'the Swarm' : current.trim()
+    if (kept !== 'default') return io.out(`docker stays with ${kept}; use \`docker -c ${name}\`\n`)
     await docker('context', 'use', name)
     io.out(`docker now uses the context ${name}; \`docker context use default\` switches back\n`)
   } catch (error) {

@@ -52,6 +52,6 @@ export async function requireHealthy({ client }: Session, subject: string): Prom
   throw new CommandError(exitCodes.unhealthy, {
     what: `stopped, because ${subject} has a problem`,
     why: printable(error.Problem),
-    hint: `${printable(error.Remedy)}; then repeat this command`,
+    hint: `${printable(error.Remedy)}; then repeat this command, or add --force to skip the doctor`,
   })
 }

@@ -19,6 +19,7 @@ export interface MachineFacts {
   /** False if its meshd, if any, is not from the Debian package. */
   readonly hasPackage: boolean
   readonly isInSwarm: boolean
+  readonly hasContainers: boolean
 }
 
 /** A machine that the user has named. `info` is null if it has no meshd. */

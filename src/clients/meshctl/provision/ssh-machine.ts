@@ -24,7 +24,8 @@ const factsScript = `echo "boot=$(cat /proc/sys/kernel/random/boot_id)"
 echo "package=$(dpkg-query -Wf '\${db:Status-Status}' meshd)"
 [ ! -S /run/meshd.sock ] || echo socket=yes
 echo "free=$(df -B1 --output=avail /usr/lib /var/lib /var/tmp | sed 1d | sort -n | sed 1q)"
-echo "swarm=$(timeout 20 docker -H unix:///run/docker.sock info -f '{{.Swarm.LocalNodeState}}')"`
+timeout 20 docker -H unix:///run/docker.sock info -f 'swarm={{.Swarm.LocalNodeState}}
+containers={{.Containers}}' || true`
 
 /**
  * Reads the package from standard input. apt writes to a file, so that a lost connection does not end dpkg
@@ -92,6 +93,7 @@ export class SshMachine implements Disposable {
       hasDaemon: fields['package'] === 'installed' || 'socket' in fields,
       hasPackage: Boolean(fields['package']),
       isInSwarm: /^(active|pending|locked|error)$/.test(fields['swarm'] ?? ''),
+      hasContainers: Number(fields['containers']) > 0,
     }
   }
 

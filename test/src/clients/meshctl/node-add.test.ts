@@ -28,6 +28,7 @@ const empty: NamedMachine = {
   hasDaemon: false,
   hasPackage: false,
   isInSwarm: false,
+  hasContainers: false,
   info: null,
 }
 
