@@ -95,7 +95,7 @@ export class DaemonEndpoint implements Disposable {
     const code = error.code ?? ''
     const isCutOff = code === 'ECONNRESET' || code === 'EPIPE' || code.startsWith('HPE_')
     if (isCutOff && address.kind === 'ssh') {
-      const cause = `check that meshd runs there, and that the user is in the group meshd`
+      const cause = `check that meshd runs there, that the user is in the group meshd, and that sshd allows forwarding`
       return unreachable(
         address,
         `${this.#tunnel?.lastError() || 'the connection was closed'}; ${cause}`,

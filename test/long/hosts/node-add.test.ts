@@ -121,6 +121,9 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
       meshctl node add --force --context third ops@h3 2>&1`)
     assert.match(refused, /docker was not pointed at the cluster/)
     await h(3).run('[ ! -e ~ops/.docker ]')
+    const kept = await laptop.run(`docker context use default
+      meshctl node add --force --context third ops@h3; meshctl context use meshd`)
+    assert.match(kept, /docker stays with default/)
   })
 
   test('an upgrade stops at the first problem, unlocks managers, and fails no request', async () => {

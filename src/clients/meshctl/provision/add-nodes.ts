@@ -13,7 +13,7 @@ import type { Session } from '../session/session.ts'
 import { printEntryWarnings } from '../swarm/swarm-settings.ts'
 import { addEndpoint, chooseClusterContext, createContexts } from './cluster-context.ts'
 import { requireHealthy, retryFor, waitForNode } from './node-checks.ts'
-import { countNewManagers, planNodes, type NamedMachine } from './node-plan.ts'
+import { countNewManagers, planNodes, requireUnlocked, type NamedMachine } from './node-plan.ts'
 import { buildPackagesFor, packageFor, packageVersionOf } from './package-files.ts'
 import { SshMachine } from './ssh-machine.ts'
 
@@ -53,6 +53,7 @@ export async function addNodes(
   const context = await chooseClusterContext(local)
   using scope = new DisposableStack()
   const machines = await inspectMachines(names.map((name) => scope.use(new SshMachine(name, io))))
+  machines.forEach(requireUnlocked)
   const managers = machines.filter(({ info }) => info?.Swarm.ControlAvailable)
   const first = (managers[0] ?? machines[0]) as Machine
   const client = context.isNew ? first.ssh.client : scope.use(openClient(local.connection, io.env))

@@ -46,7 +46,8 @@ export function addEndpoint({ env }: CliIo, name: string, manager: SshMachine): 
 
 /**
  * Creates and selects a context for meshctl and for docker. docker stays with a Swarm, or with an engine that the user
- * has selected, because the user's next command may be meant for it.
+ * has selected, because the user's next command may be meant for it. It also stays away from a machine that has
+ * containers, because a prune that is meant for the user's own computer would delete their data.
  */
 export async function createContexts(
   io: CliIo,
@@ -76,9 +77,11 @@ export async function createContexts(
     await docker('--context', name, 'node', 'ls')
     const current = io.env['DOCKER_HOST'] || (await docker('context', 'inspect', '-f', '{{.Name}}'))
     const kept = isBesideSwarm ? 'the Swarm' : current.trim()
-    if (kept !== 'default') return io.out(`docker stays with ${kept}; use \`docker -c ${name}\`\n`)
+    if (kept !== 'default' || hasContainers)
+      return io.out(`docker stays with ${kept}; use \`docker -c ${name}\`\n`)
     await docker('context', 'use', name)
     io.out(`docker now uses the context ${name}; \`docker context use default\` switches back\n`)
+    io.out(`Until then, \`docker run\` and \`docker system prune\` also act on ${manager.name}.\n`)
   } catch (error) {
     io.err(`warning: docker was not pointed at the cluster: ${toCommandError(error).text.why}\n`)
   }

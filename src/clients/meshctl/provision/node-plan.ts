@@ -53,10 +53,7 @@ export function planNodes<Machine extends NamedMachine>(
   const nodeOf = ({ info }: Machine) => nodes.find(({ ID }) => ID === info?.Swarm.NodeID)
   const joins = machines.filter((machine) => nodeOf(machine) === undefined)
   for (const { name, info } of joins) {
-    const state = info?.Swarm.LocalNodeState ?? 'inactive'
-    if (state === 'locked')
-      throw conflictError(`${name} is locked`, 'run `meshctl swarm unlock` there')
-    if (state === 'inactive') continue
+    if (info === null || info.Swarm.LocalNodeState === 'inactive') continue
     const hint = 'select its cluster with --context; a new context needs one of its managers too'
     throw conflictError(`${name} belongs to another cluster, or was removed from a cluster`, hint)
   }
@@ -78,6 +75,12 @@ export function planNodes<Machine extends NamedMachine>(
       throw conflictError(what, 'name every manager too, because managers are upgraded first')
   }
   return { installs, upgrades, joins }
+}
+
+/** @throws CommandError (conflict) if the machine's manager is locked, as after an interrupted upgrade. */
+export function requireUnlocked({ name, info }: NamedMachine): void {
+  if (info?.Swarm.LocalNodeState === 'locked')
+    throw conflictError(`${name} is locked`, `run \`meshctl -H ssh://${name} swarm unlock\``)
 }
 
 function requireInstallable(machine: NamedMachine, version: string): void {

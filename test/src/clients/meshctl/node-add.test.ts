@@ -9,6 +9,7 @@ import { explainUnready } from '#clients/meshctl/provision/node-checks.ts'
 import {
   countNewManagers,
   planNodes,
+  requireUnlocked,
   type NamedMachine,
 } from '#clients/meshctl/provision/node-plan.ts'
 import { packageFor, packageVersionOf } from '#clients/meshctl/provision/package-files.ts'
@@ -99,13 +100,13 @@ test('a machine of another cluster, or one that cannot take the package, is refu
   for (const [machine, message] of [
     [running('other'), /belongs to another cluster/],
     [running('removed', '0.7.0', 'error'), /was removed/],
-    [running('leader', '0.7.0', 'locked'), /is locked/],
     [{ ...running('worker'), hasPackage: false }, /from the tarball/],
     [{ ...empty, architecture: null }, /lacks dpkg/],
     [{ ...empty, freeBytes: 5e8 }, /free disk space/],
   ] as const) {
     assert.throws(() => planNodes([machine], nodes, '0.7.1'), message)
   }
+  assert.throws(() => requireUnlocked(running('leader', '0.7.0', 'locked')), /is locked/)
 })
 
 test('an upgraded node is ready only with the new version and the new ingress', () => {
