@@ -213,7 +213,7 @@ class Rollout {
       const { step, state, timer } = entry
       if (timer === null || state?.failure) continue
       timer.observe(state?.convergence ?? null, this.#session.io.nowMs())
-      const last = state?.text ?? 'the cluster is not responding'
+      const last = entry.canaryLines[0] ?? state?.text ?? 'the cluster is not responding'
       if (timer.expiredMs !== null)
         entry.state = timedOutState(step.spec.Name, last, timer.expiredMs)
     }

@@ -218,6 +218,24 @@ test('service promote returns once a step without a time has begun', async () =>
   assert.match(err, /within 5 s: its canary goes on in the background/)
 })
 
+test("a stack deploy that times out names its canary's step", async () => {
+  await using api = await startApi()
+  const cluster = new ApiCluster(api)
+  api.mesh.propose = (changes) => {
+    const result = api.mesh.apply(changes)
+    cluster.read()
+    cluster.converge()
+    return Promise.resolve(result)
+  }
+  const deploy = (image: string, flag: string) => {
+    const web = { image, ports: ['8080:80'], deploy: { labels: { 'mesh.canary': '10%' } } }
+    const input = JSON.stringify({ services: { web } })
+    return meshctl(api.socketPath, ['stack', 'deploy', flag, '-c', '-', 's'], { input })
+  }
+  await deploy('shop:1', '--detach')
+  assert.match((await deploy('shop:2', '--timeout=5s')).err, /why: canary .*10% of the traffic/)
+})
+
 test('a deploy names the virtual IP beside an HTTP route', async () => {
   await using api = await startApi()
   const cluster = new ApiCluster(api)
