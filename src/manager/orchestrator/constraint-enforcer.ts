@@ -2,7 +2,6 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
-import type { Observed } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { isUnstarted, type TaskView } from '#model/task.ts'
 import { isTaskDirty } from './task-dirty.ts'
@@ -83,16 +82,12 @@ function findExcessTasks(node: NodeView, tasks: readonly TaskView[]): TaskView[]
 }
 
 /** Stops each unstarted task of a node with a disk fault, if another node fits its successor. */
-export function moveUnstartedTasks(
-  changeSet: ChangeSet,
-  scheduler: Scheduler,
-  observed: Observed,
-): void {
+export function moveUnstartedTasks(changeSet: ChangeSet, scheduler: Scheduler): void {
   for (const task of changeSet.tasks()) {
     if (task.node === null || task.slot === 0 || !task.isRunnable || !isUnstarted(task)) continue
     // The fault may be reported after the assignment.
     changeSet.waitFor(task.serviceId, 'nodes')
-    const fault = diskFaultOf(observed, task.node)
+    const fault = diskFaultOf(changeSet.observed, task.node)
     if (fault === undefined) continue
     for (const dependency of dependencies) changeSet.waitFor(task.serviceId, dependency)
     const cause = fault.kind === 'hanging' ? 'disk-hang' : 'disk-fault'

@@ -43,19 +43,15 @@ export interface LostTasks {
  *
  * It must run before the pass edits a task.
  */
-export function findLostTasks(
-  changeSet: ChangeSet,
-  observed: Observed,
-  check: NodeCheck,
-): LostTasks {
-  const { nowMs } = changeSet
+export function findLostTasks(changeSet: ChangeSet, check: NodeCheck): LostTasks {
+  const { observed, nowMs } = changeSet
   const timers = runTimers(observed, check, nowMs)
   const failing = new Map([...timers.unhealthySinceMs, ...timers.absentSinceMs])
   const evicted = new Set([...check.state.evicted].filter((node) => failing.has(node)))
   const recent = check.state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
   const budget = Math.max(1, Math.floor(changeSet.load.nodeCount / 4))
   const deadlines = new Map(
-    [...failing.keys()].map((node) => [node, deadlineOf(changeSet, observed, timers, node)]),
+    [...failing.keys()].map((node) => [node, deadlineOf(changeSet, timers, node)]),
   )
   const dueAtMs = (task: TaskView): number => {
     const deadline = task.node === null ? undefined : deadlines.get(task.node)
@@ -130,11 +126,10 @@ function runTimers(
 /** Returns when a task of a failing node is lost, as a function of its `rescheduleAfterMs`. */
 function deadlineOf(
   changeSet: ChangeSet,
-  observed: Observed,
   timers: NodeTimers,
   node: NodeId,
 ): (waitMs: number | null) => number {
-  const { catalog, nowMs } = changeSet
+  const { catalog, observed, nowMs } = changeSet
   const defaultMs = lostAfterMs(catalog)
   const atLeast = (sinceMs: number, minMs: number) => (waitMs: number | null) =>
     sinceMs + Math.max(minMs, waitMs ?? defaultMs)
@@ -173,7 +168,6 @@ const oldestFirst = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>
 export function settleLostTasks(
   changeSet: ChangeSet,
   scheduler: Scheduler,
-  observed: Observed,
   isLost: IsTaskLost,
 ): void {
   for (const task of changeSet.tasks()) {
@@ -188,22 +182,17 @@ export function settleLostTasks(
       .tasksOf(serviceId)
       .filter(({ isRunnable, slot, node, body }) => isRunnable && slot > 0 && node && !body.IsLost)
     const bySlot = Map.groupBy(assigned, (task) => task.slot)
-    for (const task of tasks) settle(changeSet, observed, task, bySlot.get(task.slot) ?? [])
+    for (const task of tasks) settle(changeSet, task, bySlot.get(task.slot) ?? [])
   }
 }
 
 /** @param successors - The other tasks of its slot that have a node and are not lost. */
-function settle(
-  changeSet: ChangeSet,
-  observed: Observed,
-  task: TaskView,
-  successors: readonly TaskView[],
-): void {
+function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskView[]): void {
   const node = task.node === null ? undefined : changeSet.node(task.node)
   const isReplaced = successors.some(({ state }) => state === 'running')
   if (node === undefined || node.availability === 'drain' || isReplaced)
     return stopTask(changeSet, task, 'node-lost')
-  const hasReturned = isPresent(presenceOf(observed, node.id)) && node.state !== 'down'
+  const hasReturned = isPresent(presenceOf(changeSet.observed, node.id)) && node.state !== 'down'
   // A reboot has ended the task, so a successor is given up only after the node has reported on it.
   const record = changeSet.recordOf(task)
   const isConfirmed = record !== undefined && record.isUnconfirmed !== true

@@ -5,13 +5,7 @@ import { withSameSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
-import {
-  isPresent,
-  presenceOf,
-  type NodeRecord,
-  type Observed,
-  type Presence,
-} from '#model/observed.ts'
+import { isPresent, presenceOf, type NodeRecord, type Presence } from '#model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unseenTimeoutMs, type NodeCheck } from './lost-nodes.ts'
 import { engineFaultOf, unhealthyTimeoutMs } from './node-health.ts'
@@ -20,11 +14,8 @@ import { engineFaultOf, unhealthyTimeoutMs } from './node-health.ts'
  * Copies the observed state of each node into its catalog object: status, description and
  * addresses.
  */
-export function updateNodes(
-  changeSet: ChangeSet,
-  observed: Observed,
-  { nodes, state, faults }: NodeCheck,
-): void {
+export function updateNodes(changeSet: ChangeSet, { nodes, state, faults }: NodeCheck): void {
+  const { observed } = changeSet
   for (const node of nodes) {
     const presence = presenceOf(observed, node.id)
     const unseenMs = changeSet.nowMs - (state.absentSinceMs.get(node.id) ?? changeSet.nowMs)
@@ -45,7 +36,7 @@ export function updateNodes(
         record,
         isFollowing,
         persistentFault: isOverdue ? faults.get(node.id) : undefined,
-        address: statusAddressOf(changeSet, observed, node, hostOf(mesh.ControlAddress)),
+        address: statusAddressOf(changeSet, node, hostOf(mesh.ControlAddress)),
       }),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
@@ -107,12 +98,8 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
 const hostOf = (address = ''): string => parseHostPort(address)?.host ?? ''
 
 /** `node.ip` pins tasks as a name does, so it does not change to that of another live node. */
-function statusAddressOf(
-  changeSet: ChangeSet,
-  observed: Observed,
-  node: NodeView,
-  stated: string,
-): string {
+function statusAddressOf(changeSet: ChangeSet, node: NodeView, stated: string): string {
+  const { observed } = changeSet
   const isHolder = ({ id, address }: NodeView): boolean =>
     address === stated &&
     isPresent(presenceOf(observed, id)) &&

@@ -3,7 +3,7 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
-import type { ClusterView, Observed } from '#model/observed.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
@@ -105,8 +105,8 @@ export class Reconciler {
       return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
     const { addressCursors } = state
     const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
-    const scheduler = new Scheduler(changeSet, view.observed)
-    const next = this.#runSteps(changeSet, scheduler, view.observed, state)
+    const scheduler = new Scheduler(changeSet)
+    const next = this.#runSteps(changeSet, scheduler, state)
     const edits = changeSet.changes()
     const isCutShort = changeSet.isFull || scheduler.isExhausted
     const hasMoreWork =
@@ -140,18 +140,13 @@ export class Reconciler {
     return true
   }
 
-  #runSteps(
-    changeSet: ChangeSet,
-    scheduler: Scheduler,
-    observed: Observed,
-    state: LeaderState,
-  ): LeaderState {
-    const { catalog } = changeSet
+  #runSteps(changeSet: ChangeSet, scheduler: Scheduler, state: LeaderState): LeaderState {
+    const { catalog, observed } = changeSet
     const tracker = this.#tracker
     const faults = tracker.faultsOf({ catalog, observed })
     const nodes = tracker.nodesToCheck(changeSet, state, faults)
-    const lost = findLostTasks(changeSet, observed, { nodes, state, faults })
-    updateNodes(changeSet, observed, { nodes, state: lost.state, faults })
+    const lost = findLostTasks(changeSet, { nodes, state, faults })
+    updateNodes(changeSet, { nodes, state: lost.state, faults })
     tracker.onNodesChecked(changeSet)
     this.#fillScope(changeSet, lost.tasks)
     adoptObservedStatus(changeSet)
@@ -165,8 +160,8 @@ export class Reconciler {
     this.#widenScope(changeSet, servicesOfEditedVolumes(changeSet))
     for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
     retireTasks(changeSet)
-    settleLostTasks(changeSet, scheduler, observed, lost.isLost)
-    moveUnstartedTasks(changeSet, scheduler, observed)
+    settleLostTasks(changeSet, scheduler, lost.isLost)
+    moveUnstartedTasks(changeSet, scheduler)
     removeTasksWithoutService(changeSet)
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
     syncIngressPorts(changeSet)

@@ -38,6 +38,7 @@ export interface SchedulerStore {
   readonly timestamp: string
   readonly random: Random
   readonly catalog: { readonly index: number }
+  readonly observed: Observed
   readonly allocator: Allocator
   /** It includes the edits made through this store. */
   readonly load: ClusterLoad
@@ -65,14 +66,12 @@ export type NodeSelection =
  */
 export class Scheduler {
   readonly #store: SchedulerStore
-  readonly #observed: Observed
   readonly #seed: number
   #assignments = 0
   #comparedNodes = 0
 
-  constructor(store: SchedulerStore, observed: Observed) {
+  constructor(store: SchedulerStore) {
     this.#store = store
-    this.#observed = observed
     this.#seed = store.random.below(2 ** 32)
   }
 
@@ -127,15 +126,11 @@ export class Scheduler {
    * replace no task, and each must be assigned before the next call.
    */
   selectNodesLike({ serviceId, spec }: TaskView): () => NodeSelection {
-    const { load, nowMs } = this.#store
+    const { load, observed, nowMs } = this.#store
     const requirements = { serviceId, spec, slot: -1 }
     const ranking = new NodeRanking(load, {
       rank: (node) =>
-        rankOf(
-          { info: load.infoOf(node), record: this.#observed.nodes.get(node) },
-          requirements,
-          nowMs,
-        ),
+        rankOf({ info: load.infoOf(node), record: observed.nodes.get(node) }, requirements, nowMs),
       fits: (node) => this.checkNode(node, requirements) === null,
       random: this.#tieBreaker(),
     })
@@ -207,7 +202,7 @@ export class Scheduler {
 
   /** Whether a node with a full disk ran this slot last, and nothing else is to run it now. */
   #isRestartOn(node: NodeId, { serviceId, slot }: TaskRequirements): boolean {
-    if (this.#observed.nodes.get(node)?.diskFault?.kind !== 'full') return false
+    if (this.#store.observed.nodes.get(node)?.diskFault?.kind !== 'full') return false
     const assigned = this.#store
       .tasksOf(serviceId)
       .filter((task) => task.slot === slot && (slot > 0 ? task.node !== null : task.node === node))
@@ -248,12 +243,12 @@ export class Scheduler {
   }
 
   #candidate(id: NodeId): Candidate | undefined {
-    const { allocator, load } = this.#store
+    const { allocator, load, observed } = this.#store
     const node = this.#store.node(id)
     if (node === undefined) return undefined
-    const presence = presenceOf(this.#observed, id)
-    const record = this.#observed.nodes.get(id)
-    const isFollowing = this.#observed.contacts.get(id)?.isFollowing !== false
+    const presence = presenceOf(observed, id)
+    const record = observed.nodes.get(id)
+    const isFollowing = observed.contacts.get(id)?.isFollowing !== false
     return { node, presence, record, isFollowing, info: load.infoOf(id), allocator }
   }
 }

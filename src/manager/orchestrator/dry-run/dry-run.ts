@@ -40,7 +40,7 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
 function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
   if (tasksOfService(view.catalog, service.id).length === 0) return false
   const changeSet = scratchChangeSet(view, service)
-  const scheduler = new Scheduler(changeSet, view.observed)
+  const scheduler = new Scheduler(changeSet)
   return changeSet.tasksOf(service.id).some((old) => {
     if (!old.isRunnable || old.node === null) return false
     if (!needsNewTask(changeSet.catalog, old, service, changeSet.node(old.node))) return false
@@ -63,7 +63,7 @@ function scratchChangeSet(view: ClusterView, ...services: readonly ServiceView[]
 /** Lets the API choose and check the destination of some volumes, as the leader does in a drain. */
 export function scratchTransferPass(view: ClusterView, { users }: VolumeGroup): TransferPass {
   const store = scratchChangeSet(view, ...users.map(({ service }) => service))
-  return { store, scheduler: new Scheduler(store, view.observed) }
+  return { store, scheduler: new Scheduler(store) }
 }
 
 /** Dry runs on one replica share a load, so that only the first reads all tasks. */
@@ -80,14 +80,14 @@ export function explainPending(view: ClusterView, service: ServiceView): Explana
   if (kind === 'global' || kind === 'global-job') {
     const changeSet = scratchChangeSet(view, service)
     const reconcileMode = kind === 'global' ? reconcileGlobal : reconcileJob
-    return reconcileMode(changeSet, service, new Scheduler(changeSet, view.observed))
+    return reconcileMode(changeSet, service, new Scheduler(changeSet))
   }
   const runnable = tasksOfService(view.catalog, service.id).filter((task) => task.isRunnable)
   const waiting = runnable.find((task) => task.node === null)
   const slots = new Set(runnable.map((task) => task.slot))
   const replicas = replicasOf(trafficStateOf(view.catalog, service.id), service)
   if (waiting === undefined && slots.size >= replicas) return null
-  const scheduler = new Scheduler(scratchChangeSet(view, service), view.observed)
+  const scheduler = new Scheduler(scratchChangeSet(view, service))
   const selection =
     waiting === undefined
       ? scheduler.selectNode(requirementsOf(service))
@@ -117,7 +117,7 @@ export function proposeMove(
   mayReceive: (node: NodeId) => boolean,
 ): MoveProposal | null {
   const changeSet = scratchChangeSet(view)
-  const scheduler = new Scheduler(changeSet, view.observed)
+  const scheduler = new Scheduler(changeSet)
   const byNode = Map.groupBy(tasks, ({ node }) => node)
   const loadOn = (node: NodeId) => ({
     node,
