@@ -129,6 +129,11 @@ export class ChangeSet {
     return this.#nodeViews.getOrInsertComputed(id, () => nodeById(this.catalog, id))
   }
 
+  /** Returns the node of a task, unless the task is not assigned or its node was removed. */
+  nodeOf({ node }: TaskView): NodeView | undefined {
+    return node === null ? undefined : this.node(node)
+  }
+
   /** The services in scope, oldest first. */
   services(): ServiceView[] {
     return this.#scope.flatMap((id) => this.#services.get(id) ?? [])

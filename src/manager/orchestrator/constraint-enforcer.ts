@@ -40,7 +40,7 @@ export function enforcePlacement(changeSet: ChangeSet, requestService: (id: stri
     }
   }
   for (const task of changeSet.services().flatMap(({ id }) => changeSet.tasksOf(id))) {
-    const node = task.isRunnable && task.node !== null ? changeSet.node(task.node) : undefined
+    const node = task.isRunnable ? changeSet.nodeOf(task) : undefined
     if (node?.availability !== 'active') continue
     if (violators.has(task.id) || checkStaticFilters(node, task) !== null) {
       stopTask(changeSet, task, 'not-eligible')
@@ -56,8 +56,7 @@ function isOvercommitted({ load }: ChangeSet, { id, resources }: NodeView): bool
 function syncPlacement(changeSet: ChangeSet, service: ServiceView, task: TaskView): void {
   const { Placement: desired } = service.body.Spec.TaskTemplate
   if (jsonEqual(task.body.Spec.Placement, desired)) return
-  const node = task.node === null ? undefined : changeSet.node(task.node)
-  if (isTaskDirty(task, service, node)) return
+  if (isTaskDirty(task, service, changeSet.nodeOf(task))) return
   const { Placement: _current, ...rest } = task.body.Spec
   changeSet.patchTask(task, {
     Spec: { ...rest, ...(desired !== undefined && { Placement: desired }) },

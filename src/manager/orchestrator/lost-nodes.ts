@@ -188,7 +188,7 @@ export function settleLostTasks(
 
 /** @param successors - The other tasks of its slot that have a node and are not lost. */
 function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskView[]): void {
-  const node = task.node === null ? undefined : changeSet.node(task.node)
+  const node = changeSet.nodeOf(task)
   const isReplaced = successors.some(({ state }) => state === 'running')
   if (node === undefined || node.availability === 'drain' || isReplaced)
     return stopTask(changeSet, task, 'node-lost')

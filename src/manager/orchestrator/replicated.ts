@@ -167,7 +167,7 @@ function isSettled(
 
 /** Whether neither an update nor a drain replaces a task. */
 function isInPlace(changeSet: ChangeSet, service: ServiceView, task: TaskView): boolean {
-  const node = task.node === null ? undefined : changeSet.node(task.node)
+  const node = changeSet.nodeOf(task)
   return node?.availability !== 'drain' && !needsNewTask(changeSet.catalog, task, service, node)
 }
 

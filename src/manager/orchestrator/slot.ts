@@ -34,17 +34,9 @@ export function buildSlot(
   const { slot, tasks, drains = false } = input
   const runnable = tasks.filter((task) => task.isRunnable)
   const isDirty = (task: TaskView): boolean =>
-    needsNewTask(
-      changeSet.catalog,
-      task,
-      service,
-      task.node === null ? undefined : changeSet.node(task.node),
-    )
+    needsNewTask(changeSet.catalog, task, service, changeSet.nodeOf(task))
   const isDraining = (task: TaskView): boolean =>
-    drains &&
-    task.node !== null &&
-    changeSet.node(task.node)?.availability === 'drain' &&
-    !staysForTransfer(changeSet, task)
+    drains && changeSet.nodeOf(task)?.availability === 'drain' && !staysForTransfer(changeSet, task)
   const current = runnable.filter((task) => !isDirty(task))
   const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
   // Of the tasks that must be replaced, one keeps serving until then.

@@ -38,7 +38,7 @@ const skipped = { isWaiting: false, isBusy: false, freeAtMs: 0, doneAtMs: 0, dea
 function isUnavailable(changeSet: ChangeSet, slot: Slot): boolean {
   const { successor, tasks, number } = slot
   const isOnDownNode = (task: TaskView): boolean => {
-    const node = task.node === null ? undefined : changeSet.node(task.node)
+    const node = changeSet.nodeOf(task)
     return node?.state === 'down' && node.availability !== 'drain'
   }
   // Beside an old task that has a node, a successor that finds none does count against the new spec.

@@ -127,8 +127,7 @@ function settleSlot({ changeSet, service }: RunContext, tasks: readonly TaskView
  * because one that fits no node would block all later runs.
  */
 function causeToStop(changeSet: ChangeSet, service: ServiceView, task: TaskView): StopCause | null {
-  if (task.node !== null && changeSet.node(task.node)?.availability === 'drain')
-    return 'node-drained'
+  if (changeSet.nodeOf(task)?.availability === 'drain') return 'node-drained'
   const isWaiting = task.node === null || task.desired === 'ready'
   return isWaiting && isTaskDirty(task, service, undefined) ? 'updated' : null
 }
