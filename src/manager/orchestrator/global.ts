@@ -28,11 +28,7 @@ export function reconcileGlobal(
   scheduler: Scheduler,
 ): Explanation | null {
   const slots = skipUnavailableSlots(changeSet, slotsOf(changeSet, service, scheduler))
-  const after = advanceUpdate(
-    changeSet,
-    service,
-    slots.map(({ progress }) => progress),
-  )
+  const after = advanceUpdate(changeSet, service, slots)
   // A rollback changed the spec, so the eligible nodes and dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, scheduler)
   const { mayReplace } = selectSlotsToReplace(changeSet, after, slots)
@@ -93,7 +89,7 @@ function slotOnNode(
   node: NodeView,
   tasks: readonly TaskView[],
 ): Slot {
-  const slot = buildSlot(changeSet, service, { slot: 0, tasks })
+  const slot = buildSlot(changeSet, service, 0, tasks)
   const [kept] = slot.dirty
   if (kept === undefined || slot.successor !== null) return slot
   if (node.availability === 'pause') return { ...slot, dirty: [], successor: kept }

@@ -36,11 +36,7 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
   const canary = canaryOnTrial(changeSet.trafficOf(service.id), service)
   if (canary !== null) return reconcileBothVersions(changeSet, service, canary, occupied, replicas)
   const slots = slotsOf(changeSet, service, advanceMove(changeSet, service, occupied))
-  const after = advanceUpdate(
-    changeSet,
-    service,
-    slots.map(({ progress }) => progress),
-  )
+  const after = advanceUpdate(changeSet, service, slots)
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
   reconcileSlots(changeSet, after, slots)
@@ -148,7 +144,7 @@ function reconcileBothVersions(
 function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
   if ([...occupied.values()].every((tasks) => isSettled(changeSet, service, tasks))) return []
   const slots = [...occupied].map(([number, tasks]) => {
-    const slot = buildSlot(changeSet, service, { slot: number, tasks, drains: true })
+    const slot = buildSlot(changeSet, service, number, tasks)
     return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
   })
   return skipUnavailableSlots(changeSet, slots)

@@ -24,29 +24,22 @@ export interface Slot extends SlotTasks {
 export function buildSlot(
   changeSet: ChangeSet,
   service: ServiceView,
-  input: {
-    readonly slot: number
-    readonly tasks: readonly TaskView[]
-    /** Tasks on drained nodes are replaced by successors. */
-    readonly drains?: boolean
-  },
+  number: number,
+  tasks: readonly TaskView[],
 ): Slot {
-  const { slot, tasks, drains = false } = input
   const runnable = tasks.filter((task) => task.isRunnable)
   const isDirty = (task: TaskView): boolean =>
     needsNewTask(changeSet.catalog, task, service, changeSet.nodeOf(task))
   const isDraining = (task: TaskView): boolean =>
-    drains && changeSet.nodeOf(task)?.availability === 'drain' && !staysForTransfer(changeSet, task)
+    changeSet.nodeOf(task)?.availability === 'drain' && !staysForTransfer(changeSet, task)
   const current = runnable.filter((task) => !isDirty(task))
   const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
   // Of the tasks that must be replaced, one keeps serving until then.
   const outgoing = mostAdvancedTask(runnable.filter((task) => isDirty(task) || isDraining(task)))
-  const outgoingIf = (predicate: (task: TaskView) => boolean): TaskView[] =>
-    outgoing !== null && predicate(outgoing) ? [outgoing] : []
-  const dirty = outgoingIf(isDirty)
-  const draining = outgoingIf((task) => !isDirty(task))
+  const dirty = outgoing !== null && isDirty(outgoing) ? [outgoing] : []
+  const draining = outgoing !== null && !isDirty(outgoing) ? [outgoing] : []
   const surplus = runnable.filter((task) => task !== successor && task !== outgoing)
-  return { number: slot, tasks, dirty, draining, successor, surplus }
+  return { number, tasks, dirty, draining, successor, surplus }
 }
 
 /** Creates a task for a slot. Returns null if none can be created now. */

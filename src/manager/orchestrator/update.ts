@@ -5,6 +5,7 @@ import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import type { SlotInProgress } from './update-parallelism.ts'
 import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
 
 /**
@@ -15,8 +16,9 @@ import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-pr
 export function advanceUpdate(
   changeSet: ChangeSet,
   service: ServiceView,
-  slots: readonly UpdateProgress[],
+  all: readonly SlotInProgress[],
 ): ServiceView {
+  const slots = all.map(({ progress }) => progress)
   if (!isUpdating(service))
     return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
   if (isUpdateSuspended(changeSet, service)) return service
