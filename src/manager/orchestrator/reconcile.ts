@@ -51,12 +51,6 @@ export interface ReconcileResult {
   readonly hasMoreWork: boolean
 }
 
-/** The outcome of a pass that looked at everything. */
-export interface FullPassResult extends ReconcileResult {
-  /** Why tasks are pending, by task id and by service id. */
-  readonly explanations: ReadonlyMap<string, Explanation>
-}
-
 /** The work of one pass, in tasks that it reads. It takes 10 to 20 ms. */
 const defaultMaxWork = 1200
 
@@ -64,16 +58,7 @@ const defaultMaxWork = 1200
 const fullPassPeriodMs = 5 * 60_000
 
 /**
- * Runs one pass over the whole cluster. It is pure and level-triggered. The same input gives the same
- * result, and once its changes are applied, another pass changes nothing.
- */
-export function reconcile(input: ReconcileInput): FullPassResult {
-  const reconciler = new Reconciler(Infinity)
-  return { ...reconciler.pass(input), explanations: reconciler.explanations() }
-}
-
-/**
- * Runs successive passes that together have the effect of `reconcile`. Each looks only at what has
+ * Runs successive passes that together have the effect of a full pass. Each looks only at what has
  * changed since the one before, and does a bounded amount of work. It reads no clock and does no I/O.
  */
 export class Reconciler {

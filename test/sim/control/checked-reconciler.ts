@@ -3,11 +3,11 @@ import { SeededRandom } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, typedBody } from '#model/catalog-object.ts'
 import {
-  reconcile,
   Reconciler,
   type ReconcileInput,
   type ReconcileResult,
 } from '#manager/orchestrator/reconcile.ts'
+import { reconcile } from '#test/support/full-pass.ts'
 
 /** Compares every incremental pass with a full pass on the same input and the same random numbers. */
 export class CheckedReconciler extends Reconciler {

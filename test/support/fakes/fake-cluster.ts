@@ -25,7 +25,7 @@ import { serviceByName, serviceClaims, type ServiceView } from '#model/service.t
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
 import { continueUpdate } from '#api/services/continue-update.ts'
 import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
-import { reconcile, type FullPassResult } from '#manager/orchestrator/reconcile.ts'
+import { reconcile, type FullPassResult } from '#test/support/full-pass.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 
 /** The properties of a node that tests vary. */

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
-import { reconcile } from '#manager/orchestrator/reconcile.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { reconcile } from '#test/support/full-pass.ts'
 import { webSpec } from '../service-spec.ts'
 
 interface Read {

@@ -5,9 +5,10 @@ import { Revision } from '#mesh/base/revision.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { serviceByName } from '#model/service.ts'
-import { reconcile, Reconciler, type ReconcileResult } from '#manager/orchestrator/reconcile.ts'
+import { Reconciler, type ReconcileResult } from '#manager/orchestrator/reconcile.ts'
 import { CheckedReconciler } from '#test/sim/control/checked-reconciler.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { reconcile } from '#test/support/full-pass.ts'
 
 const nodes = ['n1', 'n2', 'n3', 'n4']
 const services = ['a', 'b', 'c', 'd', 'e']
