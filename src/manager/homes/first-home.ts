@@ -1,7 +1,7 @@
 // Chooses the home of a volume without data so that all of its services can start.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { namespaceLabel, servicesOf, type ServiceView } from '#model/service.ts'
-import { runningAtMs, type TaskView } from '#model/task.ts'
+import { runningAtMs } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { namedMountsOf } from '#model/volumes/users.ts'
 import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
@@ -54,16 +54,11 @@ export function nodesForGroup(reader: HomeReader, first: VolumeView): NodeId[] {
   return reader.nodes().flatMap((node) => (suitsAll(node, all) ? node.id : []))
 }
 
-/** What `releaseUnusedHomes` reads and edits. */
-interface ReleaseStore extends HomeStore {
-  tasksOn(node: NodeId): readonly TaskView[]
-}
-
 /**
  * Ends a home that has only rejected its tasks, as for a missing image or bind source, so that they
  * can try another node. A new survey follows, which finds any data that was not reported yet.
  */
-export function releaseUnusedHomes(store: ReleaseStore): void {
+export function releaseUnusedHomes(store: HomeStore): void {
   if (!keepsVolumes(store)) return
   for (const task of store.tasks()) {
     if (!task.isRunnable || task.state !== 'rejected' || task.node === null) continue
@@ -74,7 +69,7 @@ export function releaseUnusedHomes(store: ReleaseStore): void {
   }
 }
 
-function isUnused(store: ReleaseStore, volume: VolumeView, home: NodeId): boolean {
+function isUnused(store: HomeStore, volume: VolumeView, home: NodeId): boolean {
   const { id, name, body } = volume
   // The directory of `o=bind` is also empty while its disk is not mounted.
   const record = volumeRecordOf(store, home, name)

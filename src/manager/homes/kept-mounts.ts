@@ -1,4 +1,5 @@
 // Finds the mounts of a task that have a home, and the volume object that each of them uses.
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
@@ -12,10 +13,13 @@ import { usersOf, type HomeReader } from './home-store.ts'
 /** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
 export interface HomeStore extends HomeReader {
   readonly nowMs: number
+  /** `nowMs` in RFC 3339. */
+  readonly timestamp: string
   readonly random: Random
   service(id: string): ServiceView | undefined
   tasks(): readonly TaskView[]
   tasksOf(serviceId: string): readonly TaskView[]
+  tasksOn(node: NodeId): readonly TaskView[]
   patchTask(task: TaskView, patch: Partial<Task>): TaskView
   requeueAt(serviceId: string | null, atMs: number): void
 }

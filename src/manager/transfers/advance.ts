@@ -15,13 +15,8 @@ import { firstIdOf, type DrainState, type Transfer } from '#model/volumes/transf
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { nameOf } from '../homes/home-store.ts'
-import {
-  checkDestination,
-  isGone,
-  pickDestination,
-  type TransferPass,
-  type TransferStore,
-} from './destination.ts'
+import type { HomeStore } from '../homes/kept-mounts.ts'
+import { checkDestination, isGone, pickDestination, type TransferPass } from './destination.ts'
 
 type Step =
   | { readonly kind: 'wait' | 'complete' }
@@ -130,7 +125,7 @@ function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state
 }
 
 /** Starts the next attempt, which keeps what has arrived. Returns `failure` if too many were in vain. */
-function resume(store: TransferStore, { transfer, volumes }: RunningTransfer, failure: Step): Step {
+function resume(store: HomeStore, { transfer, volumes }: RunningTransfer, failure: Step): Step {
   const { Resumed: earlier, Phase } = transfer
   const isHeld = Phase !== 'copying'
   // A forced recovery may have brought back a restore that had ended. It must not replace newer data.
@@ -156,7 +151,7 @@ function resume(store: TransferStore, { transfer, volumes }: RunningTransfer, fa
 }
 
 /** Whether `limitMs` have passed since an RFC 3339 time. A time far in the future comes from a wrong clock. */
-function hasPassed(store: TransferStore, since: string, limitMs: number): boolean {
+function hasPassed(store: HomeStore, since: string, limitMs: number): boolean {
   const sinceMs = parseRfc3339(since) ?? 0
   if (Math.abs(store.nowMs - sinceMs) >= limitMs) return true
   store.requeueAt(null, sinceMs + limitMs)
@@ -185,23 +180,20 @@ function findMisfit(
 }
 
 /** A home that is down cannot report the end of its tasks. Only a failover gets here then. */
-const isUnused = (store: TransferStore, { id, home }: VolumeView): boolean =>
+const isUnused = (store: HomeStore, { id, home }: VolumeView): boolean =>
   home === null ||
   isGone(store, home) ||
   store.tasksOn(home).every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(id))
 
 /** A destination that runs other transfers lets this one wait. It ends by itself those that stall. */
-function isIgnored(store: TransferStore, { To, StartedAt, Resumed }: Transfer): boolean {
+function isIgnored(store: HomeStore, { To, StartedAt, Resumed }: Transfer): boolean {
   const { nodes, transfers } = store.observed
   // A new leader may not have the records of that node yet.
   if (!nodes.has(To) || (transfers?.get(To)?.size ?? 0) > 0) return false
   return hasPassed(store, Resumed?.StartedAt ?? StartedAt, maxUnbegunMs)
 }
 
-function hasHeldTooLong(
-  store: TransferStore,
-  { StartedAt, HeldAt = '', Phase }: Transfer,
-): boolean {
+function hasHeldTooLong(store: HomeStore, { StartedAt, HeldAt = '', Phase }: Transfer): boolean {
   const heldAtMs = parseRfc3339(HeldAt) ?? 0
   const copyMs = heldAtMs - (parseRfc3339(StartedAt) ?? 0)
   const limitMs =
@@ -209,7 +201,7 @@ function hasHeldTooLong(
   return hasPassed(store, HeldAt, limitMs)
 }
 
-function apply(store: TransferStore, body: Volume, transfer: Transfer, step: Step): Volume {
+function apply(store: HomeStore, body: Volume, transfer: Transfer, step: Step): Volume {
   const { timestamp } = store
   if (step.kind === 'update') return { ...body, Transfer: step.change(transfer) }
   if (step.kind !== 'fail') return completeTransfer(store.catalog, body, transfer, timestamp)
@@ -228,7 +220,7 @@ function apply(store: TransferStore, body: Volume, transfer: Transfer, step: Ste
 }
 
 /** Whether the destinations at which a drain has failed get another attempt now. */
-export function isRetryDue(store: TransferStore, { RetryAt = '' }: DrainState): boolean {
+export function isRetryDue(store: HomeStore, { RetryAt = '' }: DrainState): boolean {
   const waitMs = (parseRfc3339(RetryAt) ?? 0) - store.nowMs
   if (waitMs <= 0 || waitMs > maxRetryMs) return true
   store.requeueAt(null, store.nowMs + waitMs)

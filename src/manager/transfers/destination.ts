@@ -2,7 +2,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import type { TaskView } from '#model/task.ts'
 import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { volumeRecordOf } from '../homes/home-store.ts'
@@ -10,21 +9,14 @@ import type { HomeStore } from '../homes/kept-mounts.ts'
 import type { NodeRejection } from '../scheduler/explain.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
 
-/** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
-export interface TransferStore extends HomeStore {
-  /** `nowMs` as RFC 3339. */
-  readonly timestamp: string
-  tasksOn(node: NodeId): readonly TaskView[]
-}
-
 /** What one pass gives the rules. */
 export interface TransferPass {
-  readonly store: TransferStore
+  readonly store: HomeStore
   readonly scheduler: Pick<Scheduler, 'checkNode'>
 }
 
 /** Whether a node is removed or down. One that a new leader has not seen yet is neither. */
-export function isGone(store: TransferStore, id: NodeId | null): boolean {
+export function isGone(store: HomeStore, id: NodeId | null): boolean {
   const node = id === null ? undefined : store.node(id)
   if (node === undefined) return true
   const presence = presenceOf(store.observed, node.id)
@@ -82,7 +74,7 @@ export function pickDestination(
   return ranked[0]?.node ?? { reason: `no other node fits${why}` }
 }
 
-function arrivingGroups(store: TransferStore): Map<NodeId, VolumeGroup[]> {
+function arrivingGroups(store: HomeStore): Map<NodeId, VolumeGroup[]> {
   const groups = new Map<NodeId, VolumeGroup[]>()
   const seen = new Set<string>()
   for (const volume of store.volumes.all()) {

@@ -12,9 +12,9 @@ import {
 } from '#model/volumes/transfer-groups.ts'
 import type { DrainState } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
-import { keepsVolumes } from '../homes/kept-mounts.ts'
+import { keepsVolumes, type HomeStore } from '../homes/kept-mounts.ts'
 import { isRetryDue } from './advance.ts'
-import { isGone, pickDestination, type TransferPass, type TransferStore } from './destination.ts'
+import { isGone, pickDestination, type TransferPass } from './destination.ts'
 
 const volumesByHome: CatalogIndex = {
   kind: 'volume',
@@ -74,7 +74,7 @@ function drainGroup(pass: TransferPass, group: VolumeGroup): void {
     store.volumes.replace(volume, withDrain(body, earlier && { ...earlier, Tried }))
 }
 
-function findObstacle(store: TransferStore, { volumes, users }: VolumeGroup): string | null {
+function findObstacle(store: HomeStore, { volumes, users }: VolumeGroup): string | null {
   const staying = users.find(({ service }) => readLabel(service.labels, onDrainLabel) === 'stay')
   if (staying !== undefined) return `${staying.service.name} has ${onDrainLabel}=stay`
   const immovable = volumes.map((volume) => findImmovable(store.observed, volume)).find(Boolean)
