@@ -58,6 +58,19 @@ export const toJson = (body: object): Json => body as Json
 export const putChange = (object: NewObject, ifVersion: number | undefined): Change =>
   ifVersion === undefined ? { kind: 'create', object } : { kind: 'update', object, ifVersion }
 
+/** Builds the change that replaces the body of an object. It applies only to the version that was read. */
+export function updateChange(
+  { kind, id, claims, version }: Omit<StoredObject, 'body'>,
+  body: object,
+): Change {
+  return { kind: 'update', object: { kind, id, claims, body: toJson(body) }, ifVersion: version }
+}
+
+/** Builds the change that removes an object. With a null `ifVersion`, it applies to any version. */
+export function deleteChange(kind: string, id: string, ifVersion: number | null): Change {
+  return { kind: 'delete', ref: { kind, id }, ifVersion }
+}
+
 /** The claim that makes a name unique within a kind. As in Swarm, case does not matter. */
 export const nameClaim = (kind: string, name: string): string =>
   `name/${kind}/${name.toLowerCase()}`

@@ -9,7 +9,7 @@ import {
 } from '#mesh/base/ipv4.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogIndex, CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
+import { getBody, typedBody, updateChange } from '#model/catalog-object.ts'
 import type { Network, NetworkAddress, Service } from '#model/docker.ts'
 import { addressClaim, addressOn, networksOf, overlayIdsOf } from '#model/network.ts'
 import type { NodeView } from '#model/node.ts'
@@ -125,8 +125,7 @@ export class Allocator {
     return [...this.#edited].map(([id, body]) => {
       const before = this.#catalog.get('network', id)
       assert(before !== undefined, 'an edited network is in the catalog')
-      const object = { kind: 'network', id, claims: before.claims, body: toJson(body) }
-      return { kind: 'update', object, ifVersion: before.version }
+      return updateChange(before, body)
     })
   }
 

@@ -1,6 +1,7 @@
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { TaskView } from '#model/task.ts'
 import {
@@ -76,11 +77,7 @@ export class VolumeEdits {
     const writes = [...this.#edited.values()].map((volume) =>
       volume.version > 0 ? updateVolume(volume, volume.body) : createVolume(volume.id, volume.body),
     )
-    const removals = this.#removed.map(({ id, version }): Change => ({
-      kind: 'delete',
-      ref: { kind: 'volume', id },
-      ifVersion: version,
-    }))
+    const removals = this.#removed.map(({ id, version }) => deleteChange('volume', id, version))
     return [...writes, ...removals]
   }
 

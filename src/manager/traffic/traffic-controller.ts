@@ -1,5 +1,6 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
@@ -121,7 +122,7 @@ export class TrafficController {
     return catalog
       .list(trafficKind)
       .filter(({ id }) => isGone(id))
-      .map(({ kind, id }) => ({ kind: 'delete', ref: { kind, id }, ifVersion: null }))
+      .map(({ kind, id }) => deleteChange(kind, id, null))
   }
 
   #judgeCanary(round: ControlRound, service: ServiceView, state: TrafficState): TrafficState {

@@ -1,7 +1,7 @@
 // What becomes of a `node:` target when its node is removed from the cluster.
 import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson, typedBody } from '../catalog-object.ts'
+import { typedBody, updateChange } from '../catalog-object.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import { repositoriesOf } from './repository.ts'
 import { backupTargetsOf, targetKind, type BackupTarget } from './target.ts'
@@ -63,9 +63,6 @@ export function planStoreNodes(catalog: CatalogReader, nowMs: number): Change[] 
       successor !== undefined && others.length === 0
         ? { StoreNode: successor.id }
         : StoreRemovedAtMs === undefined && { StoreRemovedAtMs: nowMs }
-    if (change === false) return []
-    const body = toJson({ ...target, ...change })
-    const object = { kind: targetKind, id: stored.id, claims: [], body }
-    return [{ kind: 'update', object, ifVersion: stored.version }]
+    return change === false ? [] : [updateChange(stored, { ...target, ...change })]
   })
 }

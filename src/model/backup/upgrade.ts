@@ -1,6 +1,6 @@
 // The secrets of backup targets that workers may know, because workers of 0.6 used the credentials themselves.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson, typedBody } from '../catalog-object.ts'
+import { typedBody, updateChange } from '../catalog-object.ts'
 import { dataByName } from '../secrets/data-object.ts'
 import { backupTargetsOf, targetKind, type BackupTarget } from './target.ts'
 
@@ -13,9 +13,7 @@ export function planSharedSecrets(catalog: CatalogReader): Change[] {
     const target = typedBody(targetKind, stored)
     const SharedSecretID = secretIdOf(catalog, target)
     if (SharedSecretID === undefined || target.SharedSecretID !== undefined) return []
-    const body = toJson({ ...target, SharedSecretID })
-    const object = { kind: targetKind, id: stored.id, claims: [], body }
-    return [{ kind: 'update', object, ifVersion: stored.version }]
+    return [updateChange(stored, { ...target, SharedSecretID })]
   })
 }
 

@@ -2,7 +2,7 @@
 // the first attempt until the certificate is stored.
 import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { putChange, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, putChange, toJson, typedBody } from '../catalog-object.ts'
 import { servesEdge } from '../cluster/edge-nodes.ts'
 import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
@@ -94,11 +94,8 @@ export function putOrder(id: string, version: number | null, order: AcmeOrder): 
 }
 
 /** Builds the change that removes an order, unless it has changed. */
-export const deleteOrder = (id: string, version: number | null): Change => ({
-  kind: 'delete',
-  ref: { kind: orderKind, id },
-  ifVersion: version,
-})
+export const deleteOrder = (id: string, version: number | null): Change =>
+  deleteChange(orderKind, id, version)
 
 /** Returns what a worker may see of an order: a challenge to which it must respond. */
 export function projectOrder(

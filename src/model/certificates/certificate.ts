@@ -1,6 +1,6 @@
 // The kind `certificate`: a key pair that the edge serves.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, putChange, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, memoize, putChange, toJson, typedBody } from '../catalog-object.ts'
 
 /** The catalog kind. */
 export const certificateKind = 'certificate'
@@ -112,8 +112,5 @@ export function putCertificate(
 }
 
 /** Builds the change that removes a certificate, unless it was replaced meanwhile. */
-export const deleteCertificate = ({ id, object }: CertificateView): Change => ({
-  kind: 'delete',
-  ref: { kind: certificateKind, id },
-  ifVersion: object.version,
-})
+export const deleteCertificate = ({ id, object }: CertificateView): Change =>
+  deleteChange(certificateKind, id, object.version)

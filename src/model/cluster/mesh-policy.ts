@@ -10,7 +10,7 @@ import type {
 } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { kindsWhere, project, projectObject } from '../kinds.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
@@ -123,7 +123,7 @@ function admit(joiner: JoiningNode, catalog?: CatalogReader): Change[] {
   const node = Labels ? { ...plain, Spec: { ...plain.Spec, Labels } } : plain
   const create = createChange('node', joiner.node, nodeClaims(node), node)
   // A preset is used once, so that it cannot label a later machine of the same name.
-  const use = { kind: 'delete', ref: { kind: nodePresetKind, id }, ifVersion: null } as const
+  const use = deleteChange(nodePresetKind, id, null)
   return Labels ? [create, use] : [create]
 }
 

@@ -1,7 +1,7 @@
 // Decides which images and blobs the managers keep. An image stays while a tag, a current or previous spec,
 // or a task that has not ended names it.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, typedBody, updateChange } from '../catalog-object.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { tasksOf } from '../task.ts'
 import { findPushedImage } from './image.ts'
@@ -49,15 +49,13 @@ export function planImageCollection(
   const needed = new Set([...tagged, ...imageUsersOf(catalog).keys()])
   const keepMs = isShortOfSpace ? shortenedMs : unusedImageMs
   const changes = catalog.list('image').flatMap((object): Change[] => {
-    const { kind, id, claims, version: ifVersion } = object
+    const { kind, id, version } = object
     const { UnusedSince, ...image } = typedBody('image', object)
-    const update = (body: object): Change[] => [
-      { kind: 'update', object: { kind, id, claims, body: toJson(body) }, ifVersion },
-    ]
+    const update = (body: object): Change[] => [updateChange(object, body)]
     if (needed.has(id)) return UnusedSince === undefined ? [] : update(image)
     if (UnusedSince === undefined) return update({ ...image, UnusedSince: formatRfc3339(nowMs) })
     const isExpired = nowMs - (parseRfc3339(UnusedSince) ?? nowMs) >= keepMs
-    return isExpired ? [{ kind: 'delete', ref: { kind, id }, ifVersion }] : []
+    return isExpired ? [deleteChange(kind, id, version)] : []
   })
   return changes.slice(0, maxChanges)
 }

@@ -1,7 +1,7 @@
 // Finds the earlier versions of secrets and configs that nothing needs any more. A version is kept while a
 // spec, a previous spec or a live task refers to it.
 import type { CatalogIndex, CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { typedBody } from '../catalog-object.ts'
+import { deleteChange, typedBody } from '../catalog-object.ts'
 import type { TaskSpec } from '../docker.ts'
 import { taskView } from '../task.ts'
 import { dataKinds, dataNameKind, touchName, versionsByName } from './data-object.ts'
@@ -26,7 +26,7 @@ export function deleteUnusedVersions(catalog: CatalogReader): Change[] {
   const onePerName = new Map(unused.map((version) => [version.body.NameID, version]))
   return [...onePerName.values()].slice(0, maxNames).flatMap((version): Change[] => {
     const { kind, id, body } = version
-    const deletion: Change = { kind: 'delete', ref: { kind, id }, ifVersion: null }
+    const deletion = deleteChange(kind, id, null)
     // An interrupted restore can leave a version without its name.
     const name = catalog.get(dataNameKind, body.NameID)
     return name === undefined ? [deletion] : [touchName(version, name.version), deletion]

@@ -1,6 +1,6 @@
 // What is backed up where: joins the targets, the kept volumes and the labels of their services.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, toJson, typedBody } from '../../catalog-object.ts'
+import { memoize, putChange, toJson, typedBody } from '../../catalog-object.ts'
 import { nextRunMs, type ScheduleTimes } from '../../labels/schedule-labels.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
@@ -143,7 +143,5 @@ export const nextBackupMs = (subject: BackupSubject, afterMs: number): number =>
 /** Returns the change that stores `body` for a subject, or none if it is stored already. */
 export function putRepository({ id, stored }: BackupSubject, body: BackupRepository): Change[] {
   const object = { kind: repositoryKind, id, claims: [], body: toJson(body) }
-  if (stored === undefined) return [{ kind: 'create', object }]
-  if (stored.body === object.body || jsonEqual(stored.body, object.body)) return []
-  return [{ kind: 'update', object, ifVersion: stored.version }]
+  return jsonEqual(stored?.body, body) ? [] : [putChange(object, stored?.version)]
 }

@@ -1,7 +1,7 @@
 // Decides which nodes get which passwords, and what a manager lets them do on a target.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { toJson } from '../../catalog-object.ts'
+import { deleteChange, toJson } from '../../catalog-object.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import { dataByName } from '../../secrets/data-object.ts'
 import { volumeById, volumesOf } from '../../volumes/volume.ts'
@@ -105,10 +105,6 @@ export function planGrants(catalog: CatalogReader, derive: DerivePassword): Chan
       return jsonEqual(stored.body, body) ? [] : [{ kind: 'update', object, ifVersion: null }]
     }),
   )
-  const removals = revoked.map(({ id }): Change => ({
-    kind: 'delete',
-    ref: { kind: accessKind, id },
-    ifVersion: null,
-  }))
+  const removals = revoked.map(({ id }) => deleteChange(accessKind, id, null))
   return [...planSharedSecrets(catalog), ...removals, ...puts]
 }
