@@ -1,12 +1,11 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { relevantProblems } from '../backup/planning/program-problems.ts'
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
-import type { Examination } from '#model/diagnosis/observations.ts'
+import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readDataError } from '#model/node-errors.ts'
 import { dataRemedies } from '#model/remedies.ts'
@@ -32,9 +31,9 @@ const warning = (names: readonly string[], what: string, hint: string): Finding[
 export const backupsCheck: DoctorCheck = {
   name: 'backups',
   needsManager: true,
-  findings: ({ view, nowMs, nodes }) => [
-    ...checkBackups(backupOverviewOf(view.catalog, nowMs)),
-    ...checkNodes(view.catalog, nodes),
+  findings: (examination) => [
+    ...checkBackups(backupOverviewOf(examination.view.catalog, examination.nowMs)),
+    ...checkNodes(examination),
   ],
   needsNodes: true,
   gaps({ view, nowMs }) {
@@ -117,10 +116,9 @@ function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): 
 }
 
 /** Reports the managers that cannot reach a target, and the nodes without a supported program that they need. */
-function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Finding[] {
-  const observed = nodes.flatMap(({ result, ...node }) =>
-    result.kind === 'observed' ? { ...node, observation: result.observation } : [],
-  )
+function checkNodes(examination: Examination): Finding[] {
+  const { catalog } = examination.view
+  const observed = observedNodes(examination)
   const reports = new Map(
     observed.map((it) => [it.id as NodeId, it.observation.programProblems ?? {}]),
   )
@@ -136,7 +134,7 @@ function checkNodes(catalog: CatalogReader, nodes: Examination['nodes']): Findin
     const target = backupTargetsOf(catalog).find((it) =>
       text.startsWith(`backup target ${it.Name} `),
     )
-    const store = target && nodes.find(({ id }) => id === target.StoreNode)?.name
+    const store = target && examination.nodes.find(({ id }) => id === target.StoreNode)?.name
     const fallback = store
       ? `check that node ${store} runs, and has the disk with the backups`
       : 'check the route to the target, and its secret if it has one'

@@ -9,7 +9,7 @@ import type { Examination, Expiry, NodeObservation } from '#model/diagnosis/obse
 import { countOf, listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
-import { mergeProblems, ofEachNode, type DoctorCheck } from './check.ts'
+import { checkEachNode, type DoctorCheck } from './check.ts'
 import { defaultHoldMs, liveRecordOf, undecided } from './condition.ts'
 import type { Condition, HealthFacts, Verdict } from './condition.ts'
 
@@ -47,10 +47,8 @@ function checkCertificates(examination: Examination): Finding[] {
   const { nowMs, caNotAfterMs, expiries = [] } = examination
   return [
     ...checkCa(caNotAfterMs, nowMs),
-    ...mergeProblems(
-      ofEachNode(examination, ({ observation }) =>
-        checkRenewal(examination, "the node's certificate", observation.certificate),
-      ),
+    ...checkEachNode(examination, ({ observation }) =>
+      checkRenewal(examination, "the node's certificate", observation.certificate),
     ),
     ...checkEdgeCertificates(examination.edgeCertificates, nowMs),
     ...expiries.flatMap((expiry) => checkExpiry(expiry, nowMs)),

@@ -68,11 +68,10 @@ export function mergeProblems(problems: readonly NodeProblem[]): Finding[] {
   })
 }
 
+type NodeRule = (node: ObservedNode) => Iterable<Finding>
+
 /** Applies a rule to each node that responded, and adapts the hints to that node's host. */
-export const ofEachNode = (
-  examination: Examination,
-  rule: (node: ObservedNode) => Iterable<Finding>,
-): NodeProblem[] =>
+export const ofEachNode = (examination: Examination, rule: NodeRule): NodeProblem[] =>
   observedNodes(examination).flatMap((node) =>
     [...rule(node)].map((problem) => ({
       ...problem,
@@ -80,6 +79,10 @@ export const ofEachNode = (
       node: node.name,
     })),
   )
+
+/** Applies a rule to each node that responded, and merges the equal problems of several nodes. */
+export const checkEachNode = (examination: Examination, rule: NodeRule): Finding[] =>
+  mergeProblems(ofEachNode(examination, rule))
 
 /**
  * Returns the name of a file, a port or a device that a node reports, for a command in a hint. A node

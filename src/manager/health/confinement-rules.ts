@@ -8,7 +8,7 @@ import type {
 } from '#model/diagnosis/observations.ts'
 import { listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
-import { asArgument, gapOf, mergeProblems, ofEachNode } from './check.ts'
+import { asArgument, checkEachNode, gapOf } from './check.ts'
 import type { CheckSummary, DoctorCheck } from './check.ts'
 
 const privilegesOf = (examination: Examination) =>
@@ -20,9 +20,7 @@ const privilegesOf = (examination: Examination) =>
 export const confinementCheck: DoctorCheck = {
   name: 'confinement',
   findings: (examination) =>
-    [checkIngress, checkPrograms, checkToken].flatMap((rule) =>
-      mergeProblems(ofEachNode(examination, rule)),
-    ),
+    [checkIngress, checkPrograms, checkToken].flatMap((rule) => checkEachNode(examination, rule)),
   summary: summarize,
   needsNodes: true,
   gaps: (examination) => [

@@ -5,7 +5,7 @@ import {
   type MtuObservation,
 } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
-import { asArgument, distinct, groupBySuspect, mergeProblems } from './check.ts'
+import { asArgument, checkEachNode, distinct, groupBySuspect } from './check.ts'
 
 /** The smallest common MTU that `smallSegmentBytes` fits. */
 const minWorkingMtu = 1280
@@ -62,16 +62,11 @@ export function describePacketLoss(paths: readonly FaultyPath<{ percent: number 
 
 /** Checks that the packets of tasks without an overlay network fit the node's own link. */
 export function checkBridgeMtu(examination: Examination): Finding[] {
-  return mergeProblems(
-    observedNodes(examination).flatMap(({ name: node, observation }) => {
-      const bridge = observation.mtu?.bridge
-      if (!bridge) return []
-      return {
-        node,
-        severity: 'warning',
-        what: `the MTU of ${bridge.device} is ${bridge.deviceMtu}, but tasks without an overlay network use ${bridge.mtu}, so their downloads hang wherever ICMP is filtered`,
-        hint: `end its tasks by a drain, or by \`meshctl service stop\` if they cannot move; then run \`docker network rm ${asArgument(bridge.name, 'NETWORK')}\` there, and start them again: meshd creates that network with the smaller MTU`,
-      } as const
-    }),
-  )
+  return checkEachNode(examination, ({ observation }) => {
+    const bridge = observation.mtu?.bridge
+    if (!bridge) return []
+    const what = `the MTU of ${bridge.device} is ${bridge.deviceMtu}, but tasks without an overlay network use ${bridge.mtu}, so their downloads hang wherever ICMP is filtered`
+    const hint = `end its tasks by a drain, or by \`meshctl service stop\` if they cannot move; then run \`docker network rm ${asArgument(bridge.name, 'NETWORK')}\` there, and start them again: meshd creates that network with the smaller MTU`
+    return [{ severity: 'warning', what, hint }]
+  })
 }

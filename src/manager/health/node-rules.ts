@@ -25,7 +25,14 @@ import type { NodeView } from '#model/node.ts'
 import { hostFaults, nodeStoppingMessage } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
-import { gapOf, mergeProblems, ofEachNode, type DoctorCheck, type NodeProblem } from './check.ts'
+import {
+  checkEachNode,
+  gapOf,
+  mergeProblems,
+  ofEachNode,
+  type DoctorCheck,
+  type NodeProblem,
+} from './check.ts'
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
 import { replacedFiles } from './process-rules.ts'
@@ -85,7 +92,7 @@ export const engineCheck: DoctorCheck = {
   name: 'engine',
   needsNodes: true,
   findings: (examination) =>
-    mergeProblems(ofEachNode(examination, (node) => engineProblems(node, examination))),
+    checkEachNode(examination, (node) => engineProblems(node, examination)),
   gaps: (examination) => [
     ...gapOf('its firewall rules on', nodesWithout(examination, 'engine-rules'), 'not readable'),
     ...gapOf(
@@ -108,12 +115,10 @@ export const kernelCheck: DoctorCheck = {
   gaps: (examination) =>
     gapOf('forwarding and conntrack on', nodesWithout(examination, 'sysctls'), 'not readable'),
   findings: (examination) =>
-    mergeProblems(
-      ofEachNode(examination, ({ id, observation }) => {
-        const tasks = tasksOfNode(examination.view.catalog, nodeId(id))
-        return kernelProblems(observation, examination.networks.length > 0, tasks)
-      }),
-    ),
+    checkEachNode(examination, ({ id, observation }) => {
+      const tasks = tasksOfNode(examination.view.catalog, nodeId(id))
+      return kernelProblems(observation, examination.networks.length > 0, tasks)
+    }),
   summary: (examination) =>
     enginesOf(examination).length === 0
       ? noEngine

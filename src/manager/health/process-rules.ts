@@ -1,7 +1,7 @@
 // The check `processes`: whether an update of the host has reached meshd's own processes.
 import { countObserved, needsRestart, nodesWhere } from '#model/diagnosis/observations.ts'
 import { listOf, type Finding } from '#model/diagnosis/report.ts'
-import { gapOf, mergeProblems, ofEachNode, type DoctorCheck } from './check.ts'
+import { checkEachNode, gapOf, type DoctorCheck } from './check.ts'
 
 /** A process maps a file that an update has replaced. */
 export const replacedFiles: Finding = {
@@ -15,20 +15,16 @@ export const processesCheck: DoctorCheck = {
   name: 'processes',
   needsNodes: true,
   findings: (examination) =>
-    mergeProblems(
-      ofEachNode(examination, ({ observation }) => {
-        const stale = (observation.processes ?? []).filter(needsRestart)
-        if (stale.length === 0) return []
-        const files = listOf(stale.flatMap(({ replaced }) => replaced ?? []))
-        const names = listOf(stale.map(({ name }) => `the ${name}`))
-        const what = `an update has replaced ${files}, but has not reached ${names}`
-        const isRelayLeft = stale.every(({ name }) => name === 'socket relay')
-        const reboot = isRelayLeft
-          ? '; without root or Linux 5.6, drain the node and reboot it'
-          : ''
-        return [{ severity: 'warning', what, hint: replacedFiles.hint + reboot }]
-      }),
-    ),
+    checkEachNode(examination, ({ observation }) => {
+      const stale = (observation.processes ?? []).filter(needsRestart)
+      if (stale.length === 0) return []
+      const files = listOf(stale.flatMap(({ replaced }) => replaced ?? []))
+      const names = listOf(stale.map(({ name }) => `the ${name}`))
+      const what = `an update has replaced ${files}, but has not reached ${names}`
+      const isRelayLeft = stale.every(({ name }) => name === 'socket relay')
+      const reboot = isRelayLeft ? '; without root or Linux 5.6, drain the node and reboot it' : ''
+      return [{ severity: 'warning', what, hint: replacedFiles.hint + reboot }]
+    }),
   gaps: (examination) => [
     ...gapOf(
       '',

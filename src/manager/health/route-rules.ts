@@ -10,14 +10,7 @@ import {
 import { countOf, listOf, namesOf, withCause, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
 import type { ClusterView } from '#model/observed.ts'
-import {
-  asArgument,
-  distinct,
-  gapOf,
-  mergeProblems,
-  ofEachNode,
-  type DoctorCheck,
-} from './check.ts'
+import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 import { maxListenDelayMs } from './service-rules.ts'
 import { unservedFindings } from './unserved-rules.ts'
@@ -95,7 +88,7 @@ function selectionFindings({ selection }: RouteExamination): Finding[] {
 function checkResponses(examination: Examination): Finding[] {
   const explained = new Set(examination.routes?.unserved?.map(({ service }) => service))
   const refusing = observedNodes(examination).flatMap((it) => it.observation.refusingTargets ?? [])
-  const problems = ofEachNode(examination, function* ({ observation }): Generator<Finding> {
+  return checkEachNode(examination, function* ({ observation }): Generator<Finding> {
     const { refusingTargets = [], gatewayErrors = [], ports } = observation
     for (const target of refusingTargets) {
       const [name = '', port] = target.split(':')
@@ -112,24 +105,18 @@ function checkResponses(examination: Examination): Finding[] {
       yield { ...finding(what, hint), why: quote(withCause(Reason, Detail)) }
     }
   })
-  return mergeProblems(problems)
 }
 
 function checkAccessLogs(examination: Examination): Finding[] {
-  return mergeProblems(
-    observedNodes(examination).flatMap(({ name, observation: { accessLog } }) => {
-      if (!accessLog?.reason) return []
-      const { path, isFailing, lostLines, reason } = accessLog
-      const state = isFailing ? 'cannot be written' : `has lost ${countOf(lostLines, 'line')}`
-      return {
-        node: name,
-        severity: 'warning',
-        what: `the access log ${path} ${state}`,
-        why: readHostError(reason).why,
-        hint: 'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks',
-      }
-    }),
-  )
+  return checkEachNode(examination, ({ observation: { accessLog } }) => {
+    if (!accessLog?.reason) return []
+    const { path, isFailing, lostLines, reason } = accessLog
+    const state = isFailing ? 'cannot be written' : `has lost ${countOf(lostLines, 'line')}`
+    const what = `the access log ${path} ${state}`
+    const hint =
+      'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks'
+    return [{ ...finding(what, hint), why: readHostError(reason).why }]
+  })
 }
 
 /** Reports closed routes, and an edge without a node. A route's problems quote its labels, so only its name is sent. */

@@ -16,12 +16,12 @@ import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
   asArgument,
+  checkEachNode,
   distinct,
   explainedElsewhere,
   gapOf,
   groupBySuspect,
   mergeProblems,
-  ofEachNode,
   type DoctorCheck,
   type NodeProblem,
   type Reachability,
@@ -71,12 +71,12 @@ function checkPublishedPorts(examination: Examination, { down }: Reachability): 
     observed.flatMap(({ observation }) => observation.peerPorts),
     ({ node }) => node,
   )
-  const problems = ofEachNode(examination, (node) => {
+  const problems = checkEachNode(examination, (node) => {
     const failed = (fromPeers.get(node.id) ?? []).filter(({ error }) => error !== null)
     return portProblems(node, new Set(failed.map(({ port }) => port)))
   })
   return [
-    ...mergeProblems(problems),
+    ...problems,
     ...portsWithoutAddress(examination),
     ...unservedFindings(examination, down.size > 0, 'port'),
   ]
