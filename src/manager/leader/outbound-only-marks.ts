@@ -1,7 +1,6 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Log } from '#mesh/base/log.ts'
+import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { withSameSpec } from '#model/cluster/spec-version.ts'
@@ -10,14 +9,12 @@ import { nodeById, nodeClaims, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 
 /** What clearing the marks needs of the daemon. */
-export interface OutboundOnlyMarksDeps {
+export interface OutboundOnlyMarksDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'self' | 'leader' | 'watchLeader' | 'propose'>
   readonly view: () => ClusterView
   readonly watchView: (listener: () => void) => () => void
   /** Resolves with why a TCP connection to `host:port` fails, or with null. */
   readonly probeTcp: (address: string) => Promise<string | null>
-  readonly clock: Clock
-  readonly log: Log
 }
 
 /** Longer than the nodes take to report a detour, so that the absence of a report is evidence. */

@@ -1,4 +1,5 @@
 // What the labels of one service declare, before names are resolved across services.
+import type { HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Middleware } from './middleware.ts'
 import type {
@@ -88,20 +89,13 @@ export interface BackendDeclaration {
   /** A reference to a servers transport of the dynamic file. */
   readonly transport?: string
   readonly proxyProtocol?: 'v1' | 'v2'
-  /** Only in the dynamic file, where `port` is that of the first. */
-  readonly servers?: readonly ServerAddress[]
+  /** Only in the dynamic file, where `port` is that of the first. Host names are in lower case. */
+  readonly servers?: readonly HostPort[]
   readonly healthCheck?: ServerHealthCheck
 }
 
-/** A server that the dynamic file names: a service of the cluster, or a machine outside it. */
-export interface ServerAddress {
-  /** A name in lower case, or an IP address without brackets. */
-  readonly host: string
-  readonly port: number
-}
-
 /** Formats an address as in a URL. */
-export const formatServer = ({ host, port }: ServerAddress): string =>
+export const formatServer = ({ host, port }: HostPort): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
 /** A named middleware. */

@@ -12,9 +12,7 @@ export function coversClientAuth(has?: ClientAuth, wants?: ClientAuth): boolean 
 }
 
 /** A condition on the host. The name `*` stands for any. */
-export type HostMatcher =
-  | Extract<Matcher, { kind: 'host' }>
-  | Extract<Matcher, { kind: 'host-regexp' | 'path-regexp' }>
+export type HostMatcher = Extract<Matcher, { kind: 'host' | 'host-regexp' | 'path-regexp' }>
 
 const anyHost: HostMatcher = { kind: 'host', name: '*' }
 

@@ -1,4 +1,5 @@
 // Resolves references to backends, and collects the upstreams that routes use.
+import type { HostPort } from '#mesh/base/host-port.ts'
 import {
   formatServer,
   isSameDeclaration,
@@ -6,9 +7,9 @@ import {
   type EdgeContainer,
   type EdgeService,
   type RouteProtocol,
-  type ServerAddress,
   type ServersTransport,
 } from './declarations.ts'
+import type { HttpOrigin } from './http-url.ts'
 import { labelProviderOf, stackKeyOf } from './ownership.ts'
 import { meaningsOf, splitReference } from './reference.ts'
 
@@ -33,7 +34,7 @@ export interface EdgeUpstream {
   /** The services that declare the backend, oldest first, or that the dynamic file names. */
   readonly members: readonly UpstreamMember[]
   /** The servers of the dynamic file that are outside the cluster. */
-  readonly servers?: readonly ServerAddress[]
+  readonly servers?: readonly HostPort[]
 }
 
 /** The key of a backend's upstream. */
@@ -154,7 +155,7 @@ export class UpstreamRegistry {
    * @returns Null if no service has that name, or a problem if several have it.
    */
   resolveAddress(
-    { host, port, scheme }: { host: string; port: number; scheme: 'http' | 'https' },
+    { host, port, scheme }: HttpOrigin,
     owner: EdgeService | null,
     skipsVerification: boolean,
   ): EdgeUpstream | string | null {
@@ -184,7 +185,7 @@ export class UpstreamRegistry {
     const known = this.#used.get(upstream.key) ?? this.#used.get(`${upstream.key}@docker`)
     if (known !== undefined) return known
     const members = new Map<string, UpstreamMember>()
-    const servers = new Map<string, ServerAddress>()
+    const servers = new Map<string, HostPort>()
     for (const server of upstream.backend.servers ?? []) {
       const service = this.#findService(server.host, null)
       if (typeof service === 'string') return service

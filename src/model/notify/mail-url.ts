@@ -1,6 +1,6 @@
 // The URL of a receiver that gets e-mail: `smtp://USER:PASSWORD@HOST:PORT?to=ADDRESS&from=ADDRESS`.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { orNull } from '#mesh/base/mesh-error.ts'
+import { orNull, type Cause } from '#mesh/base/mesh-error.ts'
 
 /** Where and how a message is submitted. */
 export interface MailTarget {
@@ -14,12 +14,6 @@ export interface MailTarget {
   readonly to: string
   /** The name with which to greet the server, or empty for the default. */
   readonly helo: string
-}
-
-/** What is wrong with a URL. It quotes no part of it. */
-export interface MailUrlProblem {
-  readonly why: string
-  readonly hint: string
 }
 
 /** The parts of a parsed `URL`. */
@@ -37,8 +31,11 @@ const address = /^[\w.!#$%&'*+/=?^`{|}~-]+@[\w.-]+$/
 /** Whether the scheme is `smtp` or `smtps`. */
 export const isMailUrl = ({ protocol }: UrlParts): boolean => /^smtps?:$/.test(protocol)
 
-/** Reads a URL for which `isMailUrl` holds. Its user and password must be valid percent-encoding. */
-export function parseMailUrl(url: UrlParts): MailTarget | MailUrlProblem {
+/**
+ * Reads a URL for which `isMailUrl` holds. Its user and password must be valid percent-encoding.
+ * The cause of a refusal quotes no part of the URL.
+ */
+export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
   const query = orNull(() => parseQuery(url.search))
   const names = query?.map(([name]) => name) ?? []
   const hasRest = url.pathname.length > 1 || url.hash !== ''

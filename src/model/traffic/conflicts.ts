@@ -1,4 +1,5 @@
 // Finds a label that cannot work on its service. The API rejects such a spec.
+import type { Cause } from '#mesh/base/mesh-error.ts'
 import { declaresRoutes } from '../cluster/edge.ts'
 import {
   canaryCheckLabel,
@@ -14,13 +15,11 @@ import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 
 /** The parts of an error message. */
-export interface LabelConflict {
+export interface LabelConflict extends Required<Cause> {
   readonly label: string
-  readonly why: string
-  readonly hint: string
 }
 
-type Obstacle = Omit<LabelConflict, 'label'> | null
+type Obstacle = Required<Cause> | null
 type Rule = (service: ServiceView) => Obstacle
 
 /** Returns the first conflict of a service, or null. */
@@ -57,7 +56,7 @@ export const hasStickySessions = ({ labels, mesh }: ServiceView): boolean =>
   ) || [...mesh.ingress.values()].some(({ balance }) => balance === 'source-hash')
 
 /** Returns why the tasks of a service cannot be moved start-first, or null. */
-export function findMoveObstacle(service: ServiceView): Omit<LabelConflict, 'label'> | null {
+export function findMoveObstacle(service: ServiceView): Required<Cause> | null {
   const { Spec } = service.body
   const mount = classifyMounts(Spec).find((one) => writesData(one) || one.class === 'bind')
   if (mount !== undefined) {

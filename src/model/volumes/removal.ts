@@ -1,15 +1,10 @@
 // What a removal may take from the list of copies. The newest copy goes only if an operator says so.
+import type { Cause } from '#mesh/base/mesh-error.ts'
 import type { ClusterView } from '../observed.ts'
 import { describeCopy, restoreCommand } from './advice.ts'
 import { listCopies, type VolumeCopy } from './copies.ts'
 import { dataFolder, isExpiring } from './folders.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
-
-/** Why a removal needs `--force`. */
-export interface RemovalRisk {
-  readonly why: string
-  readonly hint: string
-}
 
 /**
  * Returns why the removal of some copies would lose more than the operator has named, or null.
@@ -20,7 +15,7 @@ export function findRemovalRisk(
   view: ClusterView,
   volume: VolumeView,
   isRemoved: (copy: VolumeCopy) => boolean,
-): RemovalRisk | null {
+): Required<Cause> | null {
   const copies = listCopies(view, volume).filter(({ HasData }) => HasData)
   const newest = copies.find(
     ({ Kind, Unavailable, IsShrunken, IsOfEarlierVolume }) =>

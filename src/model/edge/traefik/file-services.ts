@@ -1,5 +1,6 @@
 // Reads the services of a dynamic file, whose servers are addresses and not tasks.
-import type { BackendDeclaration, RouteProtocol, ServerAddress } from '../declarations.ts'
+import type { HostPort } from '#mesh/base/host-port.ts'
+import type { BackendDeclaration, RouteProtocol } from '../declarations.ts'
 import { parseHttpUrl } from '../http-url.ts'
 import type { ServerHealthCheck } from '../route-model.ts'
 import type { OptionReader } from './options.ts'
@@ -9,7 +10,7 @@ import { readBackendSettings, readWeight } from './routers.ts'
 const maxServers = 64
 const minIntervalMs = 100
 
-type SchemedServer = ServerAddress & Pick<BackendDeclaration, 'scheme'>
+type SchemedServer = HostPort & Pick<BackendDeclaration, 'scheme'>
 
 /** Reads a service with a `loadBalancer`. Its errors are left in `options`. */
 export function readFileBackend(
