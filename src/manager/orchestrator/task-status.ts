@@ -1,4 +1,3 @@
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { HostModePort, PortConfig, TaskStatus } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import { portKey } from '#model/task-ports.ts'
@@ -94,7 +93,7 @@ const isOrphaned = (changeSet: ChangeSet, task: TaskView): boolean =>
 function orphan(changeSet: ChangeSet, task: TaskView): void {
   const Status: TaskStatus = {
     ...task.body.Status,
-    Timestamp: formatRfc3339(changeSet.nowMs),
+    Timestamp: changeSet.timestamp,
     State: 'orphaned',
     Message: 'its node was removed',
   }

@@ -1,5 +1,4 @@
 // The state machine of `Service.UpdateStatus`: start, complete, pause or roll back an update.
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { UpdateCause, UpdateStatus } from '#model/docker.ts'
 import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -71,7 +70,7 @@ function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgre
 
 /** Sets the status `updating`. */
 export function startUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
-  const StartedAt = formatRfc3339(changeSet.nowMs)
+  const StartedAt = changeSet.timestamp
   const Message = 'update in progress'
   return setStatus(changeSet, service, { State: 'updating', StartedAt, Message })
 }
@@ -102,7 +101,7 @@ export function failUpdate(
     id: service.id,
     catalog: changeSet.catalog,
     random: changeSet.random,
-    status: { ...statusOf(service, changeSet.nowMs), State: 'rollback_started', Message, Cause },
+    status: { ...statusOf(service, changeSet), State: 'rollback_started', Message, Cause },
     isManual: false,
   })
   if (rolledBack.kind === 'rolled-back') {
@@ -124,7 +123,7 @@ function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCau
 }
 
 function pauseUpdate(changeSet: ChangeSet, service: ServiceView, Cause: UpdateCause): ServiceView {
-  const status = statusOf(service, changeSet.nowMs)
+  const status = statusOf(service, changeSet)
   const isRollback = status.State === 'rollback_started'
   const State = isRollback ? 'rollback_paused' : 'paused'
   const Message = `${isRollback ? 'rollback' : 'update'} paused ${describeCause(Cause)}`
@@ -142,12 +141,12 @@ function completeAtMs(slots: readonly UpdateProgress[]): number | null {
 }
 
 function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
-  const status = statusOf(service, changeSet.nowMs)
+  const status = statusOf(service, changeSet)
   const isRollback = status.State === 'rollback_started'
   return setStatus(changeSet, service, {
     ...status,
     State: isRollback ? 'rollback_completed' : 'completed',
-    CompletedAt: formatRfc3339(changeSet.nowMs),
+    CompletedAt: changeSet.timestamp,
     Message: isRollback ? rollbackCompleted(status.Message) : 'update completed',
   })
 }
@@ -156,8 +155,8 @@ function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView
 const rollbackCompleted = (message: string): string =>
   message.startsWith('update') ? `rollback completed: ${message}` : 'rollback completed'
 
-const statusOf = ({ updateStatus }: ServiceView, nowMs: number): UpdateStatus =>
-  updateStatus ?? { State: 'updating', StartedAt: formatRfc3339(nowMs), Message: '' }
+const statusOf = ({ updateStatus }: ServiceView, { timestamp }: ChangeSet): UpdateStatus =>
+  updateStatus ?? { State: 'updating', StartedAt: timestamp, Message: '' }
 
 const setStatus = (changeSet: ChangeSet, service: ServiceView, status: UpdateStatus): ServiceView =>
   changeSet.replaceService(service, { ...service.body, UpdateStatus: status })

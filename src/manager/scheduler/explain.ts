@@ -1,5 +1,6 @@
 // Turns the filters' rejections into an explanation for the operator. The API returns it as JSON.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { type FilterName, type FilterRejection, filters, joinHint } from './filters.ts'
 
 /** Why a task cannot be scheduled. */
@@ -32,7 +33,7 @@ export function explain(rejections: readonly NodeRejection[]): Explanation {
   const lines = [...groups.values()].flatMap(([first, ...others]) => {
     if (first === undefined) return []
     const nodes = others.length + 1
-    return { ...first, nodes, text: `${formatNodeCount(nodes)}: ${first.reason}` }
+    return { ...first, nodes, text: `${countOf(nodes, 'node')}: ${first.reason}` }
   })
   return { nodes: rejections.length, lines, hint: hintFor(lines) }
 }
@@ -47,7 +48,7 @@ export function explainVolume(rejection: NodeRejection, nodes: number): Explanat
 export function formatPendingError({ lines, hint, isForVolume }: Explanation): string {
   if (isForVolume === true) return withRemedy(`no suitable node (${lines[0]?.reason})`, hint)
   if (lines.length === 0) return 'no suitable node (there are no nodes)'
-  const reasons = lines.map(({ reason, nodes }) => `${reason} on ${formatNodeCount(nodes)}`)
+  const reasons = lines.map(({ reason, nodes }) => `${reason} on ${countOf(nodes, 'node')}`)
   return `no suitable node (${reasons.join('; ')})`
 }
 
@@ -57,8 +58,6 @@ function hintFor(lines: readonly ExplanationLine[]): string {
   for (const line of lines) if (main === undefined || line.nodes >= main.nodes) main = line
   return main?.hint ?? joinHint
 }
-
-const formatNodeCount = (nodes: number): string => (nodes === 1 ? '1 node' : `${nodes} nodes`)
 
 const rank = new Map(filters.map((filter, at) => [filter.name, at]))
 

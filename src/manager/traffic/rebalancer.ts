@@ -1,6 +1,7 @@
 // Moves tasks of stateless services to emptier nodes, one at a time and start-first.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { countOf } from '#model/diagnosis/report.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
 import { defaultDrainMs } from '#model/labels/service-labels.ts'
@@ -121,7 +122,7 @@ export class Rebalancer {
     this.#freeMoves = 0
     this.#lastStartMs = monotonicMs
     const describe = ({ node, count }: MoveProposal['to']): string =>
-      `${nodeById(catalog, node)?.name} (${count} task${count === 1 ? '' : 's'})`
+      `${nodeById(catalog, node)?.name} (${countOf(count, 'task')})`
     const Move: TaskMove = {
       Index: catalog.index,
       Task: task.id,

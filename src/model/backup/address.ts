@@ -1,7 +1,7 @@
 // The address of a backup target, in restic's syntax, and the credentials of an S3 server.
 
-import { isJsonObject } from '#mesh/base/json.ts'
-import { orNull } from '#mesh/base/mesh-error.ts'
+import { formatHostPort } from '#mesh/base/host-port.ts'
+import { isJsonObject, tryParseJson } from '#mesh/base/json.ts'
 
 /** `s3:HOST/BUCKET[/PREFIX]`. HTTPS, unless the host begins with `http://`. */
 export interface S3Address {
@@ -72,8 +72,7 @@ export function parseTargetAddress(text: string): TargetAddress | AddressProblem
 export function repositoryUrl(address: S3Address | SftpAddress, name: string): string {
   if (address.kind === 's3') return `s3:${address.url}/${name}`
   const user = address.user === null ? '' : `${address.user}@`
-  const host = address.host.includes(':') ? `[${address.host}]` : address.host
-  return `sftp://${user.replaceAll(/@(?!$)/g, '%40')}${host}:${address.port}/${address.path}/${name}`
+  return `sftp://${user.replaceAll(/@(?!$)/g, '%40')}${formatHostPort(address)}/${address.path}/${name}`
 }
 
 /** The variables from which restic reads the credentials of an S3 server. */
@@ -118,7 +117,7 @@ export function parseS3Credentials(
 }
 
 function entriesOf(text: string): (readonly [string, string])[] {
-  const json = orNull((): unknown => JSON.parse(text))
+  const json = tryParseJson(text)
   if (isJsonObject(json)) {
     return Object.entries(json).map(([key, value]) => [key, typeof value === 'string' ? value : ''])
   }

@@ -17,7 +17,7 @@ import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
 import { parseGoBool } from '../edge/traefik/options.ts'
 import { upstreamKey } from '../edge/upstreams.ts'
-import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import { getBody, memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { readLabel, serviceLabels } from '../labels/service-labels.ts'
@@ -36,8 +36,7 @@ export const edgeId = 'default'
 
 /** Returns the stored settings, also of a disabled edge. */
 export function storedEdgeSettings(catalog: CatalogReader): EdgeSettings {
-  const object = catalog.get('edge', edgeId)
-  return object === undefined ? defaultEdgeSettings : typedBody('edge', object)
+  return getBody(catalog, 'edge', edgeId) ?? defaultEdgeSettings
 }
 
 /** Returns null unless the edge is enabled. */

@@ -4,7 +4,7 @@ import type { NodeRole } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
 import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { typedBody } from '../catalog-object.ts'
+import { getBody, typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
 
 /** The version of meshd that a node reported last. */
@@ -29,8 +29,8 @@ export const nodesOlderThan = (
 
 /** Whether a node has reported an earlier release than `version`. */
 export function isNodeOlderThan(catalog: CatalogReader, id: string, version: string): boolean {
-  const object = catalog.get('node', id)
-  return object !== undefined && isOlderRelease(meshVersionOf(typedBody('node', object)), version)
+  const node = getBody(catalog, 'node', id)
+  return node !== undefined && isOlderRelease(meshVersionOf(node), version)
 }
 
 /**

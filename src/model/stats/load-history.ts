@@ -28,12 +28,8 @@ export class LoadHistory {
 
   /** Spreads `load` evenly over an interval, which must not be empty. */
   add(key: string, load: Load, fromMs: number, toMs: number): void {
-    let ring = this.#rings.get(key)
-    if (ring === undefined) {
-      if (this.#rings.size >= this.#shape.maxKeys) return
-      ring = new LoadRing(this.#shape, toMs)
-      this.#rings.set(key, ring)
-    }
+    if (!this.#rings.has(key) && this.#rings.size >= this.#shape.maxKeys) return
+    const ring = this.#rings.getOrInsertComputed(key, () => new LoadRing(this.#shape, toMs))
     ring.add(load, fromMs, toMs)
   }
 

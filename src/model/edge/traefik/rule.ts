@@ -1,4 +1,5 @@
 // Parses the rules of Traefik v2 and v3, which are Go expressions of calls, `!`, `&&` and `||`.
+import { tryParseJson } from '#mesh/base/json.ts'
 import type { Matcher } from '../route-model.ts'
 import { buildMatcher, RuleError, type RuleDialect } from './matchers.ts'
 
@@ -119,9 +120,7 @@ class RuleParser {
 /** Go's common escapes are also JSON's. */
 function unquote(token: string): string {
   if (token.startsWith('`')) return token.slice(1, -1)
-  try {
-    return JSON.parse(token) as string
-  } catch {
-    throw new RuleError(`${token} has an invalid escape; put it in backticks`)
-  }
+  const text = tryParseJson(token)
+  if (typeof text === 'string') return text
+  throw new RuleError(`${token} has an invalid escape; put it in backticks`)
 }
