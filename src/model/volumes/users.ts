@@ -16,20 +16,28 @@ const maxExpandedSlots = 1000
 
 /** Lists the named volumes of a service. A name that depends on the slot is listed for each slot. */
 export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
-  ({ id, body: { Spec }, mode }: ServiceView) => {
-    const mounts = Spec.TaskTemplate.ContainerSpec?.Mounts ?? []
-    const ofSlot = (slot: number): ClassifiedMount[] =>
-      classifyMounts(Spec, slot, id).filter(
-        ({ source }, index) => mounts[index]?.Type === 'volume' && /^[\w.-]+$/.test(source),
-      )
-    const all = ofSlot(1)
-    const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
-    for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
-      all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
-    }
-    return all
+  (service) => {
+    const mounts = service.body.Spec.TaskTemplate.ContainerSpec?.Mounts ?? []
+    return mountsOfSlots(
+      service,
+      ({ source }, at) => mounts[at]?.Type === 'volume' && /^[\w.-]+$/.test(source),
+    )
   },
 )
+
+/** Lists the mounts of a service that `matches` selects. A mount whose source names the slot appears for each slot. */
+export function mountsOfSlots(
+  { id, body, mode }: ServiceView,
+  matches: (mount: ClassifiedMount, index: number) => boolean,
+): ClassifiedMount[] {
+  const ofSlot = (slot: number) => classifyMounts(body.Spec, slot, id).filter(matches)
+  const all = ofSlot(1)
+  const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
+  for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
+    all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
+  }
+  return all
+}
 
 /** During a canary, both versions mount volumes. The one whose labels are in effect comes first. */
 function versionsOf(service: ServiceView): ServiceView[] {

@@ -16,7 +16,7 @@ import {
   writesData,
   type ClassifiedMount,
 } from '../../volumes/mounts.ts'
-import type { VolumeUse } from '../../volumes/users.ts'
+import { mountsOfSlots, type VolumeUse } from '../../volumes/users.ts'
 import { buildVolumeView, volumesNamed, type VolumeView } from '../../volumes/volume.ts'
 import { repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
 
@@ -34,9 +34,6 @@ export interface IncludedMount {
   readonly isIdle: boolean
 }
 
-/** Bounds the work for a source with `{{.Task.Slot}}`. */
-const maxExpandedSlots = 1000
-
 /** Whether `mesh.backup.include` names a mount of its service. `all` names those that need it. */
 export function isIncluded({ service, mount }: VolumeUse): boolean {
   const { include, isOff } = backupSettingsOf(service.labels)
@@ -53,18 +50,11 @@ export const needsInclusion = (mount: ClassifiedMount): boolean =>
 /** The included mounts of all slots of a service. A source that depends on the node is still a template. */
 export const includedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
   (service: ServiceView) => {
-    const { id, body, mode, labels } = service
-    if (backupSettingsOf(labels).include.length === 0) return []
-    const ofSlot = (slot: number): ClassifiedMount[] =>
-      classifyMounts(body.Spec, slot, id).filter(
-        (mount) => needsInclusion(mount) && isIncluded({ service, mount }),
-      )
-    const all = ofSlot(1)
-    const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
-    for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
-      all.push(...ofSlot(slot).filter(({ isPerSlot }) => isPerSlot))
-    }
-    return all
+    if (backupSettingsOf(service.labels).include.length === 0) return []
+    return mountsOfSlots(
+      service,
+      (mount) => needsInclusion(mount) && isIncluded({ service, mount }),
+    )
   },
 )
 
