@@ -30,8 +30,6 @@ export interface NodeView extends ObjectVersion {
   readonly message: string
   /** The address of the host, without a port. */
   readonly address: string
-  /** The `host:port` on which the node serves the API and joins. */
-  readonly apiAddress: string
   readonly mesh: Node['Mesh']
   readonly body: Node
 }
@@ -62,7 +60,6 @@ function buildNodeView(object: StoredObject): NodeView {
     state: status.State,
     message: status.Message ?? '',
     address: status.Addr,
-    apiAddress: body.Mesh.ControlAddress,
     mesh: body.Mesh,
     body,
   }

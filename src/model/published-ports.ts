@@ -123,7 +123,7 @@ export function validatePublishedPort(
 const portsOfNodes = memoize((nodes: readonly StoredObject[]) => {
   const addresses = nodes
     .map(nodeView)
-    .flatMap(({ mesh, apiAddress }) => [mesh.GossipAddress, apiAddress, mesh.DataPathAddress])
+    .flatMap(({ mesh }) => [mesh.GossipAddress, mesh.ControlAddress, mesh.DataPathAddress])
   return new Set(addresses.map((address) => parseHostPort(address)?.port))
 })
 
@@ -164,7 +164,7 @@ export function findReservedUse(node: NodeView, port: number, protocol: string):
   const hasPort = (address: string): boolean => parseHostPort(address)?.port === port
   if (hasPort(node.mesh.GossipAddress)) return 'gossip port'
   if (protocol !== 'tcp') return null
-  if (hasPort(node.apiAddress)) return 'API and join port'
+  if (hasPort(node.mesh.ControlAddress)) return 'API and join port'
   if (hasPort(node.mesh.DataPathAddress)) return 'data path port'
   return null
 }

@@ -210,9 +210,7 @@ export class RouteDeriver {
 
 /** Whether the node reserves the same ports for the cluster, and belongs to the same sites. */
 const hasSameSettings = (before: NodeView | undefined, after: NodeView | undefined): boolean =>
-  before?.apiAddress === after?.apiAddress &&
-  jsonEqual(before?.mesh, after?.mesh) &&
-  jsonEqual(before?.labels, after?.labels)
+  jsonEqual(before?.mesh, after?.mesh) && jsonEqual(before?.labels, after?.labels)
 
 const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
   left.port - right.port ||

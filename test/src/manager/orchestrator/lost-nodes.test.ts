@@ -301,6 +301,6 @@ test('stores the new addresses of a node that moved', () => {
   cluster.members.set(idOf('n1'), { ...member, meta })
   cluster.converge()
   const node = nodeById(cluster.catalog, idOf('n1'))
-  assert.deepEqual([node?.address, node?.apiAddress], ['10.9.9.9', '10.9.9.9:2377'])
+  assert.deepEqual([node?.address, node?.mesh.ControlAddress], ['10.9.9.9', '10.9.9.9:2377'])
   assert.equal(node?.mesh.DataPathAddress, '10.9.9.9:4789')
 })
