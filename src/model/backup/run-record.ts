@@ -28,13 +28,11 @@ export const maxRunErrorLength = 800
 
 /** The key of the record about one repository in the current step of a run. */
 export function runRecordKey(
-  { ID, Folder, Pruning }: BackupRun,
+  { ID, Pruning }: BackupRun,
   { Volume, Target }: BackupRepository,
 ): RecordKey<'backup/'> {
-  // A leader of 0.6 sets no folder, and expects no target in the key.
-  const target = Folder === undefined ? '' : `/${Target}`
   const step = Pruning === undefined ? '' : Pruning.IsReadOnly ? '/confirming' : '/pruning'
-  return `${runRecordPrefix}${ID}/${Volume?.ID ?? 'state'}${target}${step}`
+  return `${runRecordPrefix}${ID}/${Volume?.ID ?? 'state'}/${Target}${step}`
 }
 
 /** How a run ended for one repository. */

@@ -171,7 +171,7 @@ export function latencyQuantileMs(count: VersionCount, quantile: number): number
   return 2 ** (bucket / bucketsPerDoubling)
 }
 
-/** A `VersionCount` as the API shows it. A leader of version 0.6 sends only the first three fields. */
+/** A `VersionCount` as the API shows it. */
 export interface VersionFigures {
   /** HTTP requests, and those of them that got 5xx, a broken response or a gRPC error. */
   readonly Requests: number
@@ -179,20 +179,20 @@ export interface VersionFigures {
   /** Null without HTTP responses. */
   readonly P90Ms: number | null
   /** The requests that were abandoned or still wait, and those that got 4xx. */
-  readonly NoResponse?: number
-  readonly Rejected?: number
+  readonly NoResponse: number
+  readonly Rejected: number
   /** The redirects, and the responses that have begun and not ended, such as streams. */
-  readonly Redirected?: number
-  readonly Unfinished?: number
+  readonly Redirected: number
+  readonly Unfinished: number
   /** TCP connections, and those of them that no task accepted. */
-  readonly Connections?: number
-  readonly Refused?: number
+  readonly Connections: number
+  readonly Refused: number
 }
 
 const whole = (figure: number): number => Math.max(0, Math.round(figure))
 
 /** Sums up a count for people. */
-export function toVersionFigures(count: VersionCount): Required<VersionFigures> {
+export function toVersionFigures(count: VersionCount): VersionFigures {
   const p90Ms = latencyQuantileMs(count, 0.9)
   const Errors = whole(count.errors - count.refused)
   const NoResponse = whole(count.noResponse - count.late)
@@ -218,9 +218,8 @@ function percentOf(part: number, all: number): string {
 
 /** Formats figures as in `1512 requests, 20.3% errors, p90 12 ms`. It is empty without traffic. */
 function describeFigures(figures: VersionFigures): string {
-  const { Requests, Errors, P90Ms } = figures
-  const { NoResponse = 0, Rejected = 0, Connections = 0, Refused = 0 } = figures
-  const { Redirected = 0, Unfinished = 0 } = figures
+  const { Requests, Errors, P90Ms, Connections, Refused } = figures
+  const { NoResponse, Rejected, Redirected, Unfinished } = figures
   // "0% errors" would read as good news beside requests that have failed in another way.
   const namesErrors =
     Errors > 0 || (NoResponse === 0 && Rejected + Redirected + Unfinished < Requests / 2)

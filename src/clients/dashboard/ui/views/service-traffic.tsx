@@ -73,7 +73,7 @@ const shareColumn = (
   title,
   class: 'number',
   cell: (row) => {
-    const share = row[whole] ? (row[part] ?? 0) / row[whole] : null
+    const share = row[whole] ? row[part] / row[whole] : null
     const isFailure = ['Errors', 'NoResponse', 'Refused'].includes(part)
     return isFailure ? <ErrorRate share={share} /> : formatPercent(share)
   },
@@ -99,7 +99,7 @@ function Versions({ rows }: { rows: readonly VersionRow[] }) {
   const columns = [
     ...versionColumns,
     ...(rows.some(({ Requests }) => Requests > 0) ? requestColumns : []),
-    ...(rows.some(({ Connections = 0 }) => Connections > 0) ? connectionColumns : []),
+    ...(rows.some(({ Connections }) => Connections > 0) ? connectionColumns : []),
   ]
   return (
     <>
