@@ -89,10 +89,9 @@ export const defaultIngressOptions: IngressOptions = {
   accessLogEvery: null,
 }
 
-type OptionRow = LabelRow<Partial<IngressOptions>>
+type OptionRow = Omit<LabelRow<Partial<IngressOptions>>, 'section'>
 type OptionParser = Omit<OptionRow, 'description'>
 
-const section = 'Published ports'
 const needsHttp = { parent: 'mesh.ingress.PORT.protocol=http' }
 
 /** A timeout or a limit, which a published port and the edge both have. */
@@ -202,7 +201,7 @@ const describeLimit = ({ description, defaultValue, note }: LimitRow): string =>
   `${description}. Default: ${defaultValue}${note === undefined ? '' : `; ${note}`}.`
 
 /** The rows of the labels `mesh.ingress.PORT.<option>`, by option. */
-export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
+export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions>>> = new Map(
   Object.entries<OptionRow>({
     protocol: {
       description: 'With http, the ingress balances each request. Default: tcp.',
@@ -248,9 +247,9 @@ export const ingressOptions: ReadonlyMap<string, OptionRow> = new Map(
     ),
     'access-log': {
       description: "Writes requests to the node's log. Default: none.",
-      ...orNone(sampleRateOption((accessLogEvery) => ({ accessLogEvery }))),
+      ...orNone(accessLogOption()),
     },
-  }),
+  }).map(([name, row]) => [name, { ...row, section: 'Published ports' }]),
 )
 
 /** Also accepts `none`, for an option that is off by default. */
@@ -266,7 +265,6 @@ function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): 
   return {
     parse: (value) => (Object.hasOwn(values, value) ? (values[value] ?? null) : null),
     values: Object.keys(values),
-    section,
   }
 }
 
@@ -284,7 +282,6 @@ function listOption(
       return parsed.every((item) => item !== null) ? toOptions([...new Set(parsed)]) : null
     },
     values,
-    section,
   }
 }
 
@@ -294,7 +291,6 @@ function countOption(toOptions: (count: number) => Partial<IngressOptions>): Opt
     parse: (value) =>
       /^[1-9]\d{0,6}$/.test(value) && Number(value) <= maxCount ? toOptions(Number(value)) : null,
     values: `a number from 1 to ${maxCount}`,
-    section,
   })
 }
 
@@ -309,7 +305,6 @@ function timeoutOption(
       return ms === null ? null : toOptions(ms)
     },
     values: 'a duration such as 10s or 2d, and not none: this timeout protects the ingress',
-    section,
     ...condition,
   }
 }
@@ -324,7 +319,6 @@ function optionalTimeoutOption(
     parse: (value) => (value === 'none' || isZeroDuration(value) ? toOptions(0) : parse(value)),
     values: 'a duration such as 10s or 2d, or none',
     formerNone: '0',
-    section,
     ...condition,
   }
 }
@@ -340,19 +334,17 @@ function sizeOption(
       return bytes !== null && bytes >= minBytes && bytes <= maxBytes ? toOptions(bytes) : null
     },
     values,
-    section,
     ...needsHttp,
   }
 }
 
-function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>): OptionParser {
+function accessLogOption(): OptionParser {
   return {
     parse: (value) => {
       const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-      return every === undefined ? null : toOptions(Number(every))
+      return every === undefined ? null : { accessLogEvery: Number(every) }
     },
     values: 'all, a share such as 1/100',
-    section,
     ...needsHttp,
   }
 }
