@@ -8,8 +8,7 @@ import type {
 } from '#model/diagnosis/observations.ts'
 import { listOf, namesOf, type Finding } from '#model/diagnosis/report.ts'
 import { readHostError } from '#model/node-errors.ts'
-import { asArgument, checkEachNode, gapOf } from './check.ts'
-import type { CheckSummary, DoctorCheck } from './check.ts'
+import { asArgument, checkEachNode, gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 
 const privilegesOf = (examination: Examination) =>
   observedNodes(examination).flatMap(({ name, observation: { ingress } }) =>

@@ -8,8 +8,7 @@ import {
   type Examination,
   type ObservedNode,
 } from '#model/diagnosis/observations.ts'
-import { countOf, listOf } from '#model/diagnosis/report.ts'
-import type { Finding } from '#model/diagnosis/report.ts'
+import { countOf, listOf, type Finding } from '#model/diagnosis/report.ts'
 import { dnsPort } from '#model/network.ts'
 import { readHostError } from '#model/node-errors.ts'
 import type { NodeView } from '#model/node.ts'
