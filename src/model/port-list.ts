@@ -32,3 +32,15 @@ export function parsePortList(list: PortList): number[] | null {
   }
   return ports
 }
+
+/** A port is part of a range if this many ports within that distance of it are listed too. */
+const rangeNeighbors = 3
+
+/** Whether `port` is part of a range within `ports`, such as the data ports of passive FTP. */
+export function isInPortRange(port: number, ports: ReadonlySet<number>): boolean {
+  let neighbors = 0
+  for (let near = port - rangeNeighbors; near <= port + rangeNeighbors; near++) {
+    if (near !== port && ports.has(near)) neighbors++
+  }
+  return neighbors >= rangeNeighbors
+}

@@ -8,6 +8,7 @@ import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { hasProcess, taskPausedMessage, taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { isInPortRange, parsePortList } from '#model/port-list.ts'
 import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
 import { portsOfTask, readPortWarning } from '#model/task-ports.ts'
 import {
@@ -286,8 +287,9 @@ export const maxListenDelayMs: number = 5 * 60_000
 export function judgeClosedPorts(closed: string): Pick<Condition, 'severity' | 'hint'> {
   const hint =
     'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
-  const [first = 0, last = 0] = closed.split('-').map(Number)
-  if (last - first >= 3) return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
+  const ports = new Set(parsePortList(closed))
+  const mayBeOnDemand = ports.size > 0 && [...ports].every((port) => isInPortRange(port, ports))
+  if (mayBeOnDemand) return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
   return { severity: 'error', hint }
 }
 

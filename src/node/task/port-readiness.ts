@@ -1,4 +1,4 @@
-import { formatPortList, type PortList } from '#model/port-list.ts'
+import { formatPortList, isInPortRange, type PortList } from '#model/port-list.ts'
 
 /** Connects in flight at once for one task. */
 const maxBatchSize = 64
@@ -9,8 +9,6 @@ const maxPauseMs = 60_000
 /** The pause grows with the task's age, so a port is noticed at most 5 % late. */
 const pausePerAge = 1 / 20
 const maxListedLength = 60
-/** A port is part of a closed range if this many ports within that distance of it are closed too. */
-const rangeNeighbors = 3
 
 /**
  * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
@@ -124,11 +122,6 @@ export class PortReadiness {
   }
 
   #mayBeOnDemand(port: number): boolean {
-    if (!this.#hasOpenPort) return false
-    let closed = 0
-    for (let near = port - rangeNeighbors; near <= port + rangeNeighbors; near++) {
-      if (near !== port && this.#closed.has(near)) closed++
-    }
-    return closed >= rangeNeighbors
+    return this.#hasOpenPort && isInPortRange(port, this.#closed)
   }
 }
