@@ -1,5 +1,4 @@
 // The figures from which the leader decides. All field names are wire names.
-import { countOf } from '../diagnosis/report.ts'
 import { clientCells } from './client-groups.ts'
 
 /**
@@ -211,6 +210,9 @@ export function toVersionFigures(count: VersionCount): VersionFigures {
   }
 }
 
+const amountOf = (count: number, noun: string): string =>
+  `${count} ${noun}${count === 1 ? '' : 's'}`
+
 function percentOf(part: number, all: number): string {
   const percent = Number(((100 * part) / all).toFixed(1))
   return percent === 0 && part > 0 ? '<0.1%' : `${percent}%`
@@ -224,14 +226,14 @@ function describeFigures(figures: VersionFigures): string {
   const namesErrors =
     Errors > 0 || (NoResponse === 0 && Rejected + Redirected + Unfinished < Requests / 2)
   return [
-    Requests > 0 && countOf(Requests, 'request'),
+    Requests > 0 && amountOf(Requests, 'request'),
     namesErrors && `${percentOf(Errors, Requests)} errors`,
     NoResponse > 0 && `${percentOf(NoResponse, Requests)} without a response`,
     Rejected > 0 && Requests > 0 && `${percentOf(Rejected, Requests)} with 4xx`,
     Redirected > 0 && `${percentOf(Redirected, Requests)} redirected`,
     Unfinished > 0 && `${percentOf(Unfinished, Requests)} unfinished`,
     P90Ms !== null && `p90 ${P90Ms} ms`,
-    Connections > 0 && `${countOf(Connections, 'connection')}, ${Refused || 'none'} refused`,
+    Connections > 0 && `${amountOf(Connections, 'connection')}, ${Refused || 'none'} refused`,
   ]
     .filter(Boolean)
     .join(', ')

@@ -1,5 +1,4 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
-import type { ApiFinding } from '../diagnosis/report.ts'
 import type { ClusterView } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
@@ -7,6 +6,15 @@ import type { VolumeCopy } from './copies.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
+
+/** A problem of a volume, in the shape of the doctor's findings. */
+export interface VolumeFinding {
+  readonly Severity: 'error' | 'warning'
+  /** The names of the nodes to look at. */
+  readonly Nodes: readonly string[]
+  readonly Problem: string
+  readonly Remedy: string
+}
 
 /** Returns why no task could start on a volume now. `searching` and `held` end by themselves. */
 export type FindObstacle = (
@@ -28,7 +36,7 @@ export function findProblems(
   view: ClusterView,
   examined: ExaminedVolume,
   findObstacle: FindObstacle,
-): ApiFinding[] {
+): VolumeFinding[] {
   // A transfer stops tasks and fills another node on purpose.
   if (examined.volume.body.Transfer !== undefined) return []
   const writers = checkWriters(view, examined)
@@ -45,7 +53,7 @@ export function findProblems(
 }
 
 /** An empty start without a transfer waits for as long as the home cannot set its data aside. */
-function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume): ApiFinding[] {
+function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume): VolumeFinding[] {
   const live = copies.find(({ Kind }) => Kind === 'live')
   const record = volume.home && view.observed.volumes.get(volume.home)?.get(volume.name)
   if (volume.body.Setup !== 'empty' || live?.Unavailable !== '' || !record?.hasData) return []
@@ -58,7 +66,7 @@ function checkSetup(view: ClusterView, { volume, home, copies }: ExaminedVolume)
 function checkWriters(
   { catalog }: ClusterView,
   { volume, home, uses }: ExaminedVolume,
-): ApiFinding[] {
+): VolumeFinding[] {
   const Nodes = home === '' ? [] : [home]
   const services = [...new Set(uses.filter(wantsTasks).map(({ service }) => service))]
   if (services.length < 2) return []
@@ -85,7 +93,7 @@ function checkStart(
   view: ClusterView,
   { volume, home, uses }: ExaminedVolume,
   findObstacle: FindObstacle,
-): ApiFinding[] {
+): VolumeFinding[] {
   const Nodes = home === '' ? [] : [home]
   const services = uses.filter(wantsTasks).map(({ service }) => service)
   const obstacle = findObstacle(view, volume)
@@ -119,7 +127,7 @@ function checkStart(
 function checkStrayCopies(
   view: ClusterView,
   { volume, home, uses, copies }: ExaminedVolume,
-): ApiFinding[] {
+): VolumeFinding[] {
   const [live] = copies
   // Otherwise another copy may be the one to return to, and `checkStart` names it.
   if (live?.Kind !== 'live' || live.Unavailable !== '') return []

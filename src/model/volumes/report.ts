@@ -2,13 +2,12 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lastBackupOf, lastVerifiedOf, repositoriesOfVolume } from '../backup/repository.ts'
-import type { ApiFinding } from '../diagnosis/report.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, nodesOf, type NodeView } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
-import { findProblems, type FindObstacle } from './problems.ts'
+import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
@@ -40,7 +39,7 @@ export interface VolumeReport extends TransferReport {
   /** The home has yet to take over the data that was chosen. */
   readonly IsSettingUp?: true
   /** Errors first. */
-  readonly Problems: readonly ApiFinding[]
+  readonly Problems: readonly VolumeFinding[]
   /** At the home, or else of all copies together. Absent until it is measured. */
   readonly SizeBytes: number | undefined
   /** The names of the existing services that mount it. */
