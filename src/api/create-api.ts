@@ -9,6 +9,7 @@ import { ApiContext } from './server/api-context.ts'
 import {
   ApiError,
   internalError,
+  missing,
   notImplemented,
   toErrorBody,
   type ErrorBody,
@@ -24,6 +25,7 @@ import {
   sendError,
   type RequestContext,
 } from './server/request-context.ts'
+import { engineError } from './server/swarm-errors.ts'
 import { isTaskSessionPath, TaskSessions } from './task-sessions/task-sessions.ts'
 import { serveVolumeRequest } from './volumes/volumes.ts'
 
@@ -123,12 +125,7 @@ async function handleRequest(
         hint: `use ${matched.allowed.join(' or ')}`,
       })
     case 'not-found':
-      throw new ApiError({
-        status: 404,
-        code: 'api/not-found',
-        what: `page not found: ${path}`,
-        message: 'page not found',
-      })
+      throw missing(`page not found: ${path}`).asInSwarm(engineError('page not found', 404))
   }
 }
 

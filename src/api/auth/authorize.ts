@@ -2,7 +2,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { userBody, userRoles, type UserRole } from '#model/cluster/user.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, forbidden } from '../server/api-error.ts'
+import { ApiError, forbidden, missing } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import type { RequestContext } from '../server/request-context.ts'
@@ -36,11 +36,7 @@ export async function authorize(
       return req.headers[forwardedHeader] === undefined ? { User: `(node ${caller.node})` } : null
     case 'scraper':
       if (path === '/metrics') return null
-      throw new ApiError({
-        status: 404,
-        code: 'api/not-found',
-        what: 'only /metrics is served here',
-      })
+      throw missing('only /metrics is served here')
   }
 }
 

@@ -41,6 +41,10 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
   const { catalog } = view
   const { Name, Ingress } = body.Spec
   const target = isNodeLocal(body) ? Name : id
+  const usedBy = (kind: string, user: { id: string; name?: string }, why?: string, hint?: string) =>
+    badRequest(`network ${Name} is in use by ${kind} ${user.name ?? user.id}`, why, hint).asInSwarm(
+      failedPrecondition(`network ${id} is in use by ${kind} ${user.id}`),
+    )
   const services = servicesOf(catalog)
   const service = services.find((one) =>
     Ingress === true
@@ -57,30 +61,19 @@ export function inUseError({ id, body }: Stored<Network>, view: ClusterView): Ap
   }
   if (service !== undefined) {
     const hint = `remove the service, or run \`docker service update --network-rm ${Name} ${service.name}\``
-    return badRequest(
-      `network ${Name} is in use by service ${service.name}`,
-      undefined,
-      hint,
-    ).asInSwarm(failedPrecondition(`network ${id} is in use by service ${service.id}`))
+    return usedBy('service', service, undefined, hint)
   }
   const task = tasksOf(catalog).find(
     (one) => one.isRunnable && isAttached(one, id) && serviceById(catalog, one.serviceId),
   )
   if (task !== undefined) {
     const why = `the update of service ${task.serviceName} has not replaced it yet`
-    return badRequest(`network ${Name} is in use by task ${task.id}`, why).asInSwarm(
-      failedPrecondition(`network ${id} is in use by task ${task.id}`),
-    )
+    return usedBy('task', { id: task.id }, why)
   }
   const user = services.find((one) =>
     neededRollbackSpecOf(one)?.TaskTemplate.Networks?.some(({ Target }) => Target === target),
   )
-  if (user !== undefined) {
-    const what = `network ${Name} is in use by service ${user.name}`
-    return badRequest(what, ...explainRollbackUse(user)).asInSwarm(
-      failedPrecondition(`network ${id} is in use by service ${user.id}`),
-    )
-  }
+  if (user !== undefined) return usedBy('service', user, ...explainRollbackUse(user))
   const [container] = containersOn(view, id)
   if (container === undefined) return null
   const node = nodeById(catalog, container.node)?.name ?? container.node

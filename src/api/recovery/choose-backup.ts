@@ -26,7 +26,7 @@ import { readDataError } from '#model/node-errors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, conflict, notFound, unavailable } from '../server/api-error.ts'
+import { conflict, missing, notFound, unavailable } from '../server/api-error.ts'
 
 /** A volume, which may have been removed. */
 export interface BackupOwner {
@@ -282,13 +282,11 @@ export async function chooseBackup(
       throw unavailable(`cannot find the backups of ${owner.name}`, why, dataRemedies.mountTarget)
     }
     const hasAny = At !== undefined && listings.some(({ backups }) => backups.length > 0)
-    throw new ApiError({
-      status: 404,
-      code: 'api/not-found',
-      what: `volume ${owner.name} has no ${isDump ? 'dump' : 'backup'}${hasAny ? ` that matches ${At}` : ''}`,
-      why: warnings[0],
-      hint: `\`meshctl volume inspect ${owner.name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${owner.name} --empty\` starts without data`,
-    })
+    throw missing(
+      `volume ${owner.name} has no ${isDump ? 'dump' : 'backup'}${hasAny ? ` that matches ${At}` : ''}`,
+      warnings[0],
+      `\`meshctl volume inspect ${owner.name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${owner.name} --empty\` starts without data`,
+    )
   }
   const { repository, backup, doubt } = best
   // After a recovery, only the folder itself tells whether it has a newer backup. A silence must not decide that.

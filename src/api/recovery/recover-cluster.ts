@@ -19,7 +19,7 @@ import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
 import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
 import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
+import { ApiError, badRequest, missing, unavailable } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
 import { lostMountsOf, withAwaitedMounts, withStoppedServices } from './awaited-mounts.ts'
@@ -196,10 +196,8 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
 }
 
 const noState = (address: string, why?: string): ApiError =>
-  new ApiError({
-    status: 404,
-    code: 'api/not-found',
-    what: `${address} has no backup of a cluster's state`,
+  missing(
+    `${address} has no backup of a cluster's state`,
     why,
-    hint: 'use the address that was given to `meshctl backup target add`',
-  })
+    'use the address that was given to `meshctl backup target add`',
+  )

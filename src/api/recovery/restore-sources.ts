@@ -23,7 +23,7 @@ import { listCopies, repositoriesFor, timeOf, type VolumeCopy } from '#model/vol
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { ApiError, conflict } from '../server/api-error.ts'
+import { ApiError, conflict, hasStatus, missing } from '../server/api-error.ts'
 import { chooseBackup, snapshotId } from './choose-backup.ts'
 import type { RestoreScope, RestoreSource } from './restore-scope.ts'
 
@@ -82,16 +82,13 @@ function findDiskCopy(view: ClusterView, volume: VolumeView, from: string): Volu
   if (copy === undefined && snapshotId.safeParse(from).success) return undefined
   if (copy === undefined || (!copy.HasData && copy.Kind !== 'live')) {
     const others = copies.flatMap(({ ID, HasData }) => (HasData ? ID : []))
-    throw new ApiError({
-      status: 404,
-      code: 'api/not-found',
-      what: `volume ${volume.name} has no copy ${from}`,
-      why:
-        others.length === 0
-          ? 'no node reports one; files that were copied by hand are noticed within 30 s'
-          : `the nodes have ${listOf(others)}`,
-      hint: `\`meshctl volume inspect ${volume.name}\` lists the copies and the backups`,
-    })
+    throw missing(
+      `volume ${volume.name} has no copy ${from}`,
+      others.length === 0
+        ? 'no node reports one; files that were copied by hand are noticed within 30 s'
+        : `the nodes have ${listOf(others)}`,
+      `\`meshctl volume inspect ${volume.name}\` lists the copies and the backups`,
+    )
   }
   if (copy.Unavailable === '') return copy
   throw conflict(
@@ -223,7 +220,7 @@ async function chooseOne(
     const { backup, warnings } = await chooseBackup(context, view, { id, name: owner.name }, filter)
     return { sources: [{ kind: 'backup', owner, backup }], warnings: [...warnings] }
   } catch (error) {
-    if (!(error instanceof ApiError) || error.body.status !== 404) throw error
+    if (!hasStatus(error, 404)) throw error
     const isAccessory =
       hasNeverHadData(view, owner) && owners.some((it) => !hasNeverHadData(view, it))
     if (isAccessory && !snapshotId.safeParse(filter.At).success)

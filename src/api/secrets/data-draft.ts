@@ -17,7 +17,7 @@ import {
   type DataSpec,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import { ApiError, badRequest, invalid } from '../server/api-error.ts'
+import { badRequest, invalid, tooLarge } from '../server/api-error.ts'
 import { decodeLeniently, unsupported, type Accepted } from '../server/decode.ts'
 import { ignored } from '../server/go-input.ts'
 import { dataNameError } from '../server/swarm-errors.ts'
@@ -135,10 +135,8 @@ function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void
   }
   const stored = dataKinds.flatMap((each) => [...versionsByName(catalog, each).values()].flat())
   if (stored.reduce((sum, { body }) => sum + sizeOf(body.Spec), bytes) <= maxTotalBytes) return
-  throw new ApiError({
-    status: 413,
-    code: 'api/too-large',
-    what: `the secrets and configs of a cluster are limited to ${maxTotalBytes >> 20} MB in total`,
-    hint: 'remove unused ones, or put large data in the image or in a volume',
-  })
+  throw tooLarge(
+    `the secrets and configs of a cluster are limited to ${maxTotalBytes >> 20} MB in total`,
+    'remove unused ones, or put large data in the image or in a volume',
+  )
 }

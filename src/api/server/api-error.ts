@@ -53,9 +53,13 @@ export const invalid = (what: string, why?: string, hint?: string): ApiError =>
 export const forbidden = (what: string, why?: string, hint?: string): ApiError =>
   new ApiError({ status: 403, code: 'api/forbidden', what, why, hint })
 
+/** 404: the request names something that does not exist. */
+export const missing = (what: string, why?: string, hint?: string): ApiError =>
+  new ApiError({ status: 404, code: 'api/not-found', what, why, hint })
+
 /** 404, in Docker's wording. */
 export const notFound = (kind: string, reference: string): ApiError =>
-  new ApiError({ status: 404, code: 'api/not-found', what: `${kind} ${reference} not found` })
+  missing(`${kind} ${reference} not found`)
 
 /** 400: several objects match a name or a prefix of an id. */
 export const ambiguous = (kind: string, reference: string, count: number): ApiError =>
@@ -68,6 +72,10 @@ export const ambiguous = (kind: string, reference: string, count: number): ApiEr
 /** 409: the request conflicts with the state of the cluster. */
 export const conflict = (what: string, why?: string, hint?: string): ApiError =>
   new ApiError({ status: 409, code: 'api/conflict', what, why, hint })
+
+/** 413: the request, or what it would store, exceeds a limit. */
+export const tooLarge = (what: string, hint: string): ApiError =>
+  new ApiError({ status: 413, code: 'api/too-large', what, hint })
 
 /** 501: Docker supports this and meshd does not yet. Such input is rejected, never ignored. */
 export const notImplemented = (what: string, hint?: string): ApiError =>

@@ -2,7 +2,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { maxPortsPerService } from '#model/port-list.ts'
-import { badRequest, ApiError } from './api-error.ts'
+import { ApiError, badRequest, tooLarge } from './api-error.ts'
 
 const maxBodyBytes = 10 * 1024 * 1024
 /**
@@ -64,7 +64,7 @@ function parseJson(text: string): unknown {
  */
 export async function readBody(req: IncomingMessage, maxBytes = maxBodyBytes): Promise<Buffer> {
   const maxReadBytes = Math.max(maxBytes, maxDiscardedBytes)
-  if (Number(req.headers['content-length'] ?? 0) > maxReadBytes) throw tooLarge(maxBytes)
+  if (Number(req.headers['content-length'] ?? 0) > maxReadBytes) throw bodyTooLarge(maxBytes)
   return readLimited(req, maxBytes, maxReadBytes)
 }
 
@@ -82,17 +82,15 @@ export async function readLimited(
     if (length <= maxBytes) chunks.push(bytes)
     if (length > maxReadBytes) break
   }
-  if (length > maxBytes) throw tooLarge(maxBytes)
+  if (length > maxBytes) throw bodyTooLarge(maxBytes)
   return Buffer.concat(chunks)
 }
 
-const tooLarge = (maxBytes: number): ApiError =>
-  new ApiError({
-    status: 413,
-    code: 'api/too-large',
-    what: `the request body is larger than ${maxBytes / 1024 / 1024} MB`,
-    hint: 'send large data to a volume or a registry, not through the API',
-  })
+const bodyTooLarge = (maxBytes: number): ApiError =>
+  tooLarge(
+    `the request body is larger than ${maxBytes / 1024 / 1024} MB`,
+    'send large data to a volume or a registry, not through the API',
+  )
 
 /** Libraries silently drop this key, and meshd rejects input that it would ignore. */
 function hasProtoKey(value: unknown): boolean {

@@ -30,7 +30,7 @@ import { defaultUpdateConfig, withStoredDefaults, withTaskDefaults } from '#mode
 import { findLabelConflict } from '#model/traffic/conflicts.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
-import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
+import { ApiError, badRequest, conflict, notImplemented, tooLarge } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
 import {
@@ -319,12 +319,10 @@ const maxSpecBytes = 512 * 1024
 function checkSize(spec: ServiceSpec): void {
   const bytes = Buffer.byteLength(JSON.stringify(spec))
   if (bytes <= maxSpecBytes) return
-  throw new ApiError({
-    status: 413,
-    code: 'api/too-large',
-    what: `the service spec is ${Math.ceil(bytes / 1024)} KB, the limit is ${maxSpecBytes / 1024} KB`,
-    hint: 'put large data in the image or in a volume',
-  })
+  throw tooLarge(
+    `the service spec is ${Math.ceil(bytes / 1024)} KB, the limit is ${maxSpecBytes / 1024} KB`,
+    'put large data in the image or in a volume',
+  )
 }
 
 /** Fills in the effective values of unset fields, for the `insertDefaults` parameter. */

@@ -5,7 +5,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
-import { ApiError, badRequest, notFound } from '../server/api-error.ts'
+import { badRequest, missing, notFound } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
 
 /** What a reference selects. A name without a home selects no catalog object. */
@@ -75,12 +75,11 @@ export function findVolume(view: ClusterView, reference: string): VolumeView {
   if (volume !== undefined) return volume
   const records = [...view.observed.volumes.values()]
   if (!records.some((ofNode) => ofNode.has(selection.name))) throw notFound('volume', reference)
-  throw new ApiError({
-    status: 404,
-    code: 'api/not-found',
-    what: `volume ${selection.name} has no home${selection.node === null ? '' : ' on that node'}`,
-    hint: 'see `meshctl volume ls`; `meshctl volume restore --from NODE` gives a volume a home',
-  })
+  throw missing(
+    `volume ${selection.name} has no home${selection.node === null ? '' : ' on that node'}`,
+    undefined,
+    'see `meshctl volume ls`; `meshctl volume restore --from NODE` gives a volume a home',
+  )
 }
 
 /** The name of a node, or its id if it was removed. */
