@@ -14,7 +14,7 @@ import type { ApiNode } from '#model/responses/objects.ts'
 import { adviseRestore, fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
-import { retryOnConflict, type ApiContext, type ApiHandler } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { anyCase, decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -135,9 +135,7 @@ function rejectTakenName(id: string, name: string, { catalog }: ClusterView): vo
 /** `DELETE /nodes/{id}`. The node must be a worker. Without `force` it must be down, and no home. */
 export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, request) => {
   const isForced = queryFlag(request.query, 'force')
-  let Warnings: string[] = []
-  await retryOnConflict(async () => {
-    const view = await context.linearizableView()
+  const Warnings = await retryOnContention(context, async (view) => {
     const node = findNode(view, request.reference, context.deps.node.self)
     // As in Swarm, a manager is refused as such, even if it runs.
     if (node.body.Spec.Role === 'manager') rejectManagerRemoval(node, context)
@@ -150,11 +148,11 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     const vacancies = await warnOfVacancies(context, () =>
       context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes]),
     )
-    Warnings = storeRemovalWarnings(view.catalog, node.id)
+    const warnings = storeRemovalWarnings(view.catalog, node.id)
     // Docker's clients ignore the body.
-    for (const reason of Warnings)
+    for (const reason of warnings)
       context.deps.log.warn({ reason }, 'removed a node that holds backups')
-    Warnings.push(...vacancies)
+    return [...warnings, ...vacancies]
   })
   sendUpdated(request, Warnings)
 }

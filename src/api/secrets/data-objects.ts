@@ -15,7 +15,7 @@ import {
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { explainRollbackUse } from '#model/traffic/stable-version.ts'
-import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { renderMeta } from '../server/render.ts'
@@ -149,10 +149,9 @@ export const removeData: DataHandler<`DELETE /${DataKind}s/{}`> = async (
   context,
   request,
 ) => {
-  await retryOnConflict(async () => {
-    const { catalog } = await context.linearizableView()
-    await context.write(planRemoval(catalog, findData(catalog, kind, request.reference)))
-  })
+  await retryOnContention(context, ({ catalog }) =>
+    context.write(planRemoval(catalog, findData(catalog, kind, request.reference))),
+  )
   request.res.writeHead(204).end()
 }
 

@@ -1,6 +1,6 @@
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import { generateId } from '#mesh/base/ids.ts'
-import { backoffMs, jitterMs, retryWhile } from '#mesh/base/backoff.ts'
+import { backoffMs, jitterMs } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '#mesh/catalog/types.ts'
@@ -222,20 +222,12 @@ function holderName(view: ClusterView, id: string): string {
   return name === undefined ? id : `${name} (${id.slice(0, 12)})`
 }
 
-const maxConflictAttempts = 10
-
-/**
- * Repeats a read-validate-write sequence while it fails with a version conflict, which happens when
- * an object changes between the validation and the commit. It tries at most 10 times.
- */
-export const retryOnConflict = (validateAndWrite: () => Promise<void>): Promise<void> =>
-  retryWhile(isVersionConflict, maxConflictAttempts, validateAndWrite)
-
 const maxContentionAttempts = 40
 
 /**
- * Like `retryOnConflict`, for an object that many requests write at once, such as a network while a
- * stack is deployed. It backs off for up to half a second, and reads a new view for each attempt.
+ * Repeats a read-validate-write sequence while it fails with a version conflict, which happens when
+ * an object changes between the validation and the commit, such as a network while a stack is
+ * deployed. It backs off for up to half a second, and reads a new view for each attempt.
  *
  * @param canRetry - Returns false if the conflict must be reported to the client.
  */
