@@ -9,7 +9,7 @@ import { activeHolders, elect, servesMore, type Election } from '#model/addresse
 import { moveTimeoutMs } from '#model/addresses/history.ts'
 import { explainExclusion, reportAddress, reportAddresses } from '#model/addresses/report.ts'
 import type { AddressReport } from '#model/addresses/report.ts'
-import { getBody } from '#model/catalog-object.ts'
+import { deleteChange, getBody } from '#model/catalog-object.ts'
 import { validateConstraint } from '#model/cluster/constraint.ts'
 import { isLeftOutOfEdge, isSelfReported } from '#model/cluster/edge-nodes.ts'
 import { addressKind, addressObject, isSelectedFor } from '#model/cluster/floating-address.ts'
@@ -53,7 +53,7 @@ export const addAddress: ApiHandler<'POST /mesh/addresses'> = async (context, re
   const election = await awaitElection(context, address, claimTimeoutMs, isDecided)
   const report = reportAddress(context.localView(), address, context.deps.clock.nowMs())
   if (isRefused(election)) {
-    await deleteAddress(context, address.Address)
+    await context.write([deleteChange(addressKind, address.Address, null)])
     throw conflict(
       `no node can hold ${address.Address}`,
       report.Reason,
@@ -202,10 +202,6 @@ export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (co
 /** `DELETE /mesh/addresses/{address}`. Its holder removes it at once, which ends its connections. */
 export const removeAddress: ApiHandler<'DELETE /mesh/addresses/{}'> = async (context, request) => {
   const { id } = findAddress((await context.linearizableView()).catalog, request.reference)
-  await deleteAddress(context, id)
+  await context.write([deleteChange(addressKind, id, null)])
   request.res.writeHead(204).end()
-}
-
-async function deleteAddress(context: ApiContext, id: string): Promise<void> {
-  await context.write([{ kind: 'delete', ref: { kind: addressKind, id }, ifVersion: null }])
 }

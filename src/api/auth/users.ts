@@ -9,7 +9,7 @@ import {
   earliestExpiryMs,
   issueTlsCertificate,
 } from '#mesh/identity/certificate-authority.ts'
-import { nameClaim, toJson } from '#model/catalog-object.ts'
+import { deleteChange, nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   userBody,
   userCaOf,
@@ -131,9 +131,7 @@ export const removeUser: ApiHandler<'DELETE /mesh/users/{}'> = async (context, r
   request.res.writeHead(204).end()
 }
 
-const deletionOf = ({ ID: id }: ApiUser): Change => {
-  return { kind: 'delete', ref: { kind: 'user', id }, ifVersion: null }
-}
+const deletionOf = ({ ID }: ApiUser): Change => deleteChange('user', ID, null)
 
 const usersOf = (catalog: CatalogReader): ApiUser[] =>
   catalog.list('user').map((object) => ({ ID: object.id, ...userBody(object) }))

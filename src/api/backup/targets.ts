@@ -13,7 +13,7 @@ import { stateRepositoryName } from '#model/backup/repository.ts'
 import { formerStoresOf } from '#model/backup/store-node.ts'
 import { backupTargetByName, backupTargetsOf, targetKind } from '#model/backup/target.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { deleteChange, toJson } from '#model/catalog-object.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { targetNamePattern } from '#model/labels/backup-labels.ts'
 import { explainMalformed, type ValueParser } from '#model/labels/label-row.ts'
@@ -290,6 +290,6 @@ export const removeTarget: ApiHandler<'DELETE /mesh/backup-targets/{}'> = async 
   const { catalog } = await context.linearizableView()
   const id = request.reference
   if (backupTargetByName(catalog, id) === undefined) throw notFound('backup target', id)
-  await context.write([{ kind: 'delete', ref: { kind: targetKind, id }, ifVersion: null }])
+  await context.write([deleteChange(targetKind, id, null)])
   request.res.writeHead(204).end()
 }

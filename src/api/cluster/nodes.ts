@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
 import { watchVacancies } from '#model/addresses/report.ts'
 import { storeRemovalWarnings } from '#model/backup/store-node.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { diskFaultLabel, diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { findNameHolder } from '#model/cluster/node-names.ts'
 import { listOf } from '#model/diagnosis/report.ts'
@@ -142,11 +143,10 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     if (nodeState(node, view) !== 'down' && !isForced) rejectRunningNode(node)
     rejectManagerRemoval(node, context)
     if (!isForced) rejectHomeRemoval(node, view)
-    const ref = { kind: 'node', id: node.id }
     // The removed node knows the gossip key, which is all that 7946/udp requires.
     const changes = gossipKeyRotationChanges(view, context, true)
     const vacancies = await warnOfVacancies(context, () =>
-      context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes]),
+      context.write([deleteChange('node', node.id, node.version), ...changes]),
     )
     const warnings = storeRemovalWarnings(view.catalog, node.id)
     // Docker's clients ignore the body.

@@ -1,7 +1,7 @@
 import type { Json } from '#mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { targetKind } from '#model/backup/target.ts'
-import { getBody, toJson, typedBody } from '#model/catalog-object.ts'
+import { deleteChange, getBody, toJson, typedBody } from '#model/catalog-object.ts'
 import { withNewSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import type { Service } from '#model/docker.ts'
 import { withNextExecution } from '#model/jobs/job.ts'
@@ -127,7 +127,7 @@ function withCurrentAddresses(saved: NewObject, catalog: CatalogReader): NewObje
 function removalsOf(kind: string, catalog: CatalogReader, saved: readonly NewObject[]): Change[] {
   const savedIds = new Set(saved.filter((object) => object.kind === kind).map(({ id }) => id))
   const surplus = catalog.list(kind).filter(({ id }) => !savedIds.has(id))
-  return surplus.map(({ id }) => ({ kind: 'delete', ref: { kind, id }, ifVersion: null }))
+  return surplus.map(({ id }) => deleteChange(kind, id, null))
 }
 
 const update = (object: NewObject): Change => ({ kind: 'update', object, ifVersion: null })

@@ -6,7 +6,7 @@ import { caDigest, formatJoinToken } from '#mesh/identity/join-token.ts'
 import { generateUnlockKey } from '#mesh/identity/keys.ts'
 import { issuerOf } from '#mesh/identity/node-identity.ts'
 import { addressPoolsOf } from '#manager/allocator/subnets.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { updateChange } from '#model/catalog-object.ts'
 import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
 import { withNewSpec } from '#model/cluster/spec-version.ts'
@@ -122,9 +122,7 @@ export async function changeSwarm(
   )
   const { deps } = context
   const updated = await updateCa(changed, submitted, { view, deps })
-  const { id, claims } = cluster
-  const object = { kind: 'cluster', id, claims, body: toJson(withNewSpec(updated.cluster)) }
-  await context.write([{ kind: 'update', object, ifVersion: cluster.version }])
+  await context.write([updateChange(cluster, withNewSpec(updated.cluster))])
   const known = specWarnings(cluster.body.Spec)
   const Warnings = [
     ...specWarnings(Spec).filter((text) => !known.includes(text)),

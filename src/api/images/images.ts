@@ -1,7 +1,7 @@
 // Handlers that list and remove pushed images, and read the ports of any image.
 import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { typedBody } from '#model/catalog-object.ts'
+import { deleteChange, typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { describeImages } from '#model/images/report.ts'
 import { imageUsersOf } from '#model/images/retention.ts'
@@ -90,11 +90,7 @@ function warningsOf(
 
 const digestOfTag = (tag: StoredObject): string => typedBody('image-tag', tag).Digest
 
-const deletionOf = ({ kind, id, version }: StoredObject): Change => ({
-  kind: 'delete',
-  ref: { kind, id },
-  ifVersion: version,
-})
+const deletionOf = ({ kind, id, version }: StoredObject): Change => deleteChange(kind, id, version)
 
 function select(
   catalog: CatalogReader,

@@ -1,6 +1,7 @@
 // `DELETE /networks/{id}` and `POST /networks/prune`.
 import { withTimeout } from '#mesh/base/clock.ts'
 import type { Change } from '#mesh/catalog/types.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import type { Network } from '#model/docker.ts'
 import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -69,7 +70,7 @@ async function deleteUnused(context: ApiContext, found: Stored<Network>): Promis
     if (error !== null) throw error
     const changes: Change[] = []
     if (view.catalog.get('network', id) !== undefined) {
-      changes.push({ kind: 'delete', ref: { kind: 'network', id }, ifVersion: network.version })
+      changes.push(deleteChange('network', id, network.version))
     }
     if (body.Spec.Ingress && !view.catalog.get(ingressTombstone.kind, ingressTombstone.id)) {
       changes.push({ kind: 'create', object: { ...ingressTombstone, claims: [], body: {} } })

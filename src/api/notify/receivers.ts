@@ -7,7 +7,7 @@ import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { sampleEvent } from '#manager/alerts/message.ts'
 import { generateSigningKey, sendMessage } from '#manager/notify/send.ts'
-import { nameClaim, toJson } from '#model/catalog-object.ts'
+import { deleteChange, nameClaim, toJson } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
 import { alertStateOf, alertStateWriter } from '#model/notify/alert.ts'
 import { withOutcome } from '#model/notify/delivery.ts'
@@ -18,6 +18,7 @@ import { reportAlerts, reportReceivers } from '#model/notify/report.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, conflict, notFound, toErrorBody } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
+import { createOrUpdate } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { requireVersion } from '../server/version-guards.ts'
 import { formatOf, parseReceiverUrl, publicAddressOf, warningsOf } from './receiver-url.ts'
@@ -61,9 +62,8 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
     requireVersion(catalog, 'the parameter helo', { version: '0.8', role: 'manager' })
   const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
   if (renewed !== null) {
-    const { ID: id, Name, Address } = renewed
-    const ifVersion = catalog.get(receiverKind, id)?.version ?? null
-    await context.write([{ kind: 'update', object: objectOf(renewed), ifVersion }])
+    const { Name, Address } = renewed
+    await context.write([createOrUpdate(catalog, objectOf(renewed))])
     const result = { Name, Format: renewed.Format, Address, SigningKey: undefined, Warnings: [] }
     return sendJson(request, 200, { ...result, HasExisted: true })
   }
@@ -137,7 +137,7 @@ export const removeReceiver: ApiHandler<'DELETE /mesh/notifications/receivers/{}
   request,
 ) => {
   const { ID: id } = findReceiver((await context.linearizableView()).catalog, request.reference)
-  await context.write([{ kind: 'delete', ref: { kind: receiverKind, id }, ifVersion: null }])
+  await context.write([deleteChange(receiverKind, id, null)])
   request.res.writeHead(204).end()
 }
 

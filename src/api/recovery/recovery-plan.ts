@@ -8,7 +8,7 @@ import {
   targetKind,
   type BackupTarget,
 } from '#model/backup/target.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
+import { deleteChange, putChange, toJson, typedBody, updateChange } from '#model/catalog-object.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -115,11 +115,7 @@ export function planTargets(
   const formerNodes = formerNodesOf(catalog, snapshot)
   const duplicates = backupTargetsOf(catalog)
     .filter(({ Name, Address }) => Address === reached.Address && Name !== saved.Name)
-    .map(({ Name: id }): Change => ({
-      kind: 'delete',
-      ref: { kind: targetKind, id },
-      ifVersion: null,
-    }))
+    .map(({ Name }) => deleteChange(targetKind, Name, null))
   const targets = objectsOf(snapshot, targetKind).map((stored): Change => {
     const existing = catalog.get(targetKind, stored.id)
     const {
@@ -158,15 +154,8 @@ export function planTargets(
         ...(current?.RecoveredFolders ?? []),
       ]),
     ]
-    const object = {
-      ...stored,
-      body: toJson({ ...(hasBackups ? current : saved), RecoveredFolders }),
-    }
-    return [
-      existing
-        ? { kind: 'update', object, ifVersion: existing.version }
-        : { kind: 'create', object },
-    ]
+    const body = toJson({ ...(hasBackups ? current : saved), RecoveredFolders })
+    return [putChange({ ...stored, body }, existing?.version)]
   })
   return [...duplicates, ...targets, ...repositories]
 }
@@ -187,9 +176,7 @@ export function planReceivers(catalog: CatalogReader, ClusterID: string): Change
   return catalog.list(receiverKind).flatMap((stored): Change[] => {
     const receiver = typedBody(receiverKind, stored)
     if (receiver.ClusterID === ClusterID) return []
-    const { kind, id, claims, version } = stored
-    const object = { kind, id, claims, body: toJson({ ...receiver, ClusterID }) }
-    return [{ kind: 'update', object, ifVersion: version }]
+    return [updateChange(stored, { ...receiver, ClusterID })]
   })
 }
 
@@ -226,20 +213,12 @@ export function planLabels(catalog: CatalogReader, formerNodes: readonly FormerN
     if (Object.keys(labels).length === 0 || catalog.get(nodePresetKind, id)) return []
     const stored = catalog.get('node', id)
     if (successor === undefined || stored === undefined) {
-      return [
-        {
-          kind: 'create',
-          object: { kind: nodePresetKind, id, claims: [], body: { Labels: labels } },
-        },
-      ]
+      const object = { kind: nodePresetKind, id, claims: [], body: { Labels: labels } }
+      return [{ kind: 'create', object }]
     }
     const { Spec } = successor.body
-    const body = toJson({
-      ...successor.body,
-      Spec: { ...Spec, Labels: { ...labels, ...Spec.Labels } },
-    })
-    const object = { kind: 'node', id, claims: stored.claims, body }
-    return [{ kind: 'update', object, ifVersion: stored.version }]
+    const Labels = { ...labels, ...Spec.Labels }
+    return [updateChange(stored, { ...successor.body, Spec: { ...Spec, Labels } })]
   })
 }
 

@@ -2,6 +2,7 @@
 // that data.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import {
   currentData,
@@ -185,9 +186,12 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
     const hint = `replace it with meshctl secret rotate, or run meshctl backup target rm ${target.Name}`
     throw badRequest(`secret '${name}' is in use by backup target ${target.Name}`, undefined, hint)
   }
-  const ref = { kind: dataNameKind, id: body.NameID }
   return [
-    { kind: 'delete', ref, ifVersion: catalog.get(ref.kind, ref.id)?.version ?? null },
-    ...versions.map(({ id }): Change => ({ kind: 'delete', ref: { kind, id }, ifVersion: null })),
+    deleteChange(
+      dataNameKind,
+      body.NameID,
+      catalog.get(dataNameKind, body.NameID)?.version ?? null,
+    ),
+    ...versions.map(({ id }) => deleteChange(kind, id, null)),
   ]
 }

@@ -1,6 +1,6 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
-import type { BodyByKind, CatalogKind } from '#model/catalog-object.ts'
+import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
 import { ambiguous, notFound } from './api-error.ts'
 
 /** A catalog object with a typed body. */
@@ -47,9 +47,5 @@ export function findObject<Kind extends CatalogKind>(
 }
 
 /** Returns the change that creates `object`, or that replaces the version which `catalog` has. */
-export function createOrUpdate(catalog: CatalogReader, object: NewObject): Change {
-  const ifVersion = catalog.get(object.kind, object.id)?.version
-  return ifVersion === undefined
-    ? { kind: 'create', object }
-    : { kind: 'update', object, ifVersion }
-}
+export const createOrUpdate = (catalog: CatalogReader, object: NewObject): Change =>
+  putChange(object, catalog.get(object.kind, object.id)?.version)

@@ -1,4 +1,4 @@
-import { toJson } from '#model/catalog-object.ts'
+import { updateChange } from '#model/catalog-object.ts'
 import { isRunning, mayOverlapRuns, runsOf, startRun } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import type { ApiHandler } from '../server/api-context.ts'
@@ -24,8 +24,6 @@ export const runJob: ApiHandler<'POST /services/{}/run'> = async (context, reque
   }
   const nowMs = context.deps.clock.nowMs()
   const JobStatus = startRun(status, { nowMs, schedule, isRequested: true })
-  const { id, claims, version } = service
-  const object = { kind: 'service', id, claims, body: toJson({ ...service.body, JobStatus }) }
-  await context.write([{ kind: 'update', object, ifVersion: version }])
+  await context.write([updateChange(service, { ...service.body, JobStatus })])
   sendJson(request, 200, { JobIteration: JobStatus.JobIteration })
 }

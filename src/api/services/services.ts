@@ -1,7 +1,7 @@
 // Handlers for `/services`.
 import { retryWhile } from '#mesh/base/backoff.ts'
 import { generateId } from '#mesh/base/ids.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { deleteChange, toJson, updateChange } from '#model/catalog-object.ts'
 import { routingOf } from '#model/cluster/edge.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -232,17 +232,12 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
 ) => {
   context.requireManager()
   const auth = registryAuthOf(request.req)
-  const { id, claims, version, body } = findService(
-    await context.linearizableView(),
-    request.reference,
-  )
+  const service = findService(await context.linearizableView(), request.reference)
+  const { id, claims, body } = service
   const current = { ...body, Spec: withRegistryAuth(body.Spec, auth).spec }
   const target = neededRollbackSpecOf(viewOfDraft(id, { claims, body: toJson(body) }))
   const renewed = target === undefined ? current : withRenewedRollbackAuth(current)
-  if (!jsonEqual(renewed, body)) {
-    const object = { kind: 'service', id, claims, body: toJson(renewed) }
-    await context.write([{ kind: 'update', object, ifVersion: version }])
-  }
+  if (!jsonEqual(renewed, body)) await context.write([updateChange(service, renewed)])
   const isCleared = auth === null && !jsonEqual(renewed, body)
   const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
   sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
@@ -258,7 +253,7 @@ function isRollbackRequest(query: URLSearchParams): boolean {
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
 export const removeService: ApiHandler<'DELETE /services/{}'> = async (context, request) => {
   const { id } = findService(await context.linearizableView(), request.reference)
-  await context.write([{ kind: 'delete', ref: { kind: 'service', id }, ifVersion: null }])
+  await context.write([deleteChange('service', id, null)])
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 

@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
 import { createVolume, updateVolume, type VolumeView } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
@@ -44,7 +45,7 @@ export const importVolume: ApiHandler<'POST /mesh/volumes/{}/import'> = async (
       const Services = own.body.Services.filter((other) => other !== Service)
       changes.push(
         Services.length === 0
-          ? { kind: 'delete', ref: { kind: 'volume', id: own.id }, ifVersion: own.version }
+          ? deleteChange('volume', own.id, own.version)
           : updateVolume(own, { ...own.body, Services }),
       )
     }

@@ -1,6 +1,7 @@
 // Removes volumes: `DELETE /mesh/volumes/{reference}`, and Docker's `DELETE /volumes/{name}`.
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { listOf } from '#model/diagnosis/report.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '#model/observed.ts'
@@ -279,11 +280,7 @@ function endHome(
   return [deleteVolume(volume), createVolume(generateId(deps.random), fresh)]
 }
 
-const deleteVolume = ({ id, version }: VolumeView): Change => ({
-  kind: 'delete',
-  ref: { kind: 'volume', id },
-  ifVersion: version,
-})
+const deleteVolume = ({ id, version }: VolumeView): Change => deleteChange('volume', id, version)
 
 /** Removes copies that are no home. With the last one, an unused object without a home goes too. */
 async function removeCopies(
