@@ -5,23 +5,13 @@ import { includedMountsOf, sourceOnNode } from '#model/backup/planning/included-
 import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
-import { nodesOf, nodeView, type NodeView } from '#model/node.ts'
+import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LostMount } from '#model/responses/recovery.ts'
-import { servicesOf, serviceView, servingOf, type ServiceView } from '#model/service.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
-import { objectsOf } from './recovery-plan.ts'
-
-const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
-
-/** Lists the services of a snapshot, each with the spec that a restore gives it. */
-export const savedServicesOf = (snapshot: ClusterSnapshot): ServiceView[] =>
-  objectsOf(snapshot, 'service').map((it) => servingOf(serviceView({ ...it, ...unstored })))
-
-/** Lists the nodes of a snapshot. */
-export const savedNodesOf = (snapshot: ClusterSnapshot): NodeView[] =>
-  objectsOf(snapshot, 'node').map((it) => nodeView({ ...it, ...unstored }))
+import { bodiesOf, savedNodesOf, savedServicesOf } from './recovery-plan.ts'
 
 /** Sets `AwaitedBy` in the repository of each mount that has backups and was still in use. */
 export function withAwaitedMounts(snapshot: ClusterSnapshot): ClusterSnapshot {
@@ -57,11 +47,9 @@ export function withStoppedServices(
   changes: readonly Change[],
 ): Change[] {
   const waiting = new Set(
-    objectsOf(snapshot, repositoryKind)
-      .map((it) => typedBody(repositoryKind, it))
-      .flatMap(({ AwaitedBy = [], Outcomes }) =>
-        Outcomes.restore?.Result === 'succeeded' ? [] : AwaitedBy,
-      ),
+    bodiesOf(snapshot, repositoryKind).flatMap(({ AwaitedBy = [], Outcomes }) =>
+      Outcomes.restore?.Result === 'succeeded' ? [] : AwaitedBy,
+    ),
   )
   return changes.map((change) => {
     if (

@@ -8,16 +8,23 @@ import {
   targetKind,
   type BackupTarget,
 } from '#model/backup/target.ts'
-import { deleteChange, putChange, toJson, typedBody, updateChange } from '#model/catalog-object.ts'
+import {
+  deleteChange,
+  putChange,
+  toJson,
+  typedBody,
+  updateChange,
+  type CatalogKind,
+} from '#model/catalog-object.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
-import type { NodeSpec } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { nodesOf, type NodeView } from '#model/node.ts'
+import { nodesOf, nodeView, type NodeView } from '#model/node.ts'
 import { receiverKind } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LostVolume } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
+import { serviceView, servingOf, type ServiceView } from '#model/service.ts'
 import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
 import { updateVolume, volumeById } from '#model/volumes/volume.ts'
 import { restoredKinds } from '../cluster/restore-plan.ts'
@@ -36,15 +43,27 @@ export interface ReachedTarget extends Pick<
 export const objectsOf = ({ objects }: ClusterSnapshot, kind: string): NewObject[] =>
   objects.filter((object) => object.kind === kind)
 
+/** Lists the bodies of the objects of one kind in a snapshot. */
+export const bodiesOf = <Kind extends CatalogKind>(snapshot: ClusterSnapshot, kind: Kind) =>
+  objectsOf(snapshot, kind).map((object) => typedBody(kind, object))
+
+const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
+
+/** Lists the services of a snapshot, each with the spec that a restore gives it. */
+export const savedServicesOf = (snapshot: ClusterSnapshot): ServiceView[] =>
+  objectsOf(snapshot, 'service').map((it) => servingOf(serviceView({ ...it, ...unstored })))
+
+/** Lists the nodes of a snapshot. */
+export const savedNodesOf = (snapshot: ClusterSnapshot): NodeView[] =>
+  objectsOf(snapshot, 'node').map((it) => nodeView({ ...it, ...unstored }))
+
 /**
  * Finds the target that held this backup. Its address may have changed since.
  *
  * @throws ApiError 409 if the state has none with this password.
  */
 export function savedTargetOf(snapshot: ClusterSnapshot, reached: ReachedTarget): BackupTarget {
-  const targets = objectsOf(snapshot, targetKind)
-    .map((object) => typedBody(targetKind, object))
-    .filter(({ Password }) => Password === reached.Password)
+  const targets = bodiesOf(snapshot, targetKind).filter((it) => it.Password === reached.Password)
   const target = targets.find(({ Address }) => Address === reached.Address) ?? targets[0]
   if (target !== undefined) return target
   throw conflict('the backup of the state names no target with this password')
@@ -181,11 +200,7 @@ export function planReceivers(catalog: CatalogReader, ClusterID: string): Change
 }
 
 /** A node of the lost cluster. */
-export interface FormerNode {
-  readonly id: string
-  readonly name: string
-  readonly hostname: string
-  readonly labels: NonNullable<NodeSpec['Labels']>
+export interface FormerNode extends NodeView {
   /** The node of the same name in this cluster. */
   readonly successor: NodeView | undefined
 }
@@ -193,15 +208,10 @@ export interface FormerNode {
 /** Matches the nodes of the snapshot with those of this cluster by name. */
 export function formerNodesOf(catalog: CatalogReader, snapshot: ClusterSnapshot): FormerNode[] {
   const nodes = nodesOf(catalog).filter(({ state }) => state !== 'down')
-  return objectsOf(snapshot, 'node').map((object) => {
-    const { Spec, Description } = typedBody('node', object)
-    const name = Spec.Name || Description.Hostname
-    const hostname = Description.Hostname
-    const successor = nodes.find(
-      (it) => it.name === name || it.body.Description.Hostname === hostname,
-    )
-    return { id: object.id, name, hostname, labels: Spec.Labels ?? {}, successor }
-  })
+  return savedNodesOf(snapshot).map((node) => ({
+    ...node,
+    successor: nodes.find((it) => it.name === node.name || it.hostname === node.hostname),
+  }))
 }
 
 /** Gives each node the labels of its predecessor, now or when it joins. Labels that it has win. */
@@ -229,9 +239,7 @@ export function lostVolumesOf(
   formerNodes: readonly FormerNode[],
 ): LostVolume[] {
   const { catalog } = view
-  const repositories = objectsOf(snapshot, repositoryKind).map((it) =>
-    typedBody(repositoryKind, it),
-  )
+  const repositories = bodiesOf(snapshot, repositoryKind)
   return objectsOf(snapshot, 'volume').flatMap((saved) => {
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []

@@ -32,8 +32,14 @@ import type { Restic } from '#node/backup/restic.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { unavailable } from '../server/api-error.ts'
-import { savedNodesOf, savedServicesOf } from './awaited-mounts.ts'
-import { formerNodesOf, objectsOf, type ReachedTarget } from './recovery-plan.ts'
+import {
+  bodiesOf,
+  formerNodesOf,
+  objectsOf,
+  savedNodesOf,
+  savedServicesOf,
+  type ReachedTarget,
+} from './recovery-plan.ts'
 
 /** What the recovery has read, and what it may take. */
 interface SurveyInput {
@@ -73,8 +79,7 @@ export async function surveyTargets(
     withDeadline(context.deps.clock, listTimeoutMs, run)
   const owners = ownersOf(snapshot)
   const warnings: string[] = []
-  for (const object of objectsOf(snapshot, targetKind)) {
-    const target = typedBody(targetKind, object)
+  for (const target of bodiesOf(snapshot, targetKind)) {
     const Target = target.Name
     const accessOf = accessToSaved(target, input)
     // A silence must not decide which backup is taken, and a lasting fault must not prevent the recovery.
@@ -178,8 +183,7 @@ function accessToSaved(
   const { Address, HostKeys, Password, StoreNode: node } = isReached ? reached : target
   const successor = formerNodesOf(view.catalog, snapshot).find(({ id }) => id === node)?.successor
   const StoreNode = successor?.id ?? node
-  const secret = objectsOf(snapshot, 'secret')
-    .map((it) => typedBody('secret', it))
+  const secret = bodiesOf(snapshot, 'secret')
     .filter(({ Spec }) => Spec.Name === target.Secret)
     .toSorted((left, right) => right.Revision - left.Revision)[0]
   const given = reached.credentials && Buffer.from(reached.credentials).toString('base64')
