@@ -1,6 +1,4 @@
 // What the doctor and the debug bundle share: this node's parts, and the limits of slow queries.
-import { json } from 'node:stream/consumers'
-import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { ObservedParts } from '#node/doctor/node-parts.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -16,23 +14,16 @@ export const slowQueryLimits = { timeoutMs: 30_000, retryWithinMs: 4000 }
 /** Returns the parts of this node that `src/node/doctor` reads. */
 export function observedPartsOf({ deps, engine }: ApiContext): ObservedParts {
   const { node, view, version, ingressPorts, clock } = deps
-  const readers = engineReadersOf(engine, clock)
+  const readers = engineReadersOf(engine)
   return { ...deps.diagnostics, node, view, version, ingressPorts, clock, ...readers }
 }
 
 /** Returns the functions through which the probes read an engine. */
 export function engineReadersOf(
   engine: ApiContext['engine'],
-  clock: ObservedParts['clock'],
 ): Pick<ObservedParts, 'readEngine' | 'readDockerd'> {
   const readEngine =
-    engine &&
-    ((path: string) =>
-      withDeadline(
-        clock,
-        engineTimeoutMs,
-        async (signal) => (await json(await engine.get(path, signal))) as JsonFields,
-      ))
+    engine && ((path: string) => engine.jsonWithin<JsonFields>(path, engineTimeoutMs))
   const readDockerd = () => engine?.dockerd.read() ?? Promise.resolve(null)
   return { readEngine, readDockerd }
 }

@@ -1,7 +1,5 @@
 // Finds networks: those of the cluster, and those of this node's engine.
-import { json } from 'node:stream/consumers'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { Network } from '#model/docker.ts'
 import { isSwarmNetwork, overlayLabel } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -44,6 +42,9 @@ export function findNetworkByPrefix(
 
 const engineTimeoutMs = 15_000
 
+const isLocal = (network: ApiNetwork): boolean =>
+  network.Labels?.[overlayLabel] === undefined && !isSwarmNetwork(network)
+
 /**
  * Lists the networks of this node's engine, without the bridges of overlays and the networks of a Swarm.
  *
@@ -51,17 +52,14 @@ const engineTimeoutMs = 15_000
  * @returns Null if the engine does not respond. The `process` runtime has no networks.
  */
 export async function listEngineNetworks(
-  { engine, deps }: ApiContext,
+  { engine }: ApiContext,
   url = '/networks',
 ): Promise<ApiNetwork[] | null> {
   if (engine === null) return []
-  const read = async (signal: AbortSignal): Promise<ApiNetwork[]> => {
-    const networks = (await json(await engine.get(url, signal))) as ApiNetwork[] | null
-    return (networks ?? []).filter(
-      (each) => each.Labels?.[overlayLabel] === undefined && !isSwarmNetwork(each),
-    )
-  }
-  return withDeadline(deps.clock, engineTimeoutMs, read).catch(() => null)
+  return engine
+    .jsonWithin<ApiNetwork[] | null>(url, engineTimeoutMs)
+    .then((networks) => (networks ?? []).filter(isLocal))
+    .catch(() => null)
 }
 
 /**

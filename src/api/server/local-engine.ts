@@ -101,14 +101,12 @@ export class LocalEngine {
   }
 
   /**
-   * The response to a request without a body.
+   * The response to a GET of `url`.
    *
    * @throws ApiError 503 if the engine does not give it.
    */
-  async json(url: string, method = 'GET'): Promise<unknown> {
-    const read = async (signal: AbortSignal): Promise<unknown> =>
-      json(await this.#call(clampVersion(url, await this.#probe(signal)), signal, method))
-    return withDeadline(this.#clock, probeTimeoutMs, read).catch((error: Error) => {
+  json(url: string): Promise<unknown> {
+    return this.jsonWithin(url, probeTimeoutMs).catch((error: Error) => {
       throw engineUnreachable(error.message)
     })
   }
@@ -151,9 +149,13 @@ export class LocalEngine {
 
   /** The response to a GET of `url`; null if the engine does not give it promptly. */
   optionalJson(url: string): Promise<JsonFields | null> {
-    const read = async (signal: AbortSignal): Promise<JsonFields> =>
-      (await json(await this.get(url, signal))) as JsonFields
-    return withDeadline(this.#clock, optionalTimeoutMs, read).catch(() => null)
+    return this.jsonWithin<JsonFields>(url, optionalTimeoutMs).catch(() => null)
+  }
+
+  /** Like `get`, with a time limit. It parses the body, and does not validate it. */
+  jsonWithin<Body>(url: string, timeoutMs: number): Promise<Body> {
+    const read = async (signal: AbortSignal) => (await json(await this.get(url, signal))) as Body
+    return withDeadline(this.#clock, timeoutMs, read)
   }
 
   /**

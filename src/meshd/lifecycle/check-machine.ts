@@ -17,7 +17,7 @@ export async function checkMachine(
 ): Promise<DoctorReport> {
   const { dataDir, controlPort, gossipPort, dataPathPort } = config
   const portProblems = await tryPorts(config)
-  const parts = { ...engineReadersOf(engine, clock), dataDir, clock, networks: () => null }
+  const parts = { ...engineReadersOf(engine), dataDir, clock, networks: () => null }
   const networkError = engine && (await findRefusedRules())
   return diagnoseMachine(await observeMachine(parts, networkError ? { networkError } : {}), {
     ports: `${controlPort}/tcp, ${gossipPort}/tcp, ${gossipPort}/udp and ${dataPathPort}/tcp`,
