@@ -197,14 +197,10 @@ const responseSchema = z.object({
 type TimedObservation = z.infer<typeof responseSchema>
 
 /** Returns a function whose concurrent calls for one API share the result of the first. */
-function shared<T, Rest extends unknown[]>(
-  run: (context: ApiContext, ...rest: Rest) => Promise<T>,
-) {
+function shared<T>(run: (context: ApiContext) => Promise<T>) {
   const running = new WeakMap<ApiContext, Promise<T>>()
-  return (context: ApiContext, ...rest: Rest): Promise<T> =>
-    running.getOrInsertComputed(context, () =>
-      run(context, ...rest).finally(() => running.delete(context)),
-    )
+  return (context: ApiContext): Promise<T> =>
+    running.getOrInsertComputed(context, () => run(context).finally(() => running.delete(context)))
 }
 
 const probe = shared(async (context) => {

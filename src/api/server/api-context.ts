@@ -24,12 +24,10 @@ import { queryFlag, type EndpointRequest, type RequestContext } from './request-
 import { StreamLimiter } from './streaming.ts'
 import { engineError, portInUseError, rpcError, type SwarmError } from './swarm-errors.ts'
 
-const maxStreams = 256
-
 /** The state that all API handlers share, and their access to the catalog for reads and writes. */
 export class ApiContext {
   readonly deps: ApiDeps
-  readonly streams = new StreamLimiter(maxStreams)
+  readonly streams = new StreamLimiter()
   /** Null with the `process` runtime. */
   readonly engine: LocalEngine | null
   /** Logs the requests that users may not send, at a limited rate. */

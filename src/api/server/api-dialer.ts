@@ -33,16 +33,12 @@ export interface NodeEndpoint {
 
 /** Connects to the API of other nodes over mutual TLS, with one connection pool for each node. */
 export class ApiDialer implements Disposable {
-  readonly #self: IdentitySource
-  readonly #clock: Clock
+  readonly #deps: DialerDeps
   readonly #maxSockets: number
-  readonly #detours: Detours | undefined
   readonly #endpoints = new Map<NodeId, NodeEndpoint & { readonly agent: MemberAgent }>()
 
-  constructor(self: IdentitySource, clock: Clock, maxSockets = 32, detours?: Detours) {
-    this.#detours = detours
-    this.#self = self
-    this.#clock = clock
+  constructor(deps: DialerDeps, maxSockets = 32) {
+    this.#deps = deps
     this.#maxSockets = maxSockets
   }
 
@@ -54,12 +50,7 @@ export class ApiDialer implements Disposable {
     const cached = this.#endpoints.get(node)
     if (cached?.target === target) return cached
     cached?.agent.destroy()
-    const member = {
-      self: this.#self,
-      clock: this.#clock,
-      expectedNode: node,
-      detours: this.#detours,
-    }
+    const member = { ...this.#deps, expectedNode: node }
     const endpoint = { target, agent: new MemberAgent(member, this.#maxSockets) }
     this.#endpoints.set(node, endpoint)
     return endpoint
@@ -85,17 +76,14 @@ export class ApiDialer implements Disposable {
   }
 }
 
-/** `identity` is read for each new connection, because certificates are renewed. */
-interface IdentitySource {
-  readonly identity: NodeIdentity
+interface DialerDeps {
+  /** `identity` is read for each new connection, because certificates are renewed. */
+  readonly node: { readonly identity: NodeIdentity }
+  readonly clock: Clock
+  readonly detours: Detours
 }
 
-interface MemberAgentOptions {
-  readonly self: IdentitySource
-  readonly clock: Clock
-  readonly expectedNode: NodeId
-  readonly detours: Detours | undefined
-}
+type MemberAgentOptions = DialerDeps & { readonly expectedNode: NodeId }
 
 /** Below `responseTimeoutMs`, after which most callers close the connection. */
 const stalledHandshakeMs = 2500
@@ -124,7 +112,7 @@ class MemberAgent extends Agent {
   ): TLSSocket | undefined {
     const { detours, expectedNode } = this.#options
     const target = { node: expectedNode, port: 'control' } as const
-    if (detours?.isNeeded(target) === true && callback !== undefined) {
+    if (detours.isNeeded(target) && callback !== undefined) {
       void detours.request(target).then((ticket) => {
         const socket = this.#connect(ticket ?? { host, port })
         const address = formatHostPort({ host, port })
@@ -136,25 +124,25 @@ class MemberAgent extends Agent {
       return undefined
     }
     const socket = this.#connect({ host, port })
-    if (detours !== undefined) socket.once('close', detours.watch(expectedNode))
+    socket.once('close', detours.watch(expectedNode))
     let isReached = false
-    const report = (): void => detours?.reportHandshakeTimeout(expectedNode)
+    const report = (): void => detours.reportHandshakeTimeout(expectedNode)
     socket.once('connect', () => {
       isReached = true
       const cancel = afterRunning(this.#options.clock, stalledHandshakeMs, report)
       socket.once('secureConnect', cancel).once('close', cancel)
     })
     socket.once('close', () => {
-      if (!isReached) detours?.reportFailure(target, formatHostPort({ host, port }))
+      if (!isReached) detours.reportFailure(target, formatHostPort({ host, port }))
     })
     return socket
   }
 
   #connect(to: HostPort | DetourTicket): TLSSocket {
-    const { self, clock, expectedNode, detours } = this.#options
-    const { identity } = self
+    const { node, clock, expectedNode, detours } = this.#options
+    const { identity } = node
     const tlsOptions = clientTlsOptions(identity, { alpn: memberApiAlpn })
-    const createSocket = detours?.socketFactoryFor(expectedNode)
+    const createSocket = detours.socketFactoryFor(expectedNode)
     const tcp = 'relay' in to ? connectThrough(to) : createSocket && connectTcp(to, createSocket)
     const where = tcp === undefined ? to : { socket: tcp }
     const socket = connect({ ...tlsOptions, ...where, timeout: 10_000 })

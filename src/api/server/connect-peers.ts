@@ -25,7 +25,7 @@ const maxStreamsPerNode = 256
 export function connectPeers(deps: PeerClientDeps, scope: AsyncDisposableStack) {
   const { node, view, clock, detours } = deps
   const openPool = (maxSockets?: number): ApiDeps['dialApi'] => {
-    const dialer = scope.use(new ApiDialer(node, clock, maxSockets, detours))
+    const dialer = scope.use(new ApiDialer(deps, maxSockets))
     node.onIdentity(() => dialer.renew())
     detours.onStale((peer) => dialer.renewNode(peer))
     return (to) => dialer.endpoint(to, controlAddressOf(view(), node.self, to))
@@ -44,7 +44,7 @@ export function createStreams({ node, view, clock, detours }: PeerClientDeps): N
     clock,
     request: (to, path, options) => {
       // A stream never returns its connection, so there is no pool to keep.
-      const dialer = new ApiDialer(node, clock, 1, detours)
+      const dialer = new ApiDialer({ node, clock, detours }, 1)
       return requestTo(dialer.endpoint(to, controlAddressOf(view(), node.self, to)), path, options)
     },
   })

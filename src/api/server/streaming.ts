@@ -5,14 +5,11 @@ import type { EndpointName, ResponseOf } from '#model/responses/endpoints/endpoi
 import { unavailable } from './api-error.ts'
 import { writeJson } from './request-context.ts'
 
+const maxStreams = 256
+
 /** Limits the number of concurrent streaming responses. */
 export class StreamLimiter {
-  readonly #maxStreams: number
   #activeStreams = 0
-
-  constructor(maxStreams: number) {
-    this.#maxStreams = maxStreams
-  }
 
   /**
    * Counts `res` as a stream until it closes.
@@ -20,10 +17,10 @@ export class StreamLimiter {
    * @throws ApiError 503 if the limit is reached.
    */
   acquire(res: ServerResponse): void {
-    if (this.#activeStreams >= this.#maxStreams) {
+    if (this.#activeStreams >= maxStreams) {
       throw unavailable(
         'too many open streams on this node',
-        `it serves at most ${this.#maxStreams} log and event streams at a time`,
+        `it serves at most ${maxStreams} log and event streams at a time`,
         'close one of them, or use another node',
       )
     }

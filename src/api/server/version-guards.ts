@@ -8,17 +8,16 @@ interface Requirement {
   readonly version: string
   /** Without it, every node must have the version. */
   readonly role?: 'manager'
-  readonly hint?: string
 }
 
 /** @throws ApiError 409 that names `feature`, and the first node that is too old for it. */
 export function requireVersion(
   catalog: CatalogReader,
   feature: string,
-  { version, role, hint = 'upgrade that node' }: Requirement,
+  { version, role }: Requirement,
 ): void {
   const [older] = nodesOlderThan(catalog, version, role)
   if (older === undefined) return
   const what = `${feature} needs meshd ${version} on every ${role ?? 'node'}`
-  throw conflict(what, `node ${older}`, hint)
+  throw conflict(what, `node ${older}`, 'upgrade that node')
 }

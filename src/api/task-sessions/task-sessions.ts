@@ -32,6 +32,7 @@ const sessionPath = /^\/tasks\/([\w.-]+)\/(?:exec|ports\/([1-9]\d{0,4}))$/
 const relayTimeoutMs = 20_000
 /** A node that is down is still tried, because only its gossip port may be blocked. */
 const downNodeTimeoutMs = 3000
+const maxSessions = 128
 const switchingProtocols = `HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: ${sessionProtocol}\r\n\r\n`
 
 /** Whether an upgrade of this path opens a task session. */
@@ -40,13 +41,11 @@ export const isTaskSessionPath = (path: string): boolean => sessionPath.test(pat
 /** The sessions that this node serves or relays. */
 export class TaskSessions {
   readonly #context: ApiContext
-  readonly #maxSessions: number
   /** Upgraded connections, which the HTTP server no longer tracks or closes. */
   readonly #sockets = new Set<Socket>()
 
-  constructor(context: ApiContext, maxSessions = 128) {
+  constructor(context: ApiContext) {
     this.#context = context
-    this.#maxSessions = maxSessions
   }
 
   /**
@@ -90,10 +89,10 @@ export class TaskSessions {
   }
 
   #track(socket: Socket): void {
-    if (this.#sockets.size >= this.#maxSessions) {
+    if (this.#sockets.size >= maxSessions) {
       throw unavailable(
         'too many sessions on this node',
-        `it serves at most ${this.#maxSessions} commands and forwarded ports at a time`,
+        `it serves at most ${maxSessions} commands and forwarded ports at a time`,
         'end one of them',
       )
     }
