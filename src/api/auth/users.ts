@@ -3,6 +3,7 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import {
   createRootCa,
@@ -140,13 +141,9 @@ const findUsers = (catalog: CatalogReader, name: string): ApiUser[] =>
   usersOf(catalog).filter(({ Name }) => Name.toLowerCase() === name.toLowerCase())
 
 function parsePublicKey(pem: string): Uint8Array {
-  try {
-    const key = createPublicKey(pem)
-    if (key.asymmetricKeyDetails?.namedCurve === 'prime256v1')
-      return key.export({ type: 'spki', format: 'der' })
-  } catch {
-    // It is reported below.
-  }
+  const key = orNull(() => createPublicKey(pem))
+  if (key?.asymmetricKeyDetails?.namedCurve === 'prime256v1')
+    return key.export({ type: 'spki', format: 'der' })
   throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
 }
 

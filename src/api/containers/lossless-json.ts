@@ -1,6 +1,7 @@
 // JSON that passes between a client and the engine, with a few fields changed.
 import * as z from 'zod'
 import { isJsonObject } from '#mesh/base/json.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 
 /** Node has these, and TypeScript does not declare them yet. */
 const losslessJson = JSON as unknown as {
@@ -13,15 +14,13 @@ const losslessJson = JSON as unknown as {
 
 /** Parses JSON and keeps the digits of 64-bit integers, such as ulimits. Null if it is malformed. */
 export function parseLossless(body: Buffer): unknown {
-  try {
-    return losslessJson.parse(body.toString(), (_key, value, { source }) =>
+  return orNull(() =>
+    losslessJson.parse(body.toString(), (_key, value, { source }) =>
       typeof value === 'number' && !Number.isSafeInteger(value)
         ? losslessJson.rawJSON(source)
         : value,
-    )
-  } catch {
-    return null
-  }
+    ),
+  )
 }
 
 /** Serialises what `parseLossless` has returned. */

@@ -13,6 +13,7 @@ import { parseConstraints } from '#model/edge/traefik/constraints.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isDown, observedHealth } from '#node/routing/node-health.ts'
+import { nodeNameOf } from '../cluster/node-role.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
 import { findObject } from '../server/lookup.ts'
@@ -49,8 +50,7 @@ export function changeProviders(
   removed: readonly string[],
 ): ContainerProvider[] {
   const providers = new Map(current.map((one) => [one.Node, one]))
-  const find = (name: string) =>
-    findObject(catalog, 'node', name, ({ id }) => nodeById(catalog, id)?.name ?? '')
+  const find = (name: string) => findObject(catalog, 'node', name, nodeNameOf)
   // A node that has left the cluster has only its id.
   for (const name of removed) if (!providers.delete(name)) providers.delete(find(name).id)
   if (added.length > 0) requireVersion(catalog, 'a route to a container', { version: '0.8' })

@@ -7,7 +7,7 @@ import type { NetworkSpec } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notImplemented, type ApiError } from '../server/api-error.ts'
-import { parseJsonBody, readBody } from '../server/request-body.ts'
+import { parseJsonBody, readBody, readJson } from '../server/request-body.ts'
 import { sendJson } from '../server/request-context.ts'
 import { rpcError } from '../server/swarm-errors.ts'
 import { ingressNetworkOf } from './ingress-network.ts'
@@ -47,7 +47,7 @@ export const validateNetwork: ApiHandler<'POST /mesh/networks/validate'> = async
   request,
 ) => {
   context.requireManager()
-  const { spec } = parseNetworkRequest(parseJsonBody(await readBody(request.req)))
+  const { spec } = parseNetworkRequest(await readJson(request.req))
   const view = await context.linearizableView()
   checkUnique(spec, view)
   draftNetwork(spec, view)

@@ -1,5 +1,6 @@
 // What follows from the URL of a receiver.
 import { isIP } from 'node:net'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { isLoopbackHost, isMailUrl, parseMailUrl } from '#model/notify/mail-url.ts'
 import type { MessageFormat } from '#model/notify/receiver.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -11,11 +12,8 @@ export function parseReceiverUrl(text: string): URL {
     const why = 'it must start with https://, http://, smtp:// or smtps://, and name a host'
     throw badRequest('invalid URL', why, 'in a password, write / ? and # as %2F %3F and %23')
   }
-  try {
-    decodeURIComponent(`${url.username}:${url.password}`)
-  } catch {
+  if (orNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null)
     throw badRequest('invalid URL', 'its user or password has a bare %', 'write that as %25')
-  }
   const target = isMailUrl(url) ? parseMailUrl(url) : null
   if (target !== null && 'why' in target) throw badRequest('invalid URL', target.why, target.hint)
   return url

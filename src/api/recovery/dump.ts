@@ -10,6 +10,7 @@ import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
+import { closingSignal } from '../server/streaming.ts'
 import { onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { chooseBackup, timeOrId, type BackupOwner } from './choose-backup.ts'
 
@@ -39,11 +40,9 @@ export const sendDump: ApiHandler<'GET /mesh/volumes/{}/dump'> = async (context,
   })
   const target = backupTargetByName(view.catalog, backup.Target)
   if (target === undefined) throw notFound('backup target', backup.Target)
-  const closed = new AbortController()
-  res.once('close', () => closed.abort())
   if (res.destroyed) return
   const access = accessTo(view.catalog, target, backup.Repository, repositoryPassword)
-  const restic = context.deps.openRepository(access, closed.signal)
+  const restic = context.deps.openRepository(access, closingSignal(request.req, res))
   // This repairs an unreadable index before the response begins.
   await restic.sizeOf(backup.Snapshot)
   const origin: DumpOrigin = {

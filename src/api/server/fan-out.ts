@@ -1,4 +1,3 @@
-import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import QuickLRU from 'quick-lru'
 import type * as z from 'zod'
@@ -9,6 +8,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { DeadlineError, withDeadline } from '#platform/runtime/deadline.ts'
 import {
@@ -140,9 +140,7 @@ export class FanOut {
     const { method, path, timeoutMs, isSlow } = call
     return withDeadline(clock, timeoutMs, async (signal) => {
       const request = requestTo(isSlow ? dialStream(id) : dialApi(id), path, { method, signal })
-      // An error after the response has begun is reported by the response.
-      request.on('error', () => {}).end()
-      const [response] = (await once(request, 'response')) as [IncomingMessage]
+      const response = await responseTo(request)
       return { status: response.statusCode ?? 500, message: await readErrorMessage(response) }
     }).catch((error: unknown) => ({ status: 503, message: describeFault(error) }))
   }

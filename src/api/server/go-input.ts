@@ -1,5 +1,6 @@
 // Rewrites a JSON value as Go's `encoding/json` would read it into the types of a schema.
 import * as z from 'zod'
+import { isJsonObject } from '#mesh/base/json.ts'
 import { memoize } from '#model/catalog-object.ts'
 
 /** What a schema says about input that is accepted although it has no effect. */
@@ -81,12 +82,9 @@ export function readAsGo(
 
 const printable = (key: string): string => key.slice(0, 64).replace(/[^ -~]/g, '?')
 
-const isPlainObject = (value: unknown): value is object =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
 /** Go reads `Labels` and `labels` into the same map or struct. */
 const merge = (first: unknown, second: unknown): unknown =>
-  isPlainObject(first) && isPlainObject(second) ? { ...first, ...second } : second
+  isJsonObject(first) && isJsonObject(second) ? { ...first, ...second } : second
 
 function zeroValueOf(schema: z.core.$ZodType): unknown {
   if (schema instanceof z.ZodString) return ''

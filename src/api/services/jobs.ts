@@ -3,16 +3,15 @@ import { isRunning, mayOverlapRuns, runsOf, startRun } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
-import { findObject } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
+import { findService } from './services.ts'
 
 /**
  * `POST /services/{id}/run`, an extension: starts a run of a job. Unlike an update, it leaves the
  * spec and the rollback target as they are.
  */
 export const runJob: ApiHandler<'POST /services/{}/run'> = async (context, request) => {
-  const { catalog } = await context.linearizableView()
-  const service = findObject(catalog, 'service', request.reference, (one) => one.body.Spec.Name)
+  const service = findService(await context.linearizableView(), request.reference)
   const { Spec, JobStatus: status } = service.body
   if (status === undefined) {
     throw badRequest(`service ${Spec.Name} is not a job`, 'only a job runs to completion')

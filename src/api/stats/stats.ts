@@ -1,7 +1,7 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
-import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
+import { findService } from '../services/services.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
 import {
   historyReportSchema,
@@ -15,7 +15,7 @@ import { historySteps } from '#node/usage/traffic-recorder.ts'
 export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, request) => {
   context.requireManager()
   const reference = request.query.get('service')
-  const serviceId = reference === null ? null : findServiceId(context, reference)
+  const serviceId = reference === null ? null : findService(context.localView(), reference).id
   const hasTasks = serviceId !== null || queryFlag(request.query, 'tasks')
   const stats = await context.fanOut.queryShared(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
@@ -36,7 +36,7 @@ export const getServiceHistory: ApiHandler<'GET /mesh/stats/services/{}'> = asyn
   request,
 ) => {
   context.requireManager()
-  const id = findServiceId(context, request.reference)
+  const id = findService(context.localView(), request.reference).id
   const { traffic, routeTable } = context.deps
   const local = () => traffic.history(id, historySteps)
   const history = await context.fanOut.queryShared(
@@ -58,6 +58,3 @@ export const reportHistory: ApiHandler<'GET /mesh/stats/self/{}'> = ({ deps }, r
 
 const localReport = async ({ deps }: ApiContext): Promise<StatsReport> =>
   toStatsReport(deps.traffic, await deps.sampler.read())
-
-const findServiceId = (context: ApiContext, reference: string): string =>
-  findObject(context.localView().catalog, 'service', reference, ({ body }) => body.Spec.Name).id

@@ -22,8 +22,8 @@ import { planWake } from '#model/traffic/sleep.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { findObject } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { findService } from '../services/services.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { storeWake } from './waker.ts'
 import { renderChanges } from './canary-changes.ts'
@@ -31,9 +31,8 @@ import { renderChanges } from './canary-changes.ts'
 /** Maximum number of preview tokens. A new one replaces the oldest. */
 const maxPreviews = 16
 
-function findServiceView({ catalog }: ClusterView, reference: string): ServiceView {
-  const { id } = findObject(catalog, 'service', reference, ({ body }) => body.Spec.Name)
-  const service = serviceById(catalog, id)
+function findServiceView(view: ClusterView, reference: string): ServiceView {
+  const service = serviceById(view.catalog, findService(view, reference).id)
   assert(service !== undefined, 'a service that was found has a view')
   return service
 }
