@@ -112,11 +112,7 @@ export function examineRoutes(
     count: compiled.routers.length,
     ...(constraints.length > 0 && { selection: { constraints, nodes } }),
     broken: [
-      ...broken.flatMap((linked) =>
-        describeProblems(linked)
-          .slice(-1)
-          .map((text) => `${ownerOf(linked)}: ${text}`),
-      ),
+      ...broken.flatMap((linked) => problemsWithOwner(linked).slice(-1)),
       ...compiled.services.flatMap((one) =>
         one.container ? one.mesh.problems.map((text) => `${describeOwner(one)}: ${text}`) : [],
       ),
@@ -283,7 +279,7 @@ function effectsOnOtherStacks(
     routers
       .filter(({ service, problems }) => problems.length > 0 && service.id !== changed.id)
       .filter(({ service, conflict }) => conflict !== undefined || !isSameStack(service, changed))
-      .flatMap((linked) => describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`))
+      .flatMap(problemsWithOwner)
   const known = new Set([...problemsIn(before), ...before.exposures])
   const exposures = after.exposures.filter((text) => !text.startsWith(`service ${changed.name}:`))
   return [...problemsIn(after), ...exposures].filter((text) => !known.has(text))
@@ -306,9 +302,7 @@ export function allRouteWarnings(view: ClusterView, settings: EdgeSettings): str
     ...withOwners(compiled, compiled.problems).flatMap(([owner, texts]) =>
       texts.map((text) => `${describeOwner(owner)}: ${shorten(text)}`),
     ),
-    ...compiled.routers.flatMap((linked) =>
-      describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`),
-    ),
+    ...compiled.routers.flatMap(problemsWithOwner),
     ...listingProblemsOf(view).map(
       ({ subject, problem, hint }) => `${subject}: ${problem}; ${hint}`,
     ),
@@ -333,6 +327,9 @@ function describeProblems(linked: LinkedRouter): string[] {
   const effect = { active: '', off: ' is not served', inactive: ' is inactive', closed }[state]
   return problems.map((problem) => `route ${router.name}${effect}: ${shorten(problem)}`)
 }
+
+const problemsWithOwner = (linked: LinkedRouter): string[] =>
+  describeProblems(linked).map((text) => `${ownerOf(linked)}: ${text}`)
 
 function boundWarnings(warnings: readonly string[]): string[] {
   const more = warnings.length - maxWarnings
