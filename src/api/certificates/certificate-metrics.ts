@@ -5,7 +5,7 @@ import type { Metric } from '../server/exposition.ts'
 
 /** The expiry of each certificate and, on managers, the failures of each order. */
 export function certificateMetrics(catalog: CatalogReader): Metric[] {
-  const metrics: Metric[] = [
+  return [
     {
       name: 'meshd_certificate_expiry_timestamp_seconds',
       help: 'Unix time at which a certificate of the edge expires.',
@@ -24,5 +24,4 @@ export function certificateMetrics(catalog: CatalogReader): Metric[] {
       ),
     },
   ]
-  return metrics.filter(({ samples }) => samples.length > 0)
 }

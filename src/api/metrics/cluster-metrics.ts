@@ -1,8 +1,9 @@
+import { nodeId } from '#mesh/base/ids.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
 import { diskPressureOf } from '#model/disk/pressure.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { nodeNameOf } from '../cluster/node-role.ts'
 import { listObjects } from '../server/lookup.ts'
 import { countServiceTasks, isDaemonUp } from '../server/render.ts'
 import { gaugeOver, type Metric } from '../server/exposition.ts'
@@ -14,20 +15,14 @@ export function clusterMetrics(view: ClusterView): Metric[] {
     .map((one) => ({ labels: { service: one.body.Spec.Name }, ...countServiceTasks(one, view) }))
   const byService = gaugeOver(services)
   const byNode = gaugeOver(
-    nodesOf(view.catalog).map(({ id, name, role }) => ({
-      id,
-      labels: { node: name, node_id: id, role },
+    listObjects(view.catalog, 'node').map((node) => ({
+      id: nodeId(node.id),
+      isUp: isDaemonUp(node, view),
+      labels: { node: nodeNameOf(node), node_id: node.id, role: node.body.Spec.Role },
     })),
   )
-  const upIds = new Set(
-    listObjects(view.catalog, 'node')
-      .filter((node) => isDaemonUp(node, view))
-      .map(({ id }) => id),
-  )
   return [
-    byNode('meshd_node_up', 'Whether the daemon of a node is reachable.', ({ id }) =>
-      Number(upIds.has(id)),
-    ),
+    byNode('meshd_node_up', 'Whether the daemon of a node is reachable.', (it) => Number(it.isUp)),
     byNode(
       'meshd_node_disk_fault',
       'Whether the disk of the data directory of a node is full, hangs or rejects writes.',

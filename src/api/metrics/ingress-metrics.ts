@@ -1,4 +1,3 @@
-import { nodeId } from '#mesh/base/ids.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
@@ -41,7 +40,8 @@ interface IngressStats {
 /** Converts the counters of this node's ingress to metrics, with names in place of ids. */
 export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[] {
   const { counts, drains, failover } = stats
-  const labels = new LabelResolver(view)
+  const labels = labelResolver(view)
+  const tunnels = [...view.observed.dataPath].map(([id, isUp]) => ({ id, up: Number(isUp) }))
   const drained = [...drains.byService].map(([id, count]) => ({ id, ...count }))
   return [
     ...metricsOf('meshd_ingress_', trafficSpecs, counts.ports, labels.listener),
@@ -50,7 +50,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_http_task_', httpSpecs, counts.httpTasks, labels.listener),
     ...metricsOf('meshd_route_', routeSpecs, counts.routes ?? [], (route) => ({ route })),
     ...metricsOf('meshd_tunnel_', peerSpecs, counts.peers, labels.peer),
-    tunnelUpMetric(view, labels),
+    ...metricsOf('meshd_tunnel_', tunnelSpecs, tunnels, labels.peer),
     ...metricsOf('meshd_network_', networkSpecs, counts.networks ?? [], (network) => ({ network })),
     scalar(
       'gauge',
@@ -231,15 +231,9 @@ const drainSpecs: readonly MetricSpec<DrainCount>[] = [
   counter('overdue_drains', 'Drains that reached their deadline with connections open.', 'overdue'),
 ]
 
-const tunnelUpMetric = ({ observed }: ClusterView, resolver: LabelResolver): Metric => ({
-  name: 'meshd_tunnel_up',
-  type: 'gauge',
-  help: 'Whether the data path of a peer is reachable from this node.',
-  samples: [...observed.dataPath].map(([node, isUp]) => ({
-    labels: resolver.peer(node),
-    value: Number(isUp),
-  })),
-})
+const tunnelSpecs = [
+  gauge('up', 'Whether the data path of a peer is reachable from this node.', 'up'),
+]
 
 const failoverMetrics = ({ failovers, isStandbyReady }: FailoverCounts): Metric[] => [
   {
@@ -257,31 +251,22 @@ const failoverMetrics = ({ failovers, isStandbyReady }: FailoverCounts): Metric[
 ]
 
 /** Builds labels from ids. An object that has been removed is labelled with its id. */
-class LabelResolver {
-  readonly #view: ClusterView
+function labelResolver({ catalog }: ClusterView) {
+  const service = (id: string): MetricLabels => ({ service: serviceById(catalog, id)?.name ?? id })
+  const peer = (id: string): MetricLabels => ({ peer: nodeById(catalog, id)?.name ?? id })
 
-  constructor(view: ClusterView) {
-    this.#view = view
-  }
-
-  readonly service = (id: string): MetricLabels => ({
-    service: serviceById(this.#view.catalog, id)?.name ?? id,
-  })
-
-  readonly listener = (id: string): MetricLabels => {
+  const listener = (id: string): MetricLabels => {
     const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry
-    const labels = { ...this.service(serviceId || 'edge'), port: String(port), protocol }
+    const labels = { ...service(serviceId || 'edge'), port: String(port), protocol }
     return task === null ? labels : { ...labels, task }
   }
 
-  readonly task = (id: string): MetricLabels => {
+  const task = (id: string): MetricLabels => {
     if (id === othersId) return { service: othersId, task: id }
-    return { ...this.service(taskById(this.#view.catalog, id)?.serviceId ?? ''), task: id }
+    return { ...service(taskById(catalog, id)?.serviceId ?? ''), task: id }
   }
 
-  readonly peer = (id: string): MetricLabels => ({
-    peer: nodeById(this.#view.catalog, nodeId(id))?.name ?? id,
-  })
+  return { service, peer, listener, task }
 }

@@ -2,7 +2,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { serviceById } from '#model/service.ts'
 import { isAsleep, replicasOf, trafficKind, trafficStateOf } from '#model/traffic/state.ts'
 import type { TrafficReport, VersionCount } from '#model/traffic/figures.ts'
-import type { Metric, Sample } from '../server/exposition.ts'
+import { gaugeOver, type Metric } from '../server/exposition.ts'
 
 /** What was decided about services from their traffic, as this manager sees it. */
 export function decisionMetrics(catalog: CatalogReader): Metric[] {
@@ -10,43 +10,31 @@ export function decisionMetrics(catalog: CatalogReader): Metric[] {
     const view = serviceById(catalog, id)
     return view ? { labels: { service: view.name }, view, state: trafficStateOf(catalog, id) } : []
   })
-  const metric = (
-    type: Metric['type'],
-    name: string,
-    help: string,
-    samplesOf: (service: (typeof services)[number]) => Sample | Sample[],
-  ): Metric => ({ name, help, type, samples: services.flatMap(samplesOf) })
+  const gauge = gaugeOver(services)
   return [
-    metric(
-      'counter',
-      'meshd_traffic_decisions_total',
-      'Decisions about a service that followed from its traffic.',
-      ({ labels, state }) =>
+    {
+      name: 'meshd_traffic_decisions_total',
+      help: 'Decisions about a service that followed from its traffic.',
+      type: 'counter',
+      samples: services.flatMap(({ labels, state }) =>
         Object.entries(state.Counts ?? {}).map(([decision, value]) => ({
           labels: { ...labels, decision },
           value,
         })),
-    ),
-    metric(
-      'gauge',
+      ),
+    },
+    gauge(
       'meshd_canary_share_ratio',
       'Share of the traffic that the new version of a service gets during a canary.',
-      ({ labels, state }) => (state.Canary ? { labels, value: state.Canary.Percent / 100 } : []),
+      ({ state }) => state.Canary && state.Canary.Percent / 100,
     ),
-    metric(
-      'gauge',
-      'meshd_traffic_replicas',
-      'Replicas that a service should have now.',
-      ({ labels, state, view }) => ({ labels, value: replicasOf(state, view) }),
+    gauge('meshd_traffic_replicas', 'Replicas that a service should have now.', ({ state, view }) =>
+      replicasOf(state, view),
     ),
-    metric(
-      'gauge',
-      'meshd_traffic_asleep',
-      'Whether a service sleeps.',
-      ({ labels, state, view }) =>
-        state.Sleep ? { labels, value: Number(isAsleep(state, view)) } : [],
+    gauge('meshd_traffic_asleep', 'Whether a service sleeps.', ({ state, view }) =>
+      state.Sleep ? Number(isAsleep(state, view)) : undefined,
     ),
-  ].filter(({ samples }) => samples.length > 0)
+  ]
 }
 
 /** The requests of both versions of each canary, on this node's ingress. */
@@ -80,5 +68,5 @@ export function versionMetrics(
       'Requests to one version that their client abandoned, or that had no response in time.',
       ({ noResponse }) => noResponse,
     ),
-  ].filter(({ samples }) => samples.length > 0)
+  ]
 }
