@@ -274,7 +274,8 @@ async function startMesh(context: NodeContext) {
   )
 
   await readEdgeLabels(store.view.catalog)
-  const shared = { node, view: () => store.view, clock, random, log }
+  const watchView = (listener: () => void) => store.onChange(listener)
+  const shared = { node, view: () => store.view, watchView, clock, random, log }
   return { node, mode, store, shared, address, dataPathHost, describeNode, detours, loopDelay }
 }
 
@@ -293,7 +294,6 @@ function startControlPlane(context: AfterMesh) {
     startLeader({
       ...shared,
       disk,
-      watchView: (listener) => store.onChange(listener),
       derivePassword: repositoryPassword,
       collect: (isFresh) => collectTraffic({ ...peers, ...usage }, isFresh),
     }),
@@ -381,9 +381,7 @@ async function startTasks(context: AfterDataPlane) {
   const images = startImages(config.dataDir, { node, store, streams, disk, log })
   scope.use(shutdown.withDeadline('images', images))
   const parts = { config, runtime, node, store, ingress, streams, images, pausedForBackup, log }
-  const watchView = (listener: () => void) => store.onChange(listener)
-  const { dataDir } = config
-  scope.use(serveBackupStore({ streams, view: () => store.view, watchView, dataDir, clock, log }))
+  scope.use(serveBackupStore({ ...shared, streams, dataDir: config.dataDir }))
   const agent = await startAgent({
     ...parts,
     docker,
@@ -421,14 +419,8 @@ async function serveApi(context: AfterTasks) {
     peers,
     usage,
     trafficController: leader.traffic,
-    taskLogs: agent.taskLogs,
-    taskAccess: agent.taskAccess,
-    exposedPorts: agent.exposedPorts,
-    refreshVolume: agent.refreshVolume,
-    cleanup: agent.cleanup,
-    openRepository: backups.openRepository,
-    listFolders: backups.listFolders,
-    probeTargets: backups.probeTargets,
+    agent,
+    backups,
     advertiseAddr: () => address.current,
     eventLoopDelayMs: (windowMs) => loopDelay.recentMs(windowMs),
     membership: run.commands,

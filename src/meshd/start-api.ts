@@ -30,6 +30,8 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
+import type { RunningAgent } from './start-agent.ts'
+import type { RunningBackups } from './start-backups.ts'
 
 /** The running parts of the daemon that the API reads and controls. */
 export interface StartApiOptions {
@@ -38,17 +40,11 @@ export interface StartApiOptions {
   readonly engine: ApiDeps['engine']
   readonly node: MeshNode
   readonly store: ClusterStore
-  readonly taskLogs: ApiDeps['taskLogs']
-  readonly taskAccess: ApiDeps['taskAccess']
-  readonly exposedPorts: ApiDeps['exposedPorts']
-  readonly refreshVolume: ApiDeps['refreshVolume']
-  readonly openRepository: ApiDeps['openRepository']
-  readonly listFolders: ApiDeps['listFolders']
-  readonly probeTargets: ApiDeps['probeTargets']
+  readonly agent: RunningAgent
+  readonly backups: RunningBackups
   readonly membership: ApiDeps['membership']
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
-  readonly cleanup: ApiDeps['cleanup']
   readonly trafficController: ApiDeps['trafficController']
   readonly usage: UsageSources
   readonly peers: Pick<ApiDeps, 'dialApi' | 'dialStream' | 'fanOut'>
@@ -78,6 +74,8 @@ export async function startApi(
   const api = createApi({
     ...options,
     ...shared,
+    ...options.agent,
+    ...options.backups,
     ...options.usage,
     ...options.peers,
     random,
