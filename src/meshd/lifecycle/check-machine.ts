@@ -37,6 +37,6 @@ async function tryPorts(config: Config): Promise<Finding[]> {
   } catch (error) {
     const found = explanationOf(error)
     if (found === null) throw error
-    return [{ severity: 'error', what: found.error, why: found.why, hint: found.remedy }]
+    return [{ severity: 'error', ...found }]
   }
 }

@@ -1,19 +1,19 @@
 // Turns the errors that keep a node from running into three lines for the operator: error, why, try.
 
 import { isIP } from 'node:net'
-import { errorMessage, MeshError, type Fault, type FaultCode } from '#mesh/base/mesh-error.ts'
+import {
+  errorMessage,
+  MeshError,
+  type Fault,
+  type FaultCode,
+  type Problem,
+} from '#mesh/base/mesh-error.ts'
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
 
-interface Explanation {
-  /** What failed, in the operator's terms. */
-  readonly error: string
-  /** The default is the fault's `reason`. */
-  readonly why?: string
-  /** The next step, usually a command or a flag. */
-  readonly remedy: string
-}
+/** The default of `why` is the fault's `reason`. */
+type Explanation = Problem & { readonly hint: string }
 
 /** Returns a field of the fault as text. */
 type FieldReader = (name: string) => string
@@ -30,174 +30,166 @@ function joinRemedyOf(field: FieldReader): string {
 
 const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Explanation } = {
   'ca/unavailable': () => ({
-    error: 'cannot get a node certificate',
-    remedy: 'check that the cfssl server runs, and that the URL is its /api/v1/cfssl/sign',
+    what: 'cannot get a node certificate',
+    hint: 'check that the cfssl server runs, and that the URL is its /api/v1/cfssl/sign',
   }),
   'config/invalid': () => ({
-    error: 'invalid settings',
-    remedy:
-      'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
+    what: 'invalid settings',
+    hint: 'correct the flag, its MESHD_ variable or its key in the configuration file; `meshd up --help` lists them',
   }),
   'daemon/data-dir-in-use': (field) => ({
-    error: 'another meshd is already running on this data directory',
+    what: 'another meshd is already running on this data directory',
     why: `a running process holds the lock in ${field('dataDir')}`,
-    remedy: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
+    hint: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
   }),
   'daemon/version-skew': (field) => ({
-    error: `meshd ${field('version')} cannot use this data directory`,
+    what: `meshd ${field('version')} cannot use this data directory`,
     why: `meshd ${field('written')} wrote it, and that is more than one minor release away`,
-    remedy:
+    hint:
       field('direction') === 'upgrade'
         ? 'install the minor releases in between, one after the other, on all nodes'
         : `install meshd ${field('written')} again, or empty the directory and join the cluster again`,
   }),
   'daemon/data-dir-unusable': (field) => ({
-    error: `cannot use the data directory ${field('dataDir')}`,
-    remedy: 'set --data-dir to a path that this user can write to, of at most 100 characters',
+    what: `cannot use the data directory ${field('dataDir')}`,
+    hint: 'set --data-dir to a path that this user can write to, of at most 100 characters',
   }),
   'daemon/engine-missing': (field) => ({
-    error: 'cannot reach the Docker engine',
+    what: 'cannot reach the Docker engine',
     why: `${field('socket')}: ${field('reason')}`,
-    remedy: 'start Docker or set --docker-socket; to try meshd without Docker, run meshd dev',
+    hint: 'start Docker or set --docker-socket; to try meshd without Docker, run meshd dev',
   }),
   'daemon/engine-in-swarm': (field) => ({
-    error: `cannot listen on port ${field('port')}`,
+    what: `cannot listen on port ${field('port')}`,
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
-    remedy: 'start meshd beside the Swarm with --port 2378 --gossip-port 7947',
+    hint: 'start meshd beside the Swarm with --port 2378 --gossip-port 7947',
   }),
   'daemon/no-snapshot': () => ({
-    error: 'cannot save a snapshot',
-    remedy: 'use the --data-dir of a manager, or `meshctl cluster recover` with a backup target',
+    what: 'cannot save a snapshot',
+    hint: 'use the --data-dir of a manager, or `meshctl cluster recover` with a backup target',
   }),
   'daemon/port-taken': (field) => ({
-    error: `cannot listen on ${field('address')} (${field('purpose')})`,
-    remedy: `stop the program that holds the port (\`ss -lntup\` shows it), or change ${
+    what: `cannot listen on ${field('address')} (${field('purpose')})`,
+    hint: `stop the program that holds the port (\`ss -lntup\` shows it), or change ${
       field('purpose') === 'metrics'
         ? '--metrics-addr'
         : '--port, --gossip-port, --data-path-port or --listen-addr'
     }`,
   }),
   'daemon/removed': (field) => ({
-    error: 'this node was removed from its cluster',
+    what: 'this node was removed from its cluster',
     why: `a manager reports that node ${field('node')} is no longer a member; its tasks were stopped`,
-    remedy: 'to become a member again, empty the data directory and start with --join',
+    hint: 'to become a member again, empty the data directory and start with --join',
   }),
   'dev/not-started': (field) => ({
-    error: 'the local cluster did not start',
+    what: 'the local cluster did not start',
     why: `${field('reason')}; its log ends with:\n${field('logTail')}`,
-    remedy:
-      'check that nothing else uses ports 2377, 7946, 4789 and 8080 on 127.0.0.1; --verbose shows all logs',
+    hint: 'check that nothing else uses ports 2377, 7946, 4789 and 8080 on 127.0.0.1; --verbose shows all logs',
   }),
   'ingress/not-started': (field) => ({
-    error: 'the ingress process did not start',
+    what: 'the ingress process did not start',
     why:
       field('exit') === 'null' ? 'it did not respond in time' : `it exited with ${field('exit')}`,
-    remedy:
-      'look for its own error in the log above; if that is EACCES, let all users read the file, because the ingress does not run as root',
+    hint: 'look for its own error in the log above; if that is EACCES, let all users read the file, because the ingress does not run as root',
   }),
   'ingress/unknown-user': (field) => ({
-    error: `the user ${field('user')} of --ingress-user does not exist`,
+    what: `the user ${field('user')} of --ingress-user does not exist`,
     why: 'the ingress process runs as that user',
-    remedy: `create it with \`useradd --system ${field('user')}\`, or name another one`,
+    hint: `create it with \`useradd --system ${field('user')}\`, or name another one`,
   }),
   'join/bad-reply': () => ({
-    error: 'the manager sent an invalid response to the join request',
-    remedy: 'check that both machines run the same version (`meshd --version`)',
+    what: 'the manager sent an invalid response to the join request',
+    hint: 'check that both machines run the same version (`meshd --version`)',
   }),
   'join/clocks-differ': () => ({
-    error: "this machine's clock and the manager's are too far apart",
-    remedy: 'correct the wrong clock (`timedatectl set-ntp true`), then join again',
+    what: "this machine's clock and the manager's are too far apart",
+    hint: 'correct the wrong clock (`timedatectl set-ntp true`), then join again',
   }),
   'join/member-elsewhere': (field) => ({
-    error: 'this node is already a member of another cluster',
+    what: 'this node is already a member of another cluster',
     why: `its data directory holds the identity of node ${field('node')}, and the token is not for that node's cluster`,
-    remedy: 'start without --join to stay in that cluster, or join with an empty --data-dir',
+    hint: 'start without --join to stay in that cluster, or join with an empty --data-dir',
   }),
   'join/no-path': () => ({
-    error: 'neither this node nor a manager can dial the other, so it could carry no traffic',
-    remedy:
-      'open these TCP ports of the manager, or restart the manager with an --advertise-addr that this machine can reach; then join again',
+    what: 'neither this node nor a manager can dial the other, so it could carry no traffic',
+    hint: 'open these TCP ports of the manager, or restart the manager with an --advertise-addr that this machine can reach; then join again',
   }),
   'join/not-now': () => ({
-    error: 'the cluster cannot admit a node right now',
-    remedy:
-      'join again later with the same token; a majority of the managers, and any external CA, must be running',
+    what: 'the cluster cannot admit a node right now',
+    hint: 'join again later with the same token; a majority of the managers, and any external CA, must be running',
   }),
   'join/other-cluster': () => ({
-    error: 'the token is for another cluster than the one at this address',
+    what: 'the token is for another cluster than the one at this address',
     why: "the token's digest does not match that cluster's CA; a CA rotation also invalidates tokens",
-    remedy: `${printToken}, and compare both the token and the address`,
+    hint: `${printToken}, and compare both the token and the address`,
   }),
   'join/refused': () => ({
-    error: 'the manager refused the join',
-    remedy: `correct that and join again; for a valid token, ${printToken}`,
+    what: 'the manager refused the join',
+    hint: `correct that and join again; for a valid token, ${printToken}`,
   }),
   'join/server-not-trusted': () => ({
-    error: 'the server at this address cannot prove that it is a manager',
-    remedy: 'check the address, and that no proxy between the machines intercepts TLS',
+    what: 'the server at this address cannot prove that it is a manager',
+    hint: 'check the address, and that no proxy between the machines intercepts TLS',
   }),
   'join/token-malformed': () => ({
-    error: 'the join token is malformed',
-    remedy: `${printToken}, and copy the whole token`,
+    what: 'the join token is malformed',
+    hint: `${printToken}, and copy the whole token`,
   }),
   'join/unreachable': (field) => ({
-    error: 'cannot reach the manager',
-    remedy: joinRemedyOf(field),
+    what: 'cannot reach the manager',
+    hint: joinRemedyOf(field),
   }),
   'membership/identity-in-use': (field) => ({
-    error: `node ${field('node')} is already running on another machine`,
+    what: `node ${field('node')} is already running on another machine`,
     why: `a process at ${field('at')} has the same identity, so one data directory is a copy of the other`,
-    remedy: 'stop the other node, or empty this data directory and start with --join',
+    hint: 'stop the other node, or empty this data directory and start with --join',
   }),
   'recovery/no-state': () => ({
-    error: 'there is no cluster state to recover on this node',
+    what: 'there is no cluster state to recover on this node',
     why: "the data directory does not hold a manager's Raft log",
-    remedy:
-      'use --force-new-cluster on a surviving manager, or run `meshctl cluster snapshot restore` on a new cluster',
+    hint: 'use --force-new-cluster on a surviving manager, or run `meshctl cluster snapshot restore` on a new cluster',
   }),
   'recovery/not-a-manager': () => ({
-    error: 'a worker cannot recover the cluster',
+    what: 'a worker cannot recover the cluster',
     why: 'only managers hold the cluster state',
-    remedy: 'use --force-new-cluster on a surviving manager',
+    hint: 'use --force-new-cluster on a surviving manager',
   }),
   'recovery/too-often': () => ({
-    error: 'this node cannot be recovered as a manager again',
+    what: 'this node cannot be recovered as a manager again',
     why: 'each recovery needs a new Raft id, and this node has used all of its ids',
-    remedy: 'recover on another manager, or restore a snapshot on a new cluster',
+    hint: 'recover on another manager, or restore a snapshot on a new cluster',
   }),
   'storage/corrupt': (field) => ({
-    error: "this node's data directory is damaged",
+    what: "this node's data directory is damaged",
     why: `${field('path')}: ${field('what')}`,
-    remedy: 'restore the file, or remove this node, empty its data directory and join again',
+    hint: 'restore the file, or remove this node, empty its data directory and join again',
   }),
   'storage/io': (field) => ({
-    error: `cannot ${field('operation')} ${field('path')} in the data directory`,
-    remedy:
-      'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
+    what: `cannot ${field('operation')} ${field('path')} in the data directory`,
+    hint: 'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
   }),
   'storage/key-missing': (field) => ({
-    error: "the key that decrypts this node's data is missing",
+    what: "the key that decrypts this node's data is missing",
     why: `there is no ${field('path')} in the data directory`,
-    remedy: field('hint'),
+    hint: field('hint'),
   }),
   'storage/newer-format': (field) => ({
-    error: 'this version of meshd cannot read the Raft log',
+    what: 'this version of meshd cannot read the Raft log',
     why: `${field('path')} was written by a newer version`,
-    remedy: 'start the version that last ran on this node, or a newer one',
+    hint: 'start the version that last ran on this node, or a newer one',
   }),
   'storage/sync-failed': () => ({
-    error: 'fsync failed, so recent writes may not be on the disk',
-    remedy: 'check the disk, then start meshd again; it continues from what the disk really holds',
+    what: 'fsync failed, so recent writes may not be on the disk',
+    hint: 'check the disk, then start meshd again; it continues from what the disk really holds',
   }),
   'storage/wrong-key': (field) => ({
-    error: 'cannot decrypt the Raft log',
+    what: 'cannot decrypt the Raft log',
     why: `${field('path')} was encrypted with a different storage.key`,
-    remedy:
-      'restore the storage.key that belongs to this log; or remove this node, empty its data directory and join again',
+    hint: 'restore the storage.key that belongs to this log; or remove this node, empty its data directory and join again',
   }),
   'transport/cannot-listen': (field) => ({
-    error: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
-    remedy: field('reason').includes('EADDRNOTAVAIL')
+    what: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
+    hint: field('reason').includes('EADDRNOTAVAIL')
       ? missingAddressRemedy('--listen-addr')
       : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port, --data-path-port or --listen-addr',
   }),
@@ -210,8 +202,8 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
 export function explainFault(cause: unknown): string {
   const explanation = explanationOf(cause)
   if (explanation === null) return `error: ${errorMessage(cause)}`
-  const { error, why, remedy } = explanation
-  return `error: ${error}\n  why: ${why}\n  try: ${remedy}`
+  const { what, why, hint } = explanation
+  return `error: ${what}\n  why: ${why}\n  try: ${hint}`
 }
 
 /** Faults that the request itself causes. The others may pass, and get status 503. */
@@ -227,8 +219,8 @@ export function explainToClient(cause: unknown): unknown {
   const explanation = explanationOf(cause)
   if (explanation === null || !(cause instanceof MeshError)) return cause
   const { code } = cause.fault
-  const { error: what, why, remedy } = explanation
-  const hint = code === 'config/invalid' ? undefined : remedy
+  const { what, why } = explanation
+  const hint = code === 'config/invalid' ? undefined : explanation.hint
   const status = requestFaults.includes(code) ? 400 : 503
   const isWrongToken = code === 'join/refused' && why.startsWith('the token is not valid')
   return new ApiError({ status, code, what, why, hint }).asInSwarm(
@@ -237,16 +229,13 @@ export function explainToClient(cause: unknown): unknown {
 }
 
 /** Returns the three parts of the text for a fault, or null if it has no known code. */
-export function explanationOf(cause: unknown): Required<Explanation> | null {
+export function explanationOf(cause: unknown): Record<keyof Problem, string> | null {
   if (!(cause instanceof MeshError)) return null
   const { fault } = cause
   const found = explanations[fault.code]?.((name) => asText(fault[name]))
   if (found === undefined) return null
-  return {
-    why: asText(fault.reason),
-    ...found,
-    remedy: fault.hint ?? bindRemedyOf(fault) ?? found.remedy,
-  }
+  const { what, why = asText(fault.reason), hint } = found
+  return { what, why, hint: fault.hint ?? bindRemedyOf(fault) ?? hint }
 }
 
 /** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */
