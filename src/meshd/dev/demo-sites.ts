@@ -2,6 +2,8 @@
 
 import { request } from 'node:https'
 import type { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
+import { createWhoami } from './demo-service.ts'
 
 /** The entry points of the demo. They need no privileges. */
 export const demoEdgePorts = { web: 8000, websecure: 8443 } as const
@@ -26,27 +28,14 @@ export async function createSite(
   Name: string,
   labels: Readonly<Record<string, string>> = {},
 ): Promise<void> {
-  if ((await client.services({ name: [Name] })).length > 0) return
-  await client.call('POST /services/create', {
-    body: {
-      Name,
-      Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels },
-      TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
-    },
-  })
+  await createWhoami(client, { Name, Labels: { 'mesh.route': `${Name}.localhost:80`, ...labels } })
 }
 
 /** Whether the site responds with 200 at `address`. Its certificate is self-signed. */
-export function isSiteUp(address: string, host: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const target = { host: address, port: demoEdgePorts.websecure, headers: { host } }
-    const options = { ...target, rejectUnauthorized: false, timeout: 2000, agent: false } as const
-    const outgoing = request(options, (response) => {
-      response.resume()
-      resolve(response.statusCode === 200)
-    })
-    outgoing.once('timeout', () => outgoing.destroy())
-    outgoing.once('error', () => resolve(false))
-    outgoing.end()
-  })
+export async function isSiteUp(address: string, host: string): Promise<boolean> {
+  const target = { host: address, port: demoEdgePorts.websecure, headers: { host } }
+  const outgoing = request({ ...target, rejectUnauthorized: false, timeout: 2000, agent: false })
+  outgoing.once('timeout', () => outgoing.destroy())
+  const response = await responseTo(outgoing).catch(() => null)
+  return response?.resume().statusCode === 200
 }

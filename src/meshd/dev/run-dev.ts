@@ -47,13 +47,13 @@ export async function runDev(flags: DevFlags): Promise<void> {
   if (isStarted) {
     const suggestions = formatSuggestions(nodes, await serveDashboard(nodes, scope))
     print(`${suggestions}\nPress Ctrl-C to stop the nodes and delete their data.`)
-    startDecisionsDemo(nodes, scope)
+    startDemos(nodes, scope)
   }
   await signal
   print('\nstopping ...')
 }
 
-/** Serves the dashboard and sends traffic until `scope` is disposed. Returns the address to open. */
+/** Serves the dashboard until `scope` is disposed. Returns the address to open. */
 async function serveDashboard(
   nodes: readonly DevNode[],
   scope: AsyncDisposableStack,
@@ -65,23 +65,19 @@ async function serveDashboard(
     onSignIn: (next) => print(`A browser signed in to the dashboard. For another one: ${next}`),
   })
   scope.use(dashboard)
-  const stopping = new AbortController()
-  const addresses = nodes.map(({ address }) => address)
-  const traffic = sendDemoTraffic(addresses, stopping.signal)
-  scope.defer(() => {
-    stopping.abort()
-    return traffic
-  })
   return dashboard.address()
 }
 
-function startDecisionsDemo(nodes: readonly DevNode[], scope: AsyncDisposableStack): void {
+/** Sends traffic and shows the cluster's decisions until `scope` is disposed. */
+function startDemos(nodes: readonly DevNode[], scope: AsyncDisposableStack): void {
   const [first] = nodes as [DevNode]
   const stopping = new AbortController()
+  const addresses = nodes.map(({ address }) => address)
+  const traffic = sendDemoTraffic(addresses, stopping.signal)
   const shown = showDecisions(scope.use(clientOf(...nodes)), first.address, print, stopping.signal)
-  scope.defer(() => {
+  scope.defer(async () => {
     stopping.abort()
-    return shown
+    await Promise.all([traffic, shown])
   })
 }
 
