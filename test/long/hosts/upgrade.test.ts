@@ -148,7 +148,9 @@ describe(
       const load = { urls, periodMs: 50, keepAliveClients: addresses().length }
       const failed = await failuresDuring(load, action)
       if (failed.length > 0) {
-        const log = 'journalctl --unit meshd --output short-precise --lines 200'
+        // The containers log why a request to `store` has failed.
+        const log = `journalctl --unit meshd --output short-precise --lines 200
+        docker ps --quiet | xargs -rn1 docker logs --timestamps --tail 20 2>&1`
         console.log((await runOnAll(lan, log)).join('\n'))
       }
       assert.deepEqual(failed, [])
