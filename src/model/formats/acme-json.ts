@@ -5,8 +5,9 @@ import { tryParseJson } from '#mesh/base/json.ts'
 export interface TraefikCertificate {
   /** The main domain, for messages. */
   readonly name: string
-  readonly ChainPem: string
-  readonly KeyPem: string
+  /** PEM in Base64. */
+  readonly certificate: string
+  readonly key: string
 }
 
 /**
@@ -28,8 +29,8 @@ export function parseAcmeJson(text: string, only?: string): TraefikCertificate[]
     .flatMap((list): unknown[] => list ?? [])
     .map((entry) => ({
       name: textOf(field(field(entry, 'domain'), 'main')),
-      ChainPem: pemOf(field(entry, 'certificate')),
-      KeyPem: pemOf(field(entry, 'key')),
+      certificate: textOf(field(entry, 'certificate')),
+      key: textOf(field(entry, 'key')),
     }))
 }
 
@@ -39,5 +40,3 @@ function field(object: unknown, name: string): unknown {
 }
 
 const textOf = (value: unknown): string => (typeof value === 'string' ? value : '')
-
-const pemOf = (base64: unknown): string => Buffer.from(textOf(base64), 'base64').toString()

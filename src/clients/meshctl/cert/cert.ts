@@ -37,6 +37,8 @@ export async function addCertificate(
   session.io.out(`${ID}\n`)
 }
 
+const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
+
 /** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
 async function addFromAcmeJson(session: Session, file: string, text: string): Promise<void> {
   const { client, io } = session
@@ -49,8 +51,9 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
     })
   }
   if (entries.length === 0) return io.out(`${file} has no certificates\n`)
-  await forEachItem(entries, session, async ({ name, ...pair }) => {
+  await forEachItem(entries, session, async ({ name, certificate, key }) => {
     try {
+      const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
       const { Names } = await client.call('POST /mesh/certificates', {
         body: { ...pair, Source: 'imported' },
       })

@@ -229,8 +229,15 @@ export function storedFormOf({
   return { ...settings, Enabled: true, EntryPoints: [...byName.values()], ...defaults }
 }
 
+const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
+
 function acmeCertificates(content: string, path: string, resolver: string): NamedCertificate[] {
   const entries = /^\s*(?:\{\s*\})?\s*$/.test(content) ? [] : parseAcmeJson(content, resolver)
   if (entries === null) throw usageError(`${path} has no certificates of ${resolver}`)
-  return entries.map((entry) => ({ ...entry, Source: 'imported' }))
+  return entries.map(({ name, certificate, key }) => ({
+    name,
+    ChainPem: decode(certificate),
+    KeyPem: decode(key),
+    Source: 'imported',
+  }))
 }
