@@ -1,15 +1,11 @@
 // The routers of the edge as operators see them: in `GET /mesh/routes`, and in warnings at deploy. The list
 // omits the options of middlewares, which may be password hashes.
+import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { LinkedRouter } from '#model/edge/build-routes.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
-import {
-  fileOwner,
-  formatServer,
-  type EdgeService,
-  type RouteProtocol,
-} from '#model/edge/declarations.ts'
+import { fileOwner, type EdgeService, type RouteProtocol } from '#model/edge/declarations.ts'
 import { routeLabel } from '#model/edge/mesh-route.ts'
 import { describeOwner, isSameStack } from '#model/edge/ownership.ts'
 import { httpsEntryPoint, trustedRangesOf, type EdgeSettings } from '#model/edge/settings.ts'
@@ -204,7 +200,7 @@ function renderRouter(
   const servers = upstream?.servers ?? []
   const failing = servers.flatMap((server) => {
     const reason = upstream && failures.get(routeKey(serverId(upstream, server)))
-    return reason ? `the server ${formatServer(server)} fails its health check: ${reason}` : []
+    return reason ? `the server ${formatHostPort(server)} fails its health check: ${reason}` : []
   })
   const members =
     upstream?.members.map((one) => `${one.container?.name ?? one.serviceName}:${one.port}`) ?? []
@@ -223,7 +219,7 @@ function renderRouter(
         ? 'default'
         : router.tls,
     Middlewares: router.middlewares,
-    Targets: [...members, ...servers.map(formatServer)],
+    Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,
     State: stateOf(linked),
     Problems: [...problems, ...failing],

@@ -1,9 +1,9 @@
 import { once } from 'node:events'
 import { connect, isIP } from 'node:net'
 import { connect as connectTls } from 'node:tls'
+import { formatHostPort } from '#mesh/base/host-port.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { formatServer } from '#model/edge/declarations.ts'
 import type { ServerHealthCheck } from '#model/edge/route-model.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { socketLookup as lookup } from '#platform/runtime/name-lookup.ts'
@@ -151,7 +151,7 @@ function requestOf(
 ): Pick<ServerRequest, 'method' | 'target' | 'fields'> {
   const method = request.method.toUpperCase()
   const defaults = {
-    Host: formatServer({ host, port }).replace(isTls ? /:443$/ : /:80$/, ''),
+    Host: formatHostPort({ host, port }).replace(isTls ? /:443$/ : /:80$/, ''),
     Connection: 'close',
     ...(['POST', 'PUT', 'PATCH'].includes(method) && { 'Content-Length': '0' }),
   }
@@ -171,7 +171,7 @@ function redirectedPath(
   const { request } = check
   const location = fields.find(([name]) => name.toLowerCase() === 'location')?.[1]
   if (!request || !location || ![301, 302, 303, 307, 308].includes(status)) return null
-  const authority = request.headers['Host'] ?? formatServer({ host, port })
+  const authority = request.headers['Host'] ?? formatHostPort({ host, port })
   const current = URL.parse(`${request.isTls ? 'https' : 'http'}://${authority}${request.path}`)
   const next = current && URL.parse(location, current.href)
   return next && next.origin === current?.origin ? next.pathname + next.search : null

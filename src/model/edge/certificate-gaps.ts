@@ -1,7 +1,8 @@
 // Finds the other ways to the tasks behind a router that requires a client certificate. They may be
 // intended, so they stay open and are reported.
+import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { LinkedRouter } from './build-routes.ts'
-import { formatServer, type EdgeService } from './declarations.ts'
+import { type EdgeService } from './declarations.ts'
 import { isSameStack } from './ownership.ts'
 import { httpsEntryPoint, type EdgeSettings } from './settings.ts'
 import { warn, type TlsHosts } from './tls-hosts.ts'
@@ -50,7 +51,7 @@ function targetsOf({ router, target, entryPoints, isDuplicate }: LinkedRouter): 
   const { members, servers = [] } = target.upstream
   return [
     ...members.map(({ serviceId, port }) => `${serviceId} ${port}`),
-    ...servers.map(formatServer),
+    ...servers.map(formatHostPort),
   ]
 }
 

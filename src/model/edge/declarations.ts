@@ -94,10 +94,6 @@ export interface BackendDeclaration {
   readonly healthCheck?: ServerHealthCheck
 }
 
-/** Formats an address as in a URL. */
-export const formatServer = ({ host, port }: HostPort): string =>
-  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
-
 /** A named middleware. */
 export interface MiddlewareDeclaration {
   readonly protocol: RouteProtocol

@@ -1,7 +1,6 @@
 // Resolves references to backends, and collects the upstreams that routes use.
-import type { HostPort } from '#mesh/base/host-port.ts'
+import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import {
-  formatServer,
   isSameDeclaration,
   type BackendDeclaration,
   type EdgeContainer,
@@ -189,7 +188,7 @@ export class UpstreamRegistry {
     for (const server of upstream.backend.servers ?? []) {
       const service = this.#findService(server.host, null)
       if (typeof service === 'string') return service
-      if (service === undefined) servers.set(formatServer(server), server)
+      if (service === undefined) servers.set(formatHostPort(server), server)
       else members.set(service.id, memberOf(service, server.port))
     }
     const found = { members: [...members.values()], servers: [...servers.values()] }

@@ -1,12 +1,12 @@
 // The edge's part of a route table: its listeners, and the tasks behind its upstreams.
-import type { HostPort } from '#mesh/base/host-port.ts'
+import { formatHostPort, type HostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { changeOptions, limitedOptions } from '#model/labels/limits.ts'
-import { formatServer, hasSameItems } from '#model/edge/declarations.ts'
+import { hasSameItems } from '#model/edge/declarations.ts'
 import { fallbackSuffix } from '#model/edge/fallback.ts'
 import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import type { EdgeUpstream } from '#model/edge/upstreams.ts'
@@ -233,7 +233,7 @@ function configOf(
 
 /** Identifies a server outside the cluster where a task has its id. */
 export const serverId = ({ key }: EdgeUpstream, server: HostPort): string =>
-  `${formatServer(server)} of ${key}`
+  `${formatHostPort(server)} of ${key}`
 
 function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: NodeId): Endpoint[] {
   const { servers = [], backend } = upstream
@@ -250,7 +250,7 @@ function serverEndpoints(upstream: EdgeUpstream, settings: EdgeSettings, self: N
     server: {
       host: server.host,
       ...(!backend.passesHostHeader && {
-        authority: formatServer(server).replace(defaultPort, ''),
+        authority: formatHostPort(server).replace(defaultPort, ''),
       }),
     },
   }))
