@@ -1,6 +1,9 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '#mesh/catalog/types.ts'
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
+import type { Service } from '#model/docker.ts'
+import type { ClusterView } from '#model/observed.ts'
+import { serviceByName } from '#model/service.ts'
 import { ambiguous, notFound } from './api-error.ts'
 
 /** A catalog object with a typed body. */
@@ -49,3 +52,20 @@ export function findObject<Kind extends CatalogKind>(
 /** Returns the change that creates `object`, or that replaces the version which `catalog` has. */
 export const createOrUpdate = (catalog: CatalogReader, object: NewObject): Change =>
   putChange(object, catalog.get(object.kind, object.id)?.version)
+
+/**
+ * Resolves a service's name, id or id prefix.
+ *
+ * @throws ApiError 404 if no service matches, or 400 if several do.
+ */
+export function findService(view: ClusterView, reference: string): Stored<Service> {
+  const named = serviceByName(view.catalog, reference)
+  // The claim spares the search, unless the name is also the id of a service.
+  const isName = named?.name === reference && view.catalog.get('service', reference) === undefined
+  return findObject(
+    view.catalog,
+    'service',
+    isName ? named.id : reference,
+    ({ body }) => body.Spec.Name,
+  )
+}

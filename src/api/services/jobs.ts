@@ -1,10 +1,10 @@
 import { updateChange } from '#model/catalog-object.ts'
 import { isRunning, mayOverlapRuns, runsOf, startRun } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
+import { findService } from '../server/lookup.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import { sendJson } from '../server/request-context.ts'
-import { findService } from './services.ts'
 
 /**
  * `POST /services/{id}/run`, an extension: starts a run of a job. Unlike an update, it leaves the

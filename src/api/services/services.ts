@@ -6,7 +6,7 @@ import { routingOf } from '#model/cluster/edge.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { serviceById, serviceByName } from '#model/service.ts'
+import { serviceById } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
 import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
@@ -23,7 +23,7 @@ import {
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import { findObject, listObjects, type Stored } from '../server/lookup.ts'
+import { findService, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, requiredVersion, sendJson } from '../server/request-context.ts'
@@ -67,23 +67,6 @@ function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolea
     matchesFilter(filters, 'name', (prefix) => body.Spec.Name.startsWith(prefix)) &&
     matchesFilter(filters, 'mode', (value) => value === mode) &&
     matchesLabelFilter(filters, 'label', body.Spec.Labels ?? {})
-  )
-}
-
-/**
- * Resolves a service's name, id or id prefix.
- *
- * @throws ApiError 404 if no service matches, or 400 if several do.
- */
-export function findService(view: ClusterView, reference: string): Stored<Service> {
-  const named = serviceByName(view.catalog, reference)
-  // The claim spares the search, unless the name is also the id of a service.
-  const isName = named?.name === reference && view.catalog.get('service', reference) === undefined
-  return findObject(
-    view.catalog,
-    'service',
-    isName ? named.id : reference,
-    ({ body }) => body.Spec.Name,
   )
 }
 

@@ -14,11 +14,10 @@ import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
-import { asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
+import { findService, asStored, findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
-import { findService } from './services.ts'
 
 const filterKeys = [
   'id',

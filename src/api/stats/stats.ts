@@ -1,7 +1,7 @@
 // Handlers for `/mesh/stats`, the data behind `meshctl top` and the dashboard. None needs a leader.
+import { findService } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
-import { findService } from '../services/services.ts'
 import { mergeHistory, mergeStats } from './merge-reports.ts'
 import {
   historyReportSchema,

@@ -5,11 +5,11 @@ import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
 import { sessionRemedies } from '#model/remedies.ts'
+import { findService } from '../server/lookup.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { ApiError, hasStatus, notFound } from '../server/api-error.ts'
 import { sendJson } from '../server/request-context.ts'
-import { findService } from '../services/services.ts'
 import { findTask } from '../services/tasks.ts'
 
 /**
