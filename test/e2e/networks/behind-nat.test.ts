@@ -35,7 +35,10 @@ test('a worker behind a masquerading router joins and serves', { skip }, async (
   const worker = cluster.add({ ...optionsOf(engines[1] as LanEngine), address: home, flags })
   worker.start(await joinLine(manager, 'worker'))
   await waitUntilUp(worker)
-  assert.match(await ok(worker, 'info', '--format', '{{json .Warnings}}'), /is outbound only/)
+  // The worker knows this once its own node has arrived in its catalog.
+  await eventually(async () =>
+    assert.match(await ok(worker, 'info', '--format', '{{json .Warnings}}'), /is outbound only/),
+  )
 
   await ok(manager, 'network', 'create', '--driver', 'overlay', 'back')
   const create = (name: string, node: string, ...rest: string[]) =>
