@@ -40,7 +40,8 @@ export function openSshTunnel(address: SshAddress): Promise<SshTunnel> {
   const socketPath = join(directory, 'sock')
   const child = spawn('ssh', [
     `-L${socketPath}:${address.path}`,
-    '-oExitOnForwardFailure=yes',
+    // Another login may hold the port of a `LocalForward` in the user's configuration.
+    '-oExitOnForwardFailure=no',
     ...sshArguments(address),
     `echo ${readyMarker}; exec cat >/dev/null`,
   ])

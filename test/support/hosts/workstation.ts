@@ -22,7 +22,9 @@ export async function createWorkstation(lan: DebianLan): Promise<Workstation> {
   const home = join(lan.dir, 'home')
   mkdirSync(home)
   const names = lan.hosts.map(({ name, address }) => `Host ${name}\nHostName ${address}\n`).join('')
-  const options = `StrictHostKeyChecking accept-new\nLogLevel ERROR\nBatchMode yes\n${names}`
+  // Only the first of several logins gets this port.
+  const forward = 'LocalForward 127.0.61.1:5432 localhost:5432'
+  const options = `StrictHostKeyChecking accept-new\nLogLevel ERROR\nBatchMode yes\n${forward}\n${names}`
   writeFileSync(join(lan.share, 'ssh_config'), options)
   // ssh does not look for its files in $HOME.
   const flags = `-F ${lan.share}/ssh_config -i ${lan.share}/key -oUserKnownHostsFile=${home}/known_hosts`
