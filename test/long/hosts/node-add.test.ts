@@ -115,6 +115,8 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     const output = await laptop.run(`docker context use meshd
       meshctl node add --force --context second ops@h3; meshctl context use meshd`)
     assert.match(output, /docker stays with meshd; use `docker -c second`/)
+    const more = 'meshctl node add --force --context second root@h1; meshctl context ls'
+    assert.match(await laptop.run(more), /second +ssh:..ops@h3,ssh:..root@h1/)
     await h(3).run(`rm -r ~ops/.docker
       tar -cT /dev/null | docker import - empty; docker create empty true`)
     const refused = await h(1).run(`export MESH_CONFIG=/tmp/third DOCKER_CONFIG=/tmp/third

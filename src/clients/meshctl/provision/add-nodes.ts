@@ -78,7 +78,7 @@ export async function addNodes(
   if (isNewCluster) await createCluster(run, first)
   const isBesideSwarm = machines.some(({ isInSwarm }) => isInSwarm)
   if (context.isNew) await createContexts(io, context.name, first, isBesideSwarm)
-  for (const { ssh } of context.isNew ? managers : []) addEndpoint(io, context.name, ssh)
+  for (const { ssh } of managers) addEndpoint(io, context.name, ssh)
 
   const joining = isNewCluster ? joins.slice(1) : joins
   const wanted = countNewManagers((await client.call('GET /info')).Swarm.Managers, joining.length)
