@@ -2,7 +2,7 @@
 // intended, so they stay open and are reported.
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { LinkedRouter } from './build-routes.ts'
-import { type EdgeService } from './declarations.ts'
+import type { EdgeService } from './declarations.ts'
 import { isSameStack } from './ownership.ts'
 import { httpsEntryPoint, type EdgeSettings } from './settings.ts'
 import { warn, type TlsHosts } from './tls-hosts.ts'

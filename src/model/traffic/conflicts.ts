@@ -10,7 +10,7 @@ import {
   sleepIgnoreLabel,
   sleepLabel,
 } from '../labels/traffic-labels.ts'
-import { type ServiceView } from '../service.ts'
+import type { ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 

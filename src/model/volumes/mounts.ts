@@ -4,7 +4,7 @@ import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { visibleSlot } from '../jobs/job.ts'
-import { type ServiceView } from '../service.ts'
+import type { ServiceView } from '../service.ts'
 import { isGlobal, modeView } from '../service-mode.ts'
 import type { TaskView } from '../task.ts'
 

@@ -10,7 +10,7 @@ import { nullIfTransient, pollUntil, WaitTimer, type WaitOptions } from '../roll
 import { LiveLines } from '../output/progress-view.ts'
 import { repetitionKey } from '../output/progress.ts'
 import { printUrls } from '../output/service-urls.ts'
-import { type Session } from '../session/session.ts'
+import type { Session } from '../session/session.ts'
 import { failedState, stateOf, timedOutState, type StackServiceState } from './service-state.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
