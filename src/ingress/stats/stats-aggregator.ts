@@ -17,19 +17,14 @@ import {
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from '#model/stats/sum-counts.ts'
 
-type SeriesOf<List extends keyof typeof maxSeries> = NonNullable<IngressCounts[List]>[number]
+/** The lists of `IngressCounts` that are always present, and the lists that are absent if empty. */
+const requiredLists = ['ports', 'tasks', 'http', 'httpTasks', 'peers'] as const
+const optionalLists = ['routes', 'networks', 'versions', 'loads'] as const
+const listNames = [...requiredLists, ...optionalLists]
 
 /** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {
-  readonly #ports = new SeriesAggregator<SeriesOf<'ports'>>(maxSeries.ports)
-  readonly #tasks = new SeriesAggregator<SeriesOf<'tasks'>>(maxSeries.tasks)
-  readonly #http = new SeriesAggregator<SeriesOf<'http'>>(maxSeries.http)
-  readonly #httpTasks = new SeriesAggregator<SeriesOf<'httpTasks'>>(maxSeries.httpTasks)
-  readonly #routes = new SeriesAggregator<SeriesOf<'routes'>>(maxSeries.routes)
-  readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
-  readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
-  readonly #versions = new SeriesAggregator<SeriesOf<'versions'>>(maxSeries.versions)
-  readonly #loads = new SeriesAggregator<SeriesOf<'loads'>>(maxSeries.loads)
+  readonly #lists = new Map(listNames.map((name) => [name, new SeriesAggregator(maxSeries[name])]))
   readonly #failingServers = new Map<object, NonNullable<IngressCounts['failingServers']>>()
   readonly #refusals = new Map<object, readonly RefusalCount[]>()
   readonly #errors = new ErrorTable()
@@ -37,29 +32,9 @@ export class StatsAggregator {
   /** Each worker reports the gauges of the whole node, so the last report counts. */
   #load: LoadCounts | undefined
 
-  /** The lists whose series belong to the route table. */
-  readonly #aggregators = [
-    this.#ports,
-    this.#tasks,
-    this.#http,
-    this.#httpTasks,
-    this.#routes,
-    this.#peers,
-    this.#versions,
-    this.#loads,
-  ]
-
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
   report(worker: object, counts: IngressCounts): void {
-    this.#ports.report(worker, counts.ports)
-    this.#tasks.report(worker, counts.tasks)
-    this.#http.report(worker, counts.http)
-    this.#httpTasks.report(worker, counts.httpTasks)
-    this.#routes.report(worker, counts.routes ?? [])
-    this.#peers.report(worker, counts.peers)
-    this.#networks.report(worker, counts.networks ?? [])
-    this.#versions.report(worker, counts.versions ?? [])
-    this.#loads.report(worker, counts.loads ?? [])
+    for (const [name, list] of this.#lists) list.report(worker, counts[name] ?? [])
     this.#failingServers.set(worker, counts.failingServers ?? [])
     this.#refusals.set(worker, counts.load?.refusals ?? [])
     for (const error of counts.errors ?? []) this.#errors.add(error)
@@ -68,8 +43,7 @@ export class StatsAggregator {
 
   /** Keeps a dead worker's counters and zeroes its gauges. */
   retire(worker: object): void {
-    for (const aggregator of this.#aggregators) aggregator.retire(worker)
-    this.#networks.retire(worker)
+    for (const list of this.#lists.values()) list.retire(worker)
     this.#failingServers.delete(worker)
     this.#retiredRefusals = sumRefusals([this.#retiredRefusals, this.#refusals.get(worker) ?? []])
     this.#refusals.delete(worker)
@@ -77,35 +51,29 @@ export class StatsAggregator {
 
   /** Drops dead workers' counters once their series leave the routes, and not before. */
   setRoutes(table: RouteTable): void {
-    if (this.#aggregators.every((aggregator) => !aggregator.hasRetired)) return
+    const retired = [...this.#lists].filter(
+      ([name, list]) => name !== 'networks' && list.hasRetired,
+    )
+    if (retired.length === 0) return
     const routedIds = seriesIdsOf(table)
-    for (const aggregator of this.#aggregators) aggregator.retain(routedIds)
+    for (const [, list] of retired) list.retain(routedIds)
   }
 
   /** Like `setRoutes`, for the counters of networks. */
   setNetworks({ networks }: NetworkTable): void {
-    this.#networks.retain(
-      new Set([unknownNetworkId, ...networks.map(({ name }) => networkKey(name))]),
-    )
+    const ids = new Set([unknownNetworkId, ...networks.map(({ name }) => networkKey(name))])
+    this.#lists.get('networks')?.retain(ids)
   }
 
   /** Returns the totals, and the errors since the previous call. */
   sum(): IngressCounts {
-    const networks = this.#networks.sum()
-    const routes = this.#routes.sum()
-    const versions = this.#versions.sum()
-    const loads = this.#loads.sum()
+    const sums = [...this.#lists]
+      .map(([name, list]) => [name, list.sum()] as const)
+      .filter(([name, sum]) => sum.length > 0 || requiredLists.some((each) => each === name))
     const refusals = sumRefusals([this.#retiredRefusals, ...this.#refusals.values()])
     return {
-      ports: this.#ports.sum(),
-      tasks: this.#tasks.sum(),
-      http: this.#http.sum(),
-      httpTasks: this.#httpTasks.sum(),
-      peers: this.#peers.sum(),
-      ...(routes.length > 0 && { routes }),
-      ...(networks.length > 0 && { networks }),
-      ...(versions.length > 0 && { versions }),
-      ...(loads.length > 0 && { loads }),
+      // A sum has the shape of the series that were reported under its name.
+      ...(Object.fromEntries(sums) as unknown as IngressCounts),
       ...(this.#load && { load: { ...this.#load, refusals } }),
       ...this.#errors.take(),
       ...failingServersOf(new Map([...this.#failingServers.values()].flat())),
@@ -146,16 +114,16 @@ function seriesIdsOf(table: RouteTable): Set<string> {
 }
 
 /** Aggregates one of the lists of `IngressCounts`. */
-class SeriesAggregator<Count extends Series> {
-  readonly #reports = new Map<object, readonly Count[]>()
-  readonly #limiter: CardinalityLimiter<Count>
-  #retired: readonly Count[] = []
+class SeriesAggregator {
+  readonly #reports = new Map<object, readonly Series[]>()
+  readonly #limiter: CardinalityLimiter<Series>
+  #retired: readonly Series[] = []
 
   constructor(limit: number) {
     this.#limiter = new CardinalityLimiter(limit)
   }
 
-  report(worker: object, counts: readonly Count[]): void {
+  report(worker: object, counts: readonly Series[]): void {
     this.#reports.set(worker, counts)
   }
 
@@ -173,7 +141,7 @@ class SeriesAggregator<Count extends Series> {
     this.#retired = this.#retired.filter(({ id }) => routedIds.has(id))
   }
 
-  sum(): Count[] {
+  sum(): Series[] {
     return this.#limiter.apply(sumById([...[...this.#reports.values()].flat(), ...this.#retired]))
   }
 }
