@@ -50,12 +50,12 @@ export function parseClientHello(bytes: Uint8Array): ClientHelloResult {
     fragments.push(bytes.subarray(start, at))
     collected += length
     if (collected < messageHeaderBytes || Number.isFinite(messageBytes)) continue
-    const header = join(fragments, collected)
+    const header = join(fragments)
     if (header[0] !== clientHelloType) return invalid('not a ClientHello')
     messageBytes = messageHeaderBytes + readNumber(header, 1, 3)
     if (messageBytes > maxClientHelloBytes) return invalid('too large')
   }
-  return parseBody(new Vectors(join(fragments, collected), messageHeaderBytes, messageBytes))
+  return parseBody(new Vectors(join(fragments), messageHeaderBytes, messageBytes))
 }
 
 const incomplete = (neededBytes: number): ClientHelloResult =>
@@ -149,13 +149,5 @@ function readNumber(bytes: Uint8Array, at: number, width: number): number {
   return value
 }
 
-function join(fragments: readonly Uint8Array[], length: number): Uint8Array {
-  if (fragments.length === 1 && fragments[0] !== undefined) return fragments[0]
-  const joined = new Uint8Array(length)
-  let at = 0
-  for (const fragment of fragments) {
-    joined.set(fragment, at)
-    at += fragment.length
-  }
-  return joined
-}
+const join = (fragments: readonly Uint8Array[]): Uint8Array =>
+  fragments.length === 1 && fragments[0] !== undefined ? fragments[0] : Buffer.concat(fragments)

@@ -34,11 +34,7 @@ class StatsMap<Stats extends { open: number }> {
 
   /** Returns the counters of `id`, creating them on first use. */
   of(id: string): Stats {
-    const existing = this.#byId.get(id)
-    if (existing !== undefined) return existing
-    const stats = this.#create()
-    this.#byId.set(id, stats)
-    return stats
+    return this.#byId.getOrInsertComputed(id, this.#create)
   }
 
   /** Returns the open connections of `id`, without creating its counters. */

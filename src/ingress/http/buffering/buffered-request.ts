@@ -1,6 +1,5 @@
 import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
-import { ascii } from '../message/char-classes.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
 import { EdgeResponse } from '../message/edge-response.ts'
 import { FieldName } from '../message/editable-fields.ts'
@@ -26,8 +25,6 @@ export interface BufferingDeps {
 const contentTypeName = new FieldName('Content-Type')
 const continueHead = new EdgeResponse()
 continueHead.loadDirect({ status: 100, reason: '' })
-continueHead.fields.write(ascii(' Continue'), 0, ' Continue'.length)
-continueHead.reasonTo = continueHead.fields.length
 
 /** Whether a request has a body to buffer. That of a gRPC call may last until its response has ended. */
 export const hasBufferedBody = ({ framing, fields }: EdgeRequest): boolean =>

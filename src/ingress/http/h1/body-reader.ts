@@ -121,7 +121,8 @@ export class BodyReader implements BodyData {
       case 'extension':
         return this.#readExtension(byte, at)
       case 'size-lf':
-        return byte === lf ? this.#endSizeLine(at) : null
+        if (byte !== lf) return null
+        return this.#advance(at, this.#remainingBytes > 0 ? 'data' : 'after-last')
       case 'data-cr':
         return byte === cr ? this.#advance(at, 'data-lf') : null
       case 'data-lf':
@@ -187,11 +188,6 @@ export class BodyReader implements BodyData {
     this.#extensionBytes += 1
     const isValid = isTextByte[byte] === 1 && this.#extensionBytes <= maxExtensionBytes
     return isValid ? at + 1 : null
-  }
-
-  #endSizeLine(at: number): number {
-    this.#state = this.#remainingBytes > 0 ? 'data' : 'after-last'
-    return this.#emitFraming(at)
   }
 
   #beginTrailers(at: number): number {

@@ -3,7 +3,7 @@ import type { Slab } from '#platform/io/loop.ts'
 import { BodyReader } from '../h1/body-reader.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
-import type { BodyData, BodyFormat } from '../message/message.ts'
+import { plainBody, type BodyData } from '../message/message.ts'
 import type {
   EncodedHead,
   IdleStreamHandler,
@@ -24,8 +24,6 @@ export interface UpstreamSession extends Http2Session {
   /** Returns the id for a stream whose HEADERS frame is written next. */
   nextStreamId(): number
 }
-
-const dataOnly: BodyFormat = { keepsChunks: false, keepsTrailers: false }
 
 /** A head is parsed and used in one step, so one parser serves the thread. */
 const parser = new ResponseParser()
@@ -71,7 +69,7 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
       this.session.transport.alpnProtocol === 'h2',
     )
     this.writeHeaders(block)
-    this.#requestBody.begin(framing, dataOnly)
+    this.#requestBody.begin(framing, plainBody)
     if (this.#requestBody.isDone) this.writeEnd(null)
   }
 
@@ -118,7 +116,7 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
     this.#isInBody = true
     this.isRemoteEnded = endsStream
     const { framing } = parser
-    const format = this.#handler?.onResponseHead(parser) ?? dataOnly
+    const format = this.#handler?.onResponseHead(parser) ?? plainBody
     this.body.begin(framing, format, endsStream)
     // Even without data, because the downstream codec sends the head with the first part.
     if (this.#handler !== null) this.onBodyData(this.body.read(this.session.loop))
