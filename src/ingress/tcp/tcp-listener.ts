@@ -20,7 +20,7 @@ import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
+import type { Listener, Route } from '../upstream/route-index.ts'
 import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
 export interface TcpListenerDeps extends RelayDeps, EntryConnectionDeps {
@@ -218,7 +218,7 @@ export class TcpListener implements PortListener {
     if (listener.options.protocol === 'http') return this.#serveHttp(client, listener, false)
     this.#relay(client, () => {
       const current = this.#deps.routes.listener(this.#port)
-      return current && current.config.entryPoint === undefined ? resolveRoute(current) : undefined
+      return current && current.config.entryPoint === undefined ? current.route : undefined
     })
   }
 

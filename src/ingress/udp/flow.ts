@@ -14,7 +14,7 @@ import {
 import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import { resolveRoute, type Route } from '../upstream/route-index.ts'
+import type { Route } from '../upstream/route-index.ts'
 
 export interface FlowDeps extends ConnectorDeps {
   readonly dialer: Pick<Dialer, 'dialFlow'>
@@ -136,7 +136,7 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
     const { routes } = this.#deps
     const listener = routes.listener(this.#client.localAddress.port, 'udp')
     const name = listener?.config.entryPoint
-    if (name === undefined) return listener && resolveRoute(listener)
+    if (name === undefined) return listener?.route
     const route = routes.table?.edge?.udp.find(({ entryPoints }) => entryPoints.includes(name))
     return route && routes.routeTo(route.upstream)
   }

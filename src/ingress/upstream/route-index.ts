@@ -1,4 +1,4 @@
-// A worker's model of the route table: listener → routes → upstream → endpoints.
+// A worker's model of the route table: listener → route → upstream → endpoints.
 import type { EntryPoint } from '#model/edge/route-model.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
@@ -21,14 +21,14 @@ import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-se
 import { ControlStats } from '../stats/control-stats.ts'
 import { SourcePolicy } from './source-address.ts'
 
-/** A published port and its routes. It is replaced when its entry in the route table changes. */
+/** A published port and its route. It is replaced when its entry in the route table changes. */
 export interface Listener {
   /** The id of its traffic counters. */
   readonly key: string
   readonly port: number
   readonly options: ListenerOptions
   /** An entry point's own route has no endpoints. The edge's routes choose another one. */
-  readonly routes: readonly [Route]
+  readonly route: Route
   /** Null if the port is published by a service. */
   readonly entryPoint: EntryPoint | null
   /** The table entry that it was derived from. */
@@ -40,9 +40,6 @@ export interface Route {
   readonly options: RouteOptions & Pick<ListenerOptions, 'accessLogEvery'>
   readonly upstream: Upstream
 }
-
-/** Selects the route for a connection, flow or request. A listener has one route, which matches all. */
-export const resolveRoute = (listener: Listener): Route => listener.routes[0]
 
 /**
  * The tasks that serve one port of a service, which Envoy calls a cluster. The object is updated in
@@ -260,7 +257,7 @@ export class RouteIndex {
       const isUnchanged = previous?.config === config && previous.entryPoint === entryPoint
       const listener = isUnchanged ? previous : this.#buildListener(config, entryPoint)
       listeners[config.protocol].set(config.port, listener)
-      for (const { upstream } of listener.routes) upstreams.set(upstream.key, upstream)
+      upstreams.set(listener.key, listener.route.upstream)
     }
     const edgeRoutes = new Map<string, Route>()
     for (const config of edgeUpstreams) {
@@ -282,7 +279,7 @@ export class RouteIndex {
     const { port, options } = config
     const key = listenerKey(config)
     const upstream = this.#upstreams.get(key)?.update(config) ?? new Upstream(config)
-    return { key, port, options, routes: [{ options, upstream }], entryPoint, config }
+    return { key, port, options, route: { options, upstream }, entryPoint, config }
   }
 
   #nodeOf(task: string): string | undefined {

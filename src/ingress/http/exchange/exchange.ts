@@ -18,7 +18,7 @@ import {
   type StreamDialHandler,
 } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
-import { resolveRoute, type Listener, type Route } from '../../upstream/route-index.ts'
+import type { Listener, Route } from '../../upstream/route-index.ts'
 import {
   BufferedRequest,
   hasBufferedBody,
@@ -134,7 +134,7 @@ export class Exchange
     this.permit = new Permit(context.deps.load)
     this.#record = new RequestRecord(context)
     this.#listener = listener
-    this.#route = resolveRoute(listener)
+    this.#route = listener.route
     this.#upstream = context.upstreamOf(this.#route.upstream)
     this.#forwarding = {
       peer: downstream.peer,
@@ -415,7 +415,7 @@ export class Exchange
     if (failure === 'no-service' && listener?.entryPoint === null) {
       this.#upstream.counters.inFlight -= 1
       this.#listener = listener
-      this.#setRoute(resolveRoute(listener))
+      this.#setRoute(listener.route)
       return this.#connect()
     }
     const reply = connectFailureReplies[failure]
@@ -526,7 +526,7 @@ export class Exchange
   #begin(head: RequestHead | null, listener: Listener): void {
     const { peer } = this.#downstream
     this.#listener = listener
-    this.#setRoute(resolveRoute(listener))
+    this.#setRoute(listener.route)
     this.#forwarding.requestNumber = this.#context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
     this.#hasResponded = false

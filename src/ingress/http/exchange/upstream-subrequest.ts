@@ -55,7 +55,7 @@ function listenerOf(route: Route): Listener {
     options,
     endpoints: [],
   } as const
-  return { key, port: 0, options, routes: [route], entryPoint: null, config }
+  return { key, port: 0, options, route, entryPoint: null, config }
 }
 
 /** Takes the place of a client, and collects the response. */

@@ -11,7 +11,7 @@ import { TrafficStats, TrafficStatsMap } from '#ingress/stats/traffic-stats.ts'
 import { TrustedProxies } from '#ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '#ingress/datagram/net-datagrams.ts'
 import { LocalDialer } from '#ingress/upstream/local-dialer.ts'
-import { resolveRoute, RouteIndex } from '#ingress/upstream/route-index.ts'
+import { RouteIndex } from '#ingress/upstream/route-index.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import { DownstreamSocket } from '#platform/io/socket-stream.ts'
@@ -159,7 +159,7 @@ export class TestHttpListener {
   get upstream(): HttpUpstream {
     const listener = this.routes.listener(this.port)
     assert.ok(listener !== undefined)
-    return this.manager.context.upstreamOf(resolveRoute(listener).upstream)
+    return this.manager.context.upstreamOf(listener.route.upstream)
   }
 
   client(): Socket {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
-import { resolveRoute, RouteIndex, type Upstream } from '#ingress/upstream/route-index.ts'
+import { RouteIndex, type Upstream } from '#ingress/upstream/route-index.ts'
 import { buildTable, endpointOf } from '../test-routes.ts'
 
 const self = nodeId('self')
@@ -10,7 +10,7 @@ const port = 80
 function upstreamOf(routes: RouteIndex): Upstream {
   const listener = routes.listener(port)
   assert.ok(listener !== undefined)
-  return resolveRoute(listener).upstream
+  return listener.route.upstream
 }
 
 test('updates an upstream in place when its endpoints and options change', () => {
