@@ -15,7 +15,7 @@ export function admitRequest(
   head: RequestHead,
   client: string,
   peer: DownstreamPeer,
-  { port, options }: Listener,
+  { port, options }: Pick<Listener, 'port' | 'options'>,
 ): LocalReply | null {
   // Subrequests have no port. Like a proxy's own requests, they are made for many clients.
   permit.begin(client, port === 0 || (peer.isTrusted && client === peer.address))

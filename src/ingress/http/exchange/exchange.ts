@@ -64,6 +64,9 @@ import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeouts.ts'
 
+/** What a request needs of its listener. A subrequest has no entry in the route table. */
+export type RequestListener = Omit<Listener, 'key' | 'config'>
+
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3
 /** Further 1xx responses to one request are sent only while the client keeps up with them. */
@@ -87,7 +90,7 @@ export class Exchange
   readonly #retryBuffer = new RetryBuffer()
   readonly #record: RequestRecord
   readonly #forwarding: { -readonly [Key in keyof ForwardingInfo]: ForwardingInfo[Key] }
-  #listener: Listener
+  #listener: RequestListener
   #route: Route
   #upstream: HttpUpstream
   /** The host that is being dialled or has the request. It counts the request as in flight. */
@@ -127,7 +130,7 @@ export class Exchange
   /** What the log has said about the local reply that is about to be sent. */
   #replyDetail = ''
 
-  constructor(downstream: DownstreamStream, listener: Listener, context: HttpContext) {
+  constructor(downstream: DownstreamStream, listener: RequestListener, context: HttpContext) {
     this.#downstream = downstream
     this.#context = context
     this.#connector = new Connector(downstream.connection, context.deps, this)
@@ -153,7 +156,7 @@ export class Exchange
   }
 
   /** Starts a request. `head` is not used after the call returns. */
-  onRequestHead(head: RequestHead, listener: Listener): void {
+  onRequestHead(head: RequestHead, listener: RequestListener): void {
     this.#begin(head, listener)
     const { peer } = this.#downstream
     const refusal = admitRequest(this.permit, head, this.#clientAddress, peer, listener)
@@ -220,7 +223,7 @@ export class Exchange
   }
 
   /** Responds to a request whose head was invalid or did not arrive in time. */
-  onInvalidRequest(reply: LocalReply, listener: Listener, startLine = ''): void {
+  onInvalidRequest(reply: LocalReply, listener: RequestListener, startLine = ''): void {
     this.#begin(null, listener)
     this.#edge = null
     if (listener.entryPoint !== null)
@@ -523,7 +526,7 @@ export class Exchange
   }
 
   /** Resolves the route and resets the state. `head` is null if the request has no valid head. */
-  #begin(head: RequestHead | null, listener: Listener): void {
+  #begin(head: RequestHead | null, listener: RequestListener): void {
     const { peer } = this.#downstream
     this.#listener = listener
     this.#setRoute(listener.route)

@@ -7,7 +7,6 @@ import {
   type Subrequest,
   type SubrequestResponse,
 } from '../../middleware/auth-client.ts'
-import type { Listener, Route } from '../../upstream/route-index.ts'
 import { EdgeRequest } from '../message/edge-request.ts'
 import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import type { DirectResponse } from '../message/local-reply.ts'
@@ -19,12 +18,13 @@ import {
   type ResponseHead,
 } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
-import { Exchange } from './exchange.ts'
+import { Exchange, type RequestListener } from './exchange.ts'
 import type { HttpContext } from './http-context.ts'
 
 const noAddress = { host: '0.0.0.0', port: 0 }
 const connection = { remoteAddress: noAddress, localAddress: noAddress, ackedBytes: 0 }
 const peer = describePeer({ ...connection, scheme: 'http' }, { has: () => false })
+const options = { ...defaultIngressOptions, maxHeadBytes: maxSubrequestHeadBytes }
 const noBody: BodyData = { ranges: [], trailer: null, dataBytes: 0, isDone: true }
 /** Scratch space. It is copied before the call that fills it returns. */
 const requestHead = new EdgeRequest()
@@ -40,22 +40,8 @@ export async function sendToUpstream(
 ): Promise<SubrequestResponse> {
   const route = context.deps.routes.routeTo(upstreamKey)
   if (route === undefined) throw new Error('its service has no route')
-  return new SubrequestStream(context, listenerOf(route), subrequest).send(subrequest)
-}
-
-/** A listener without a port, whose only route is `route`. */
-function listenerOf(route: Route): Listener {
-  const { key, serviceId, serviceName } = route.upstream
-  const options = { ...defaultIngressOptions, maxHeadBytes: maxSubrequestHeadBytes }
-  const config = {
-    protocol: 'tcp',
-    port: 0,
-    serviceId,
-    serviceName,
-    options,
-    endpoints: [],
-  } as const
-  return { key, port: 0, options, route, entryPoint: null, config }
+  const listener = { port: 0, options, route, entryPoint: null }
+  return new SubrequestStream(context, listener, subrequest).send(subrequest)
 }
 
 /** Takes the place of a client, and collects the response. */
@@ -66,14 +52,14 @@ class SubrequestStream implements DownstreamStream {
   readonly isHalfClosed = false
   readonly isSendBlocked = false
   readonly #context: HttpContext
-  readonly #listener: Listener
+  readonly #listener: RequestListener
   readonly #exchange: Exchange
   readonly #result = Promise.withResolvers<SubrequestResponse>()
   #status = 0
   #fields: TextFields = []
   #body = ''
 
-  constructor(context: HttpContext, listener: Listener, { affinity }: Subrequest) {
+  constructor(context: HttpContext, listener: RequestListener, { affinity }: Subrequest) {
     this.peer = { ...peer, affinity }
     this.#context = context
     this.#listener = listener
