@@ -31,12 +31,7 @@ export class HttpConnectionManager {
     const codec: UpstreamCodec = {
       ...h1UpstreamCodec,
       createSharedStream: (connection, owner) =>
-        new Http2UpstreamConnection(
-          connection,
-          this.context,
-          defaultHttp2Limits,
-          owner,
-        ).openStream(),
+        new Http2UpstreamConnection(connection, this.context, owner).openStream(),
     }
     const edge = new EdgeRouter(
       deps,

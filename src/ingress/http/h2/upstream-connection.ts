@@ -2,7 +2,7 @@ import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { HttpContext } from '../exchange/http-context.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
-import type { Http2Limits } from './limits.ts'
+import { defaultHttp2Limits, type Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
 import { Http2UpstreamStream, type UpstreamSession } from './upstream-stream.ts'
 
@@ -10,8 +10,13 @@ import { Http2UpstreamStream, type UpstreamSession } from './upstream-stream.ts'
 const maxIdleMs = 15_000
 /** How long a graceful close may take before the connection is reset. */
 const closeTimeoutMs = 2000
-/** Far beyond the windows of all streams, so that a slow client never stalls another one's stream. */
-const connectionWindowBytes = 2 ** 30
+const limits: Http2Limits = {
+  ...defaultHttp2Limits,
+  // Far beyond the windows of all streams, so that a slow client never stalls another one's stream.
+  connectionWindowBytes: 2 ** 30,
+  // All input is read at once, so that no response is still waiting when the task closes.
+  maxHeaderBlocksPerIteration: Number.POSITIVE_INFINITY,
+}
 /** A connection is replaced long before its stream ids run out. */
 const maxStreamId = 2 ** 30
 /**
@@ -33,15 +38,8 @@ export class Http2UpstreamConnection
   #idleSinceMs: number
 
   /** Sends the connection preface, and joins `pool`. */
-  constructor(
-    transport: ByteStream,
-    context: HttpContext,
-    limits: Http2Limits,
-    pool: ConnectionOwner,
-  ) {
-    // All input is read at once, so that no response is still waiting when the task closes.
-    const maxHeaderBlocksPerIteration = Number.POSITIVE_INFINITY
-    super(transport, context, { ...limits, connectionWindowBytes, maxHeaderBlocksPerIteration })
+  constructor(transport: ByteStream, context: HttpContext, pool: ConnectionOwner) {
+    super(transport, context, limits)
     this.#pool = pool
     this.#idleSinceMs = context.nowMs()
     this.writer.raw(clientPreface)
