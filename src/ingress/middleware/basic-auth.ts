@@ -1,5 +1,6 @@
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { BasicAuthMiddleware } from '#model/edge/middleware.ts'
+import { latin1 } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { FieldName, fieldValue } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
@@ -27,9 +28,7 @@ export function basicAuth(
   // This is the one configured name whose spelling Traefik keeps.
   const userField = config.userHeader ? new FieldName(config.userHeader, 'as-given') : null
   if (userField?.isReserved) throw new Error(`${userField.text} cannot hold the user's name`)
-  const realm = Buffer.from(fieldValue(config.realm.replaceAll(/["\\]/g, '\\$&'))).toString(
-    'latin1',
-  )
+  const realm = latin1(fieldValue(config.realm.replaceAll(/["\\]/g, '\\$&')))
   const challenge: DirectResponse = {
     status: 401,
     reason: 'a valid user name and password are required',

@@ -1,7 +1,7 @@
 import { RE2JS } from 're2js'
 import type { CorsPolicy, HeaderEdit, HeadersMiddleware } from '#model/edge/middleware.ts'
 import { isAuthority } from '../http/message/authority.ts'
-import { ascii } from '../http/message/char-classes.ts'
+import { ascii, latin1 } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
 import { FieldName, fieldValue, type EditableFields } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
@@ -121,7 +121,7 @@ class Cors {
       ['Access-Control-Allow-Headers', policy.headers.join(',')],
       ['Access-Control-Allow-Methods', policy.methods.join(',')],
       ['Access-Control-Max-Age', String(policy.maxAgeSeconds)],
-    ).map(({ name, value }) => [name.text, Buffer.from(value).toString('latin1')])
+    ).map(({ name, value }) => [name.text, latin1(value)])
   }
 
   respondToPreflight(request: EdgeRequest): DirectResponse | null {

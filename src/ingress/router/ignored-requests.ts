@@ -1,6 +1,6 @@
 // The requests of `mesh.sleep.ignore`, which neither wake a service nor keep it awake.
 import type { IgnoredRequests } from '#model/labels/traffic-labels.ts'
-import { ascii } from '../http/message/char-classes.ts'
+import { ascii, latin1 } from '../http/message/char-classes.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { RequestHead } from '../http/message/message.ts'
 import { valueOf } from './field-value.ts'
@@ -27,8 +27,7 @@ export function asleepReplyOf(head: RequestHead, ignored: IgnoredRequests): Dire
 
 /** The path is the one that the task would get, without its query. */
 function hasPath(head: RequestHead, patterns: readonly string[]): boolean {
-  const target = Buffer.from(head.fields.bytes.subarray(head.targetFrom, head.targetTo))
-  const [path = ''] = target.toString('latin1').split('?', 1)
+  const [path = ''] = latin1(head.fields.bytes, head.targetFrom, head.targetTo).split('?', 1)
   return patterns.some((pattern) =>
     pattern.endsWith('*') ? path.startsWith(pattern.slice(0, -1)) : path === pattern,
   )

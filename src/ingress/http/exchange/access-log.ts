@@ -1,4 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
+import { latin1 } from '../message/char-classes.ts'
 import type { RequestHead } from '../message/message.ts'
 
 /**
@@ -95,11 +96,9 @@ export function describeRequest(head: RequestHead | null): Pick<AccessLine, 'met
   const target = bytes.subarray(head.targetFrom, head.targetTo)
   const queryAt = target.indexOf(queryDelimiter)
   const pathLength = queryAt < 0 ? target.length : queryAt
-  const path = latin1(target.subarray(0, Math.min(pathLength, maxPathBytes)))
+  const path = latin1(target, 0, Math.min(pathLength, maxPathBytes))
   return {
-    method: latin1(bytes.subarray(head.methodFrom, head.methodTo)),
+    method: latin1(bytes, head.methodFrom, head.methodTo),
     path: pathLength > maxPathBytes ? `${path}…` : path || '/',
   }
 }
-
-const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')

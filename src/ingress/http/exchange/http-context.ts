@@ -9,7 +9,7 @@ import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
 import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
 import { Spool, type SpoolOptions } from '../buffering/spool.ts'
-import { ascii } from '../message/char-classes.ts'
+import { ascii, latin1 } from '../message/char-classes.ts'
 import type { UpstreamCodec } from '../message/streams.ts'
 import type { AccessLog } from './access-log.ts'
 import { HttpUpstream } from './http-upstream.ts'
@@ -102,6 +102,6 @@ export class HttpContext {
 
   /** Returns the value of a request's X-Request-Id. */
   formatRequestId(requestNumber: number): string {
-    return `${Buffer.from(this.requestIdPrefix).toString('latin1')}${requestNumber.toString(16)}`
+    return `${latin1(this.requestIdPrefix)}${requestNumber.toString(16)}`
   }
 }

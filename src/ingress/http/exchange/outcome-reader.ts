@@ -2,7 +2,7 @@
 import type { AttemptOutcome } from '#model/traffic/version-counter.ts'
 import { valueOf } from '../../router/field-value.ts'
 import type { CanaryAttempt } from '../../stats/canary-attempt.ts'
-import { ascii } from '../message/char-classes.ts'
+import { ascii, latin1 } from '../message/char-classes.ts'
 import type { BodyData, RequestHead, ResponseHead } from '../message/message.ts'
 
 const contentTypeName = ascii('content-type')
@@ -68,7 +68,6 @@ export class OutcomeReader {
   }
 
   #findStatus(bytes: Uint8Array): void {
-    const text = Buffer.from(bytes).toString('latin1')
-    this.#grpcStatus = grpcStatusField.exec(text)?.[1] ?? this.#grpcStatus
+    this.#grpcStatus = grpcStatusField.exec(latin1(bytes))?.[1] ?? this.#grpcStatus
   }
 }

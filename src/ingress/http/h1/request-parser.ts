@@ -5,6 +5,7 @@ import {
   isQueryByte,
   isTargetByte,
   isTokenByte,
+  latin1,
   slash,
   space,
 } from '../message/char-classes.ts'
@@ -85,7 +86,7 @@ export class RequestParser implements RequestHead {
   /** The request line of an invalid head, for the access log. Empty if it is incomplete. */
   get startLine(): string {
     const { bytes, base, startFrom, startTo } = this.fields
-    return Buffer.from(bytes.subarray(base + startFrom, base + startTo)).toString('latin1')
+    return latin1(bytes, base + startFrom, base + startTo)
   }
 
   isHopByHop(index: number): boolean {
@@ -258,8 +259,7 @@ export class RequestParser implements RequestHead {
     const isCounted = this.#isMethod(methods.options) || this.#isMethod(methods.trace)
     if (!isCounted) return 0
     const from = this.fields.valueFrom(index)
-    const text = Buffer.from(this.fields.bytes.subarray(from, this.fields.valueTo(index)))
-    const digits = text.toString('latin1')
+    const digits = latin1(this.fields.bytes, from, this.fields.valueTo(index))
     if (!/^\d{1,9}$/.test(digits)) return 400
     this.maxForwards = Number(digits)
     return 0

@@ -1,4 +1,5 @@
 // The Upgrade field (RFC 9110 §7.8). Only requests that have one allocate here.
+import { latin1 } from '../message/char-classes.ts'
 import { field } from '../message/known-headers.ts'
 import type { HeaderFields } from '../message/message.ts'
 
@@ -13,8 +14,7 @@ export function readUpgrade(fields: HeaderFields): string {
   const protocols: string[] = []
   for (let index = 0; index < fields.fieldCount; index++) {
     if (fields.code(index) !== field.upgrade) continue
-    const value = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
-    protocols.push(Buffer.from(value).toString('latin1'))
+    protocols.push(latin1(fields.bytes, fields.valueFrom(index), fields.valueTo(index)))
   }
   return protocols
     .flatMap(split)

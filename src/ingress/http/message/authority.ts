@@ -1,6 +1,6 @@
 import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
-import { colon, hexValue, isRegNameByte, skipWhile } from './char-classes.ts'
+import { colon, hexValue, isRegNameByte, latin1, skipWhile } from './char-classes.ts'
 
 const openBracket = 0x5b
 const closeBracket = 0x5d
@@ -43,7 +43,7 @@ function isIpv6(bytes: Uint8Array, from: number, to: number): boolean {
   let isCached = to - from === lastLiteralLength
   for (let at = from; isCached && at < to; at++) isCached = bytes[at] === lastLiteral[at - from]
   if (isCached) return true
-  const text = Buffer.from(bytes.subarray(from, to)).toString('latin1')
+  const text = latin1(bytes, from, to)
   if (!text.includes(':') || canonicalIp(text) === null) return false
   copyBytes(bytes, from, to, lastLiteral, 0)
   lastLiteralLength = to - from

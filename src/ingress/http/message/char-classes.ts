@@ -91,6 +91,10 @@ export function ascii(text: string): Uint8Array {
   return bytes
 }
 
+/** Decodes a range of `bytes` with one character for each byte. */
+export const latin1 = (bytes: Uint8Array, from = 0, to = bytes.length): string =>
+  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1', from, to)
+
 /** Returns the table of the bytes that match `pattern`. */
 export function tableOf(pattern: RegExp): Uint8Array {
   return Uint8Array.from({ length: 256 }, (_, byte) =>

@@ -3,7 +3,7 @@
 import { isIP } from 'node:net'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import type { ClientStream, ClientTls } from '#platform/io/byte-stream.ts'
-import { ascii, isTokenByte } from './char-classes.ts'
+import { ascii, isTokenByte, latin1 } from './char-classes.ts'
 import { ClientAffinity } from './client-affinity.ts'
 import { field } from './known-headers.ts'
 import type { EncodedFields, HeaderFields } from './message.ts'
@@ -83,8 +83,8 @@ export function resolveClientAddress(fields: HeaderFields, peer: DownstreamPeer)
   if (!peer.isTrusted) return client
   for (let index = fields.fieldCount - 1; index >= 0; index--) {
     if (fields.code(index) !== field.xForwardedFor) continue
-    const value = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
-    for (const element of Buffer.from(value).toString('latin1').split(',').toReversed()) {
+    const value = latin1(fields.bytes, fields.valueFrom(index), fields.valueTo(index))
+    for (const element of value.split(',').toReversed()) {
       const address = forwardedAddressOf(element)
       if (isIP(address) === 0 || !peer.trustedProxies.has(client)) return client
       client = address

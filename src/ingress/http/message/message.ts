@@ -1,7 +1,7 @@
 // HTTP messages as the proxy logic sees them, independent of the protocol version. Heads and bodies
 // are positions in received buffers, so that forwarding a request creates no strings or objects.
 import type { Slab } from '#platform/io/loop.ts'
-import { ascii } from './char-classes.ts'
+import { ascii, latin1 } from './char-classes.ts'
 
 /** A range of a slab. The holder of the slice owns the slab. */
 export interface BufferSlice {
@@ -125,13 +125,11 @@ export function clearList(list: unknown[]): void {
 /** Returns the fields of a response as text, without those that it lists in `Connection`. */
 export function listFields(head: ResponseHead): TextFields {
   const { fields } = head
-  const text = (from: number, to: number): string =>
-    Buffer.from(fields.bytes.subarray(from, to)).toString('latin1')
   return Array.from({ length: fields.fieldCount }, (_, index) => index)
     .filter((index) => !head.isHopByHop(index))
     .map((index) => [
-      text(fields.nameFrom(index), fields.nameTo(index)),
-      text(fields.valueFrom(index), fields.valueTo(index)),
+      latin1(fields.bytes, fields.nameFrom(index), fields.nameTo(index)),
+      latin1(fields.bytes, fields.valueFrom(index), fields.valueTo(index)),
     ])
 }
 

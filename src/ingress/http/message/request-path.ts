@@ -1,7 +1,7 @@
 // The normal form of a request's path, as in Traefik 3. Rules match this form and tasks receive it.
 // A task may resolve it further; `path-guards.ts` accounts for that.
 import { isUtf8 } from 'node:buffer'
-import { ascii, hexValue, slash, tableOf } from './char-classes.ts'
+import { ascii, hexValue, latin1, slash, tableOf } from './char-classes.ts'
 import type { RequestHead } from './message.ts'
 
 const percent = 0x25
@@ -83,8 +83,7 @@ export function encodePath(path: string): string {
 
 /** Returns the path of a valid request with normal escapes, but with all of its segments. */
 export function unsanitisedPathOf({ fields, targetFrom, targetTo }: RequestHead): string {
-  const target = Buffer.from(fields.bytes.subarray(targetFrom, targetTo)).toString('latin1')
-  return encodePath(target.split('?', 1)[0] || '/')
+  return encodePath(latin1(fields.bytes, targetFrom, targetTo).split('?', 1)[0] || '/')
 }
 
 /** Escapes the bytes above ASCII that a query may have, in text with one character for each byte. */
