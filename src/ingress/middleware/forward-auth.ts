@@ -3,7 +3,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { ForwardAuthMiddleware } from '#model/edge/middleware.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
-import type { EdgeResponse } from '../http/message/edge-response.ts'
+import { setCookieName, type EdgeResponse } from '../http/message/edge-response.ts'
 import { FieldName } from '../http/message/editable-fields.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { TextFields } from '../http/message/message.ts'
@@ -12,7 +12,6 @@ import type { MiddlewareStep, PendingStep } from './middleware-step.ts'
 
 /** Of all cookies that are added to one response. */
 const maxCookieBytes = 16 * 1024
-const setCookieName = new FieldName('Set-Cookie')
 const responseTooLarge = {
   status: 401,
   reason: 'the authentication server sent too large a response',

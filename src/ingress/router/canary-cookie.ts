@@ -3,8 +3,7 @@
 import { hash } from 'node:crypto'
 import { previewName, type TrafficSplit } from '#wire/tables/route-table.ts'
 import { ascii } from '../http/message/char-classes.ts'
-import { EdgeResponse } from '../http/message/edge-response.ts'
-import { FieldName } from '../http/message/editable-fields.ts'
+import { EdgeResponse, setCookieName } from '../http/message/edge-response.ts'
 import type { RequestHead, ResponseHead } from '../http/message/message.ts'
 import { previewBucket } from '../upstream/load-balancer.ts'
 import { valueOf } from './field-value.ts'
@@ -18,7 +17,6 @@ const cookieName = ascii('cookie')
 const previewHeaderName = ascii(previewName)
 const acceptName = ascii('accept')
 const contentTypeName = ascii('content-type')
-const setCookieName = new FieldName('Set-Cookie')
 /** The thread's only one. A response head is encoded before the next one arrives. */
 const response = new EdgeResponse()
 

@@ -4,7 +4,7 @@ import type { Loop, Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import { EdgeRequest } from '../http/message/edge-request.ts'
-import { EdgeResponse } from '../http/message/edge-response.ts'
+import { EdgeResponse, setCookieName } from '../http/message/edge-response.ts'
 import type { ForwardingInfo } from '../http/message/forwarding.ts'
 import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
 import {
@@ -21,7 +21,7 @@ import type { Route, RouteIndex } from '../upstream/route-index.ts'
 import { addDate, hasDate } from './date-field.ts'
 import { CompiledRoute, edgeReplies, type EdgeRouter } from './edge-router.ts'
 import { countHop } from './server-loop.ts'
-import { setStickyCookie, stickyTaskOf } from './sticky-cookie.ts'
+import { stickyCookieValue, stickyTaskOf } from './sticky-cookie.ts'
 
 /** The exchange, as an `EdgeFilter` sees it. One of the first two methods ends `run`. */
 export interface EdgeFilterHandler {
@@ -178,7 +178,7 @@ export class EdgeFilter {
     if (isEdited) {
       response.load(head)
       if (lacksDate) addDate(response.fields, this.#context.deps.clock.nowMs())
-      if (cookie !== undefined) setStickyCookie(response.fields, cookie, task)
+      if (cookie !== undefined) response.fields.add(setCookieName, stickyCookieValue(cookie, task))
       this.#runResponseSteps()
     }
     this.#releaseRequest()

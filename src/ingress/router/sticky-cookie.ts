@@ -4,7 +4,6 @@ import type { Endpoint } from '#wire/tables/route-table.ts'
 import { FieldName, fieldValue, type EditableFields } from '../http/message/editable-fields.ts'
 
 const cookieName = new FieldName('Cookie')
-const setCookieName = new FieldName('Set-Cookie')
 
 /** The task ids by cookie value, for each list of endpoints. */
 const tasksByValue = new WeakMap<readonly Endpoint[], ReadonlyMap<string, string>>()
@@ -33,12 +32,3 @@ export function stickyTaskOf(
 /** @throws Error if the cookie's name or attributes contain a control character. */
 export const stickyCookieValue = ({ name, attributes }: StickyCookie, task: string): Uint8Array =>
   fieldValue(`${name}=${valueOf(task)}${attributes}`)
-
-/** Adds the cookie that names `task` to a response. */
-export function setStickyCookie(
-  response: EditableFields,
-  cookie: StickyCookie,
-  task: string,
-): void {
-  response.add(setCookieName, stickyCookieValue(cookie, task))
-}

@@ -27,7 +27,8 @@ export class CardinalityLimiter<Count extends Series> {
     const unnamed = new Map<string, Count>()
     let total = this.#othersTotal === null ? null : zeroGauges(this.#othersTotal)
     for (const count of counts) {
-      if (this.#admit(count.id)) continue
+      if (this.#named.size < this.#limit) this.#named.add(count.id)
+      if (this.#named.has(count.id)) continue
       unnamed.set(count.id, count)
       const growth = { ...deltaOf(count, this.#unnamed.get(count.id)), id: othersId }
       total = total === null ? growth : addCounts(total, growth)
@@ -36,10 +37,5 @@ export class CardinalityLimiter<Count extends Series> {
     this.#othersTotal = total
     const named = counts.filter(({ id }) => this.#named.has(id))
     return total === null ? named : [...named, total]
-  }
-
-  #admit(id: string): boolean {
-    if (this.#named.size < this.#limit) this.#named.add(id)
-    return this.#named.has(id)
   }
 }

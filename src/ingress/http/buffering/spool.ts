@@ -89,12 +89,14 @@ export class Spool {
     const all = counts.total(totalCells.spooledMib) * (isStreamable ? 3 : 1)
     const held = all + counts.count(countTables.spooled, sourceKey) / 4
     if ((held + 2 * mibs) * mib > space.freeBytes - reserveOf(space)) return false
-    this.#addSpace(sourceKey, mibs)
+    this.addSpace(sourceKey, mibs)
     return true
   }
 
-  releaseSpace(sourceKey: number, mibs: number): void {
-    this.#addSpace(sourceKey, -mibs)
+  /** Counts disk space that a client has taken, or has freed if `mibs` is negative. */
+  addSpace(sourceKey: number, mibs: number): void {
+    this.#counts.addToTotal(totalCells.spooledMib, mibs)
+    this.#counts.add(countTables.spooled, sourceKey, mibs)
   }
 
   /** Opens a file that has no name, so that its space is freed even after a crash. */
@@ -136,10 +138,5 @@ export class Spool {
     if (this.#options.measureSpace) return this.#options.measureSpace()
     const { bavail, blocks, bsize } = await statfs(this.#options.directory)
     return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
-  }
-
-  #addSpace(sourceKey: number, mibs: number): void {
-    this.#counts.addToTotal(totalCells.spooledMib, mibs)
-    this.#counts.add(countTables.spooled, sourceKey, mibs)
   }
 }

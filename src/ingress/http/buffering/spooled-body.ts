@@ -127,7 +127,7 @@ export class SpooledBody {
     if (this.#spaceMib === 0 && !this.isWriting) return
     void spool.run(async () => {
       await this.#file?.close().catch(() => {})
-      spool.releaseSpace(sourceKey, this.#spaceMib)
+      spool.addSpace(sourceKey, -this.#spaceMib)
     })
   }
 

@@ -215,7 +215,8 @@ export class Exchange
     this.#mayBeCall = head.acceptsTrailers && head.framing === 'chunked'
     // A body that is buffered only in part cannot be sent twice.
     const isRepeatable = this.#upload === null || this.#downstream.requestBody.isDone
-    this.#retryBuffer.begin(isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http'))
+    this.#retryBuffer.isRetryable =
+      isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http')
     this.#attempts = 1
     this.#interims = 0
     this.#dialFailure = null

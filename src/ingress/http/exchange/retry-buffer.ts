@@ -7,12 +7,8 @@ const maxBodyBytes = 64 * 1024
 export class RetryBuffer {
   /** The body as it was sent so far. */
   readonly chunks: Uint8Array[] = []
+  /** Set at the start of a request. Its body is kept only if the request may be sent again. */
   isRetryable = false
-
-  /** Starts a request. Its body is kept only if the request may be sent again. */
-  begin(isRetryable: boolean): void {
-    this.isRetryable = isRetryable
-  }
 
   /** Copies the part of the body that was just read from `bytes`. */
   append(bytes: Uint8Array, { dataBytes, ranges, trailer }: BodyData): void {

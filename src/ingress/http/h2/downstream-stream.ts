@@ -1,5 +1,5 @@
 import { assert } from '#mesh/base/assert.ts'
-import type { ClientStream, Scheme } from '#platform/io/byte-stream.ts'
+import type { ClientStream } from '#platform/io/byte-stream.ts'
 import type { Address, Slab } from '#platform/io/loop.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
@@ -89,10 +89,6 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
 
   get localAddress(): Address {
     return this.#server.client.localAddress
-  }
-
-  get scheme(): Scheme {
-    return this.#server.client.scheme
   }
 
   get isSendBlocked(): boolean {
@@ -302,7 +298,7 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     if (fields.isTooLarge) return invalidHeadReplies[431]
     const head = decodeRequestHead(fields, endsStream)
     if (head !== null) {
-      requestParser.begin(head.length, this.scheme)
+      requestParser.begin(head.length, this.#server.client.scheme)
       if (requestParser.parse(head.bytes, 0, head.length) !== 'complete') {
         return invalidHeadReplies[requestParser.errorStatus || 400]
       }

@@ -22,6 +22,8 @@ export abstract class Http2Stream implements SessionStream {
   /** END_STREAM was received, or was sent. */
   protected isRemoteEnded = false
   protected isLocalEnded = false
+  /** Unlike `ackedBytes`, it does not grow while the peer takes the data of other streams. */
+  protected sentBytes = 0
   protected readonly session: Http2Session
   protected readonly body = new IncomingBody()
   readonly #receiveWindow: Http2ReceiveWindow
@@ -29,7 +31,6 @@ export abstract class Http2Stream implements SessionStream {
   readonly #sendBuffer = new ChunkQueue()
   /** It is negative if SETTINGS has reduced it below what was already sent. */
   #sendWindowBytes = 0
-  #sentBytes = 0
   /** END_STREAM follows the send buffer, with these trailers if there are any. */
   #isEnding = false
   #trailer: Uint8Array | null = null
@@ -64,7 +65,7 @@ export abstract class Http2Stream implements SessionStream {
    */
   get ackedBytes(): number {
     const waitsForTransport = this.hasQueuedData && this.#hasWindow
-    return this.#sentBytes + (waitsForTransport ? this.session.transport.ackedBytes : 0)
+    return this.sentBytes + (waitsForTransport ? this.session.transport.ackedBytes : 0)
   }
 
   pause(): void {
@@ -124,11 +125,6 @@ export abstract class Http2Stream implements SessionStream {
     if (this.hasQueuedData) this.session.schedule(this)
     else if (this.#isEnding) this.#writeEnd()
     else this.onSendDrained()
-  }
-
-  /** Unlike `ackedBytes`, it does not grow while the peer takes the data of other streams. */
-  protected get sentBytes(): number {
-    return this.#sentBytes
   }
 
   protected get hasQueuedData(): boolean {
@@ -218,7 +214,7 @@ export abstract class Http2Stream implements SessionStream {
 
   #beginData(length: number): number {
     this.#sendWindowBytes -= length
-    this.#sentBytes += length
+    this.sentBytes += length
     this.session.sendWindowBytes -= length
     this.session.countMessageFrame()
     return this.session.writer.begin(frameTypes.data, 0, this.id, length)

@@ -3,6 +3,9 @@ import { EditableFields, FieldName } from './editable-fields.ts'
 import type { DirectResponse } from './local-reply.ts'
 import type { Framing, ResponseHead } from './message.ts'
 
+/** The field with which the edge adds a cookie to a response. */
+export const setCookieName = new FieldName('Set-Cookie')
+
 /** A copy of a response head that middlewares change. It is reused for each response. */
 export class EdgeResponse implements ResponseHead {
   readonly fields = new EditableFields()
