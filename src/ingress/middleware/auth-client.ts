@@ -5,7 +5,7 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { socketLookup } from '#platform/runtime/name-lookup.ts'
 import { listsConnectionAuth, type ClientAffinity } from '../http/message/client-affinity.ts'
 import type { TextFields } from '../http/message/message.ts'
-import { SocketPool, type SocketSender } from '../upstream/server-sockets.ts'
+import { SocketPool, type ServerResponse, type SocketSender } from '../upstream/server-sockets.ts'
 
 /** A GET without a body that the proxy sends on its own behalf. */
 export interface Subrequest {
@@ -19,11 +19,7 @@ export interface Subrequest {
 }
 
 /** The complete response to a `Subrequest`. Text has one character for each byte. */
-export interface SubrequestResponse {
-  readonly status: number
-  readonly fields: TextFields
-  readonly body: string
-}
+export type SubrequestResponse = Omit<ServerResponse, 'isReusable'>
 
 /** A larger response fails the subrequest. */
 export const maxSubrequestBodyBytes = 1024 * 1024

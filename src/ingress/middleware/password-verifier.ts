@@ -21,17 +21,7 @@ interface QueuedCheck extends PromiseWithResolvers<boolean>, CheckOrigin {
 }
 
 /** How many checks may wait, in all, for one route and from one source. */
-export interface VerifierLimits {
-  readonly maxQueued: number
-  readonly maxQueuedPerRoute: number
-  readonly maxQueuedPerSource: number
-}
-
-const defaultLimits: VerifierLimits = {
-  maxQueued: 1024,
-  maxQueuedPerRoute: 128,
-  maxQueuedPerSource: 16,
-}
+const defaultLimits = { maxQueued: 1024, maxQueuedPerRoute: 128, maxQueuedPerSource: 16 }
 const maxCachedPasswords = 1024
 /** The thread is ended after this time without an answer, or without work. */
 const threadTimeoutMs = 30_000
@@ -43,7 +33,7 @@ const threadTimeoutMs = 30_000
  */
 export class PasswordVerifier {
   readonly #clock: Clock
-  readonly #limits: VerifierLimits
+  readonly #limits: typeof defaultLimits
   /** Keys are secret digests, so that a lookup's duration says nothing about a password. */
   readonly #secret = randomBytes(16).toString('hex')
   readonly #correct = new QuickLRU<string, true>({ maxSize: maxCachedPasswords })

@@ -7,12 +7,7 @@ import { EdgeRequest } from '../http/message/edge-request.ts'
 import { EdgeResponse, setCookieName } from '../http/message/edge-response.ts'
 import type { ForwardingInfo } from '../http/message/forwarding.ts'
 import { localReplies, type DirectResponse } from '../http/message/local-reply.ts'
-import {
-  type BodyData,
-  type BodyFormat,
-  type RequestHead,
-  type ResponseHead,
-} from '../http/message/message.ts'
+import type { BodyData, BodyFormat, RequestHead, ResponseHead } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
 import type { Permit } from '../limits/permit.ts'
 import { BodyCompressor } from '../middleware/body-compressor.ts'

@@ -1,5 +1,4 @@
 import { tmpdir } from 'node:os'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { Loop } from '#platform/io/loop.ts'
@@ -7,7 +6,7 @@ import type { IngressErrorEvent } from '#wire/ingress-errors.ts'
 import type { NodeLoad } from '../../limits/node-load.ts'
 import type { EdgeRouter, EdgeRouterDeps } from '../../router/edge-router.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
-import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
+import type { Upstream } from '../../upstream/route-index.ts'
 import { Spool, type SpoolOptions } from '../buffering/spool.ts'
 import { ascii, latin1 } from '../message/char-classes.ts'
 import type { UpstreamCodec } from '../message/streams.ts'
@@ -17,9 +16,7 @@ import { HttpUpstream } from './http-upstream.ts'
 /** What the HTTP proxy needs from its worker. */
 export interface HttpDeps extends EdgeRouterDeps {
   readonly loop: Loop
-  readonly routes: RouteIndex
   readonly dialer: Pick<Dialer, 'dial' | 'isReachable'>
-  readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
   /** Takes one line of the edge's access log file, with its line break. Default: it is dropped. */

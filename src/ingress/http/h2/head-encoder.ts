@@ -15,7 +15,7 @@ const connectionFields = new Set<number>([
   field.proxyConnection,
   field.upgrade,
 ])
-const request = { block: encoder, framing: 'none' as Framing }
+const request = { block: encoder as ByteBuffer, framing: 'none' as Framing }
 
 /** Encodes a final or interim response, without the hop-by-hop fields of the upstream connection. */
 export function encodeResponseBlock(head: ResponseHead): ByteBuffer {
@@ -45,10 +45,7 @@ export function encodeResponseBlock(head: ResponseHead): ByteBuffer {
 export function encodeRequestBlock(
   { bytes }: ByteBuffer,
   isTls: boolean,
-): {
-  readonly block: ByteBuffer
-  readonly framing: Framing
-} {
+): Readonly<typeof request> {
   const methodTo = bytes.indexOf(space)
   const targetTo = bytes.indexOf(space, methodTo + 1)
   const hostFrom = bytes.indexOf(colon, targetTo) + 2
