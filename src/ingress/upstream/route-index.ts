@@ -55,10 +55,10 @@ export class Upstream implements ListenerKey {
   readonly isEdge: boolean
   /** The id of its HTTP counters. */
   seriesId = ''
-  serviceId: string
+  serviceId = ''
   /** The published port, or at the edge the target port. Each endpoint has its own target port. */
-  port: number
-  serviceName: string
+  port = 0
+  serviceName = ''
   /** How HTTP requests are sent to the tasks. */
   scheme: EdgeUpstreamConfig['scheme'] = 'http'
   /** For `https`. Undefined if the task's certificate is not verified. */
@@ -66,8 +66,8 @@ export class Upstream implements ListenerKey {
   serverName: string | undefined
   options: UpstreamOptions
   /** Whether tasks are dialled from the client's address, where that is possible. */
-  isTransparent: boolean
-  endpoints: readonly Endpoint[]
+  isTransparent = false
+  endpoints: readonly Endpoint[] = []
   control: UpstreamControl | undefined
   /** Some of its endpoints are servers outside the cluster. */
   hasServers = false
@@ -82,13 +82,8 @@ export class Upstream implements ListenerKey {
     this.key = 'key' in config ? config.key : listenerKey(config)
     this.countKey = hash32(this.key) | 0
     this.isEdge = 'key' in config
-    this.serviceId = config.serviceId
     this.protocol = config.protocol
-    this.port = config.port
-    this.serviceName = config.serviceName
     this.options = config.options
-    this.isTransparent = isTransparent(config.options)
-    this.endpoints = config.endpoints
     this.update(config)
   }
 
