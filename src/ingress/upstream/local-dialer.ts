@@ -88,7 +88,7 @@ export class LocalDialer {
       timeoutMs:
         request.connectTimeoutMs ??
         (request.isEdge ? edgeConnectTimeoutMs : defaultConnectTimeoutMs),
-      source: this.#sourceOf(request) ?? routes.gatewayOf(request.task, address.host),
+      source: this.#sourceOf(request, address),
       preface: proxyHeaderOf(request),
       traffic: traffic.of(request.task),
       onExhausted,
@@ -108,21 +108,18 @@ export class LocalDialer {
       this.#openFlows += 1
       const traffic = this.#deps.traffic.of(request.task)
       const onClosed = (): void => void (this.#openFlows -= 1)
-      const source = this.#sourceOf(request) ?? routes.gatewayOf(request.task, address.host)
+      const source = this.#sourceOf(request, address)
       handler.onOpen(new TaskFlow({ datagrams, address, source, traffic, onClosed }))
     }
     return () => {}
   }
 
   /** A task that reads a PROXY header usually trusts it only from its gateway's address. */
-  #sourceOf({
-    task,
-    targetPort,
-    client,
-    proxyProtocol,
-  }: DialRequest): TransparentSource | undefined {
-    if (proxyProtocol !== 'none') return undefined
-    return this.#deps.routes.sourcePolicyOf(task)?.sourceFor(targetPort, client.host)
+  #sourceOf(request: DialRequest, { host }: Address): TransparentSource | undefined {
+    const { routes } = this.#deps
+    const { task, targetPort, client, proxyProtocol } = request
+    const policy = proxyProtocol === 'none' ? routes.sourcePolicyOf(task) : undefined
+    return policy?.sourceFor(targetPort, client.host) ?? routes.gatewayOf(task, host)
   }
 }
 
