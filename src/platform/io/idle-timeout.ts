@@ -13,35 +13,19 @@ const ticksPerTimeout = 4
 /**
  * Reports members that have been idle for `idleMs`, at most a quarter late, using a single timer.
  */
-export class IdleTimeout<T extends IdleTracked> {
+export class IdleTimeout<T extends IdleTracked> extends IndexedSet<T> {
   readonly #clock: Clock
   readonly #onIdle: (member: T) => void
-  readonly #members = new IndexedSet<T>()
   #idleMs: number
   #cancelTimer: () => void
 
   /** @param idleMs - 0 switches the timeout off. */
   constructor(clock: Clock, idleMs: number, onIdle: (member: T) => void) {
+    super()
     this.#clock = clock
     this.#onIdle = onIdle
     this.#idleMs = idleMs
     this.#cancelTimer = this.#startTimer()
-  }
-
-  get size(): number {
-    return this.#members.size
-  }
-
-  add(member: T): void {
-    this.#members.add(member)
-  }
-
-  delete(member: T): void {
-    this.#members.delete(member)
-  }
-
-  [Symbol.iterator](): Iterator<T> {
-    return this.#members[Symbol.iterator]()
   }
 
   /** Restarts the timer. Idle ticks that members have already accumulated still count. */
@@ -62,7 +46,6 @@ export class IdleTimeout<T extends IdleTracked> {
   }
 
   #tick(): void {
-    for (const member of this.#members)
-      if (member.countIdleTicks() >= ticksPerTimeout) this.#onIdle(member)
+    for (const member of this) if (member.countIdleTicks() >= ticksPerTimeout) this.#onIdle(member)
   }
 }
