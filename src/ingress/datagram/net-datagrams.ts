@@ -131,7 +131,7 @@ class NetDatagramSocket implements DatagramSocket {
 
 function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
   const fd =
-    boundFd === undefined ? null : (nativeSockets()?.duplicateBoundUdp(boundFd, port) ?? null)
+    boundFd === undefined ? null : (nativeSockets()?.duplicateBound(boundFd, port, 'udp') ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
   else bindToFd(socket, fd)
 }

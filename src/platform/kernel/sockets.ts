@@ -176,7 +176,7 @@ export class Sockets {
 
   listen(spec: ListenSpec, backlog: number): OpenResult {
     const { host, port, reusePort, isV6Only, boundFd } = spec
-    const duplicate = boundFd === undefined ? null : this.duplicateBoundTcp(boundFd, port)
+    const duplicate = boundFd === undefined ? null : this.duplicateBound(boundFd, port, 'tcp')
     if (duplicate !== null) {
       this.#calls.tracker?.trackFd(duplicate)
       return this.#listenOn(duplicate, backlog)
@@ -207,12 +207,8 @@ export class Sockets {
   /**
    * Duplicates a bound socket. Null if `boundFd` was closed or reused for something else meanwhile.
    */
-  duplicateBoundTcp(boundFd: number, port: number): number | null {
-    return this.#duplicateBound(boundFd, port, SOCK_STREAM)
-  }
-
-  duplicateBoundUdp(boundFd: number, port: number): number | null {
-    return this.#duplicateBound(boundFd, port, SOCK_DGRAM)
+  duplicateBound(boundFd: number, port: number, protocol: 'tcp' | 'udp'): number | null {
+    return this.#keepIfBound(this.duplicate(boundFd), port, protocol)
   }
 
   /**
@@ -224,9 +220,7 @@ export class Sockets {
     fd: number,
     { protocol, port }: { readonly protocol: 'tcp' | 'udp'; readonly port: number },
   ): number | null {
-    const copy = this.copyDescriptor(pid, fd)
-    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
-    return copy === null ? null : this.#keepIfBound(copy, port, type)
+    return this.#keepIfBound(this.copyDescriptor(pid, fd), port, protocol)
   }
 
   /** Like `duplicateFromProcess`, for a descriptor of any kind. The copy is not tracked. */
@@ -457,12 +451,9 @@ export class Sockets {
     return this.#calls.listen(fd, backlog) === 0 ? { fd } : this.#closeAfterError(fd)
   }
 
-  #duplicateBound(boundFd: number, port: number, type: number): number | null {
-    const fd = this.duplicate(boundFd)
-    return fd === null ? null : this.#keepIfBound(fd, port, type)
-  }
-
-  #keepIfBound(fd: number, port: number, type: number): number | null {
+  #keepIfBound(fd: number | null, port: number, protocol: 'tcp' | 'udp'): number | null {
+    if (fd === null) return null
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
     if (this.#getOption(fd, SO_TYPE) === type && this.localAddress(fd)?.port === port) return fd
     this.#calls.close(fd)
     return null

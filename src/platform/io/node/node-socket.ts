@@ -22,7 +22,7 @@ let cachedSockets: Sockets | null | undefined
 export function listenOn(server: Server, spec: ListenSpec): Server {
   const { host, port, reusePort, isV6Only = false, boundFd } = spec
   const fd =
-    boundFd === undefined ? null : (nativeSockets()?.duplicateBoundTcp(boundFd, port) ?? null)
+    boundFd === undefined ? null : (nativeSockets()?.duplicateBound(boundFd, port, 'tcp') ?? null)
   const where = fd === null ? { host, port, reusePort, ipv6Only: isV6Only } : { fd }
   // Node ignores a `backlog` option next to `fd`, so the backlog is a separate argument.
   return server.listen({ ...where, exclusive: true }, acceptBacklog)
