@@ -527,10 +527,10 @@ export function writeAddress(into: Uint8Array, { host, port }: HostPort): number
     return 16
   }
   into[0] = AF_INET6
-  groupsOf(host).forEach((group, at) => {
-    into[8 + at * 2] = group >> 8
-    into[9 + at * 2] = group & 0xff
-  })
+  const [zoneless = ''] = host.split('%')
+  const [first = [], last = []] = canonicalV6(zoneless).split('::').map(bytesOfGroups)
+  into.set(first, 8)
+  into.set(last, 24 - last.length)
   return 28
 }
 
@@ -551,15 +551,7 @@ function canonicalV6(host: string): string {
   return new URL(`http://[${host}]`).hostname.slice(1, -1)
 }
 
-function groupsOf(host: string): number[] {
-  const [zoneless = ''] = host.split('%')
-  const [left = '', right = ''] = canonicalV6(zoneless).split('::')
-  const first = hexGroups(left)
-  const last = hexGroups(right)
-  const between = Array.from({ length: 8 - first.length - last.length }, () => 0)
-  return [...first, ...between, ...last]
-}
-
-function hexGroups(text: string): number[] {
-  return text === '' ? [] : text.split(':').map((group) => Number.parseInt(group, 16))
+function bytesOfGroups(text: string): number[] {
+  const groups = text === '' ? [] : text.split(':').map((group) => Number.parseInt(group, 16))
+  return groups.flatMap((group) => [group >> 8, group & 0xff])
 }
