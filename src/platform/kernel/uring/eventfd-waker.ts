@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import type { Socket } from 'node:net'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { readInEventLoop } from '../readable-descriptor.ts'
 import { KernelError, O_NONBLOCK_CLOEXEC, type Syscalls } from '../syscalls.ts'
 
@@ -43,22 +44,12 @@ export class EventfdWaker {
  * before.
  */
 function findEpollFd(fd: number): number | null {
-  try {
-    const candidates = readdirSync('/proc/self/fd').map(Number)
-    candidates.sort((a, b) => Math.abs(a - fd) - Math.abs(b - fd))
-    const watched = new RegExp(`^tfd:\\s+${fd} `, 'm')
-    return candidates.find((candidate) => isEpollWatching(candidate, watched)) ?? null
-  } catch {
-    return null
-  }
-}
-
-function isEpollWatching(fd: number, watched: RegExp): boolean {
-  try {
-    if (readlinkSync(`/proc/self/fd/${fd}`) !== 'anon_inode:[eventpoll]') return false
-    return watched.test(readFileSync(`/proc/self/fdinfo/${fd}`, 'utf8'))
-  } catch {
-    // The descriptor was closed after the directory was listed.
-    return false
-  }
+  const candidates = orNull(() => readdirSync('/proc/self/fd').map(Number)) ?? []
+  candidates.sort((a, b) => Math.abs(a - fd) - Math.abs(b - fd))
+  const watched = new RegExp(`^tfd:\\s+${fd} `, 'm')
+  const isWatching = (candidate: number): boolean =>
+    readlinkSync(`/proc/self/fd/${candidate}`) === 'anon_inode:[eventpoll]' &&
+    watched.test(readFileSync(`/proc/self/fdinfo/${candidate}`, 'utf8'))
+  // A descriptor may have been closed after the directory was listed.
+  return candidates.find((candidate) => orNull(() => isWatching(candidate))) ?? null
 }
