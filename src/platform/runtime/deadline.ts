@@ -1,4 +1,5 @@
 // Time limits as abort signals, on the injected clock.
+import { addAbortListener } from 'node:events'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 
 /** The default reason of a deadline that has expired. */
@@ -45,14 +46,9 @@ export async function untilAborted<T>(
 ): Promise<T> {
   signal.throwIfAborted()
   const { promise, resolve, reject } = Promise.withResolvers<T>()
-  const abort = (): void => reject(signal.reason)
-  signal.addEventListener('abort', abort)
-  try {
-    work(signal).then(resolve, reject)
-    return await promise
-  } finally {
-    signal.removeEventListener('abort', abort)
-  }
+  using _ = addAbortListener(signal, () => reject(signal.reason))
+  work(signal).then(resolve, reject)
+  return await promise
 }
 
 /**

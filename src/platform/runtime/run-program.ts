@@ -1,7 +1,7 @@
 // Runs the host's programs, with bounded output, and ends them with the daemon.
 
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
-import { once } from 'node:events'
+import { addAbortListener, once } from 'node:events'
 import { Readable, type Writable } from 'node:stream'
 import { afterRunning } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
@@ -194,9 +194,7 @@ async function awaitExit(
     child.kill(isBrief ? 'SIGKILL' : 'SIGINT')
     if (!isBrief) scope.use(setTimeout(() => killGroup(child.pid), killDelayMs))
   }
-  const abort = (): void => stop('aborted')
-  signal?.addEventListener('abort', abort)
-  scope.defer(() => signal?.removeEventListener('abort', abort))
+  if (signal !== undefined) scope.use(addAbortListener(signal, () => stop('aborted')))
   if (timeoutMs !== undefined)
     scope.defer(afterRunning(systemClock, timeoutMs, () => stop('timeout')))
 
