@@ -1,5 +1,5 @@
 // The entry point of meshctl: it connects `runMeshctl` to the real process.
-import { createInterface, type Interface } from 'node:readline/promises'
+import { createInterface, type ReadLineOptions } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CliIo } from './session/session.ts'
@@ -20,7 +20,7 @@ const io: CliIo = {
   readSecret,
   readLine(prompt) {
     process.stderr.write(prompt)
-    return firstLine(createInterface({ input: process.stdin, terminal: false }))
+    return firstLine({ input: process.stdin, terminal: false })
   },
   input: () => process.stdin,
   output: (name) => process[name],
@@ -46,17 +46,13 @@ async function readSecret(prompt: string): Promise<string> {
   const isTerminal = process.stdin.isTTY
   if (isTerminal) process.stderr.write(prompt)
   const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const lines = createInterface({ input: process.stdin, output: discard, terminal: isTerminal })
-  const line = await firstLine(lines)
+  const line = await firstLine({ input: process.stdin, output: discard, terminal: isTerminal })
   if (isTerminal) process.stderr.write('\n')
   return line
 }
 
-async function firstLine(lines: Interface): Promise<string> {
-  try {
-    for await (const line of lines) return line.trim()
-    return ''
-  } finally {
-    lines.close()
-  }
+async function firstLine(options: ReadLineOptions): Promise<string> {
+  using lines = createInterface(options)
+  for await (const line of lines) return line.trim()
+  return ''
 }

@@ -108,8 +108,7 @@ class BlobUpload implements AsyncDisposable {
 
     const layers = [...new Set(this.#layers).difference(present)]
     if (this.#exported === null || !layers.every((layer) => this.#exported?.files.has(layer))) {
-      const folder = this.#folders.use(await temporaryFolder())
-      this.#exported = await this.#export(folder.path, present)
+      this.#exported = await this.#export(await temporaryFolder(this.#folders), present)
     }
     const { configDigest, files } = this.#exported
     const uploads = layers.map((layer) => [layer, files.get(layer) ?? this.#lacks(layer)] as const)
@@ -201,7 +200,7 @@ const platformOf = (image: LocalImage): ImagePlatform => ({
 const labelOf = (digest: string): string => `layer ${digest.slice(7, 19)}`
 
 /** The folder may hold gigabytes, so a signal removes it too. */
-async function temporaryFolder(): Promise<AsyncDisposable & { readonly path: string }> {
+async function temporaryFolder(scope: AsyncDisposableStack): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'meshctl-push-'))
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
   const onSignal = (signal: NodeJS.Signals): void => {
@@ -209,11 +208,9 @@ async function temporaryFolder(): Promise<AsyncDisposable & { readonly path: str
     process.kill(process.pid, signal)
   }
   for (const signal of signals) process.once(signal, onSignal)
-  return {
-    path,
-    async [Symbol.asyncDispose]() {
-      await rm(path, { recursive: true, force: true })
-      for (const signal of signals) process.off(signal, onSignal)
-    },
-  }
+  scope.defer(async () => {
+    await rm(path, { recursive: true, force: true })
+    for (const signal of signals) process.off(signal, onSignal)
+  })
+  return path
 }
