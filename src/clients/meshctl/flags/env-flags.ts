@@ -62,16 +62,12 @@ const nameOf = (entry: string): string => entry.split('=', 1)[0] ?? entry
 
 /** Reads a Docker env file: one entry per line, `#` comments, and no quoting or expansion. */
 function readEnvFile(path: string): string[] {
-  return readText(path)
-    .replace(/^\uFEFF/, '')
-    .split('\n')
-    .map((line) => line.trimStart().replace(/\r$/, ''))
-    .filter((line) => line !== '' && !line.startsWith('#'))
-}
-
-function readText(path: string): string {
   try {
     return readFileSync(path, 'utf8')
+      .replace(/^\uFEFF/, '')
+      .split('\n')
+      .map((line) => line.trimStart().replace(/\r$/, ''))
+      .filter((line) => line !== '' && !line.startsWith('#'))
   } catch (error) {
     throw fileError(`cannot read --env-file ${path}`, error)
   }

@@ -1,14 +1,13 @@
 // The flags that describe a service as a whole, as opposed to its container.
 import type { GenericResource, ServiceMode } from '#model/docker.ts'
 import { scheduleLabel } from '#model/labels/schedule-labels.ts'
-import { withReplicas } from '#model/service.ts'
+import { withForcedUpdate, withReplicas } from '#model/service.ts'
 import { invalidValue, usageError } from '../session/command-error.ts'
 import {
   listFlag,
   mapFlag,
   onlyFor,
   textListFlag,
-  valueAt,
   valueFlags,
   withValue,
   type FlagParser,
@@ -158,11 +157,7 @@ const logFlags: FlagSpec = {
 
 const forceFlag: FlagSpec = {
   options: () => booleanOptions('--force', 'Replace all tasks even if nothing has changed'),
-  apply(spec, values) {
-    if (values.isOn('force') !== true) return spec
-    const path = ['TaskTemplate', 'ForceUpdate']
-    return withValue(spec, path, Number(valueAt(spec, path) ?? 0) + 1)
-  },
+  apply: (spec, values) => (values.isOn('force') === true ? withForcedUpdate(spec) : spec),
 }
 
 const placementPath = ['TaskTemplate', 'Placement']
