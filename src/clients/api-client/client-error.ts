@@ -1,5 +1,5 @@
 import { retryWhile } from '#mesh/base/backoff.ts'
-import type { ErrorResponse } from '#model/responses/system.ts'
+import type { ErrorParts } from '#model/responses/system.ts'
 
 /** Why an API call failed. */
 export type ClientFault =
@@ -11,14 +11,7 @@ export type ClientFault =
       readonly hint?: string
     }
   /** The daemon sent an error response. `code` is stable, and the texts are for the user. */
-  | {
-      readonly kind: 'refused'
-      readonly status: number
-      readonly code: ErrorResponse['code']
-      readonly what: string
-      readonly why: string
-      readonly hint: string
-    }
+  | ({ readonly kind: 'refused'; readonly status: number } & ErrorParts)
 
 /** The error with which every method of `MeshClient` rejects. */
 export class ClientError extends Error {

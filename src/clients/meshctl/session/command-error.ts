@@ -87,14 +87,11 @@ function fromFault(fault: ClientFault): CommandError {
         'start it (`systemctl start meshd` or `meshd up`), or select another daemon with -H or --context',
     })
   }
-  const { status, code, what, why, hint } = fault
-  return new CommandError(exitCodeOf(status, code), { what, why, hint })
+  const { what, why, hint } = fault
+  return new CommandError(exitCodeOf(fault), { what, why, hint })
 }
 
-function exitCodeOf(
-  status: number,
-  code: Extract<ClientFault, { kind: 'refused' }>['code'],
-): ExitCode {
+function exitCodeOf({ status, code }: Extract<ClientFault, { kind: 'refused' }>): ExitCode {
   if (status === 404) return exitCodes.notFound
   // Swarm has other statuses for some conflicts, and the API keeps them.
   if (status === 409 || code === 'api/conflict' || code === 'api/out-of-sequence')

@@ -3,6 +3,7 @@ import { closeSync, existsSync, openSync, readSync, realpathSync, statSync } fro
 import { dirname, resolve } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
+import type { LoadOptions } from '../../compose/load.ts'
 import type { ReadFile } from '../../compose/project.ts'
 import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { toCommandError } from '../session/command-error.ts'
@@ -12,10 +13,7 @@ const maxFileBytes = 16 * 1024 * 1024
 const tooLarge = 'it is larger than 16 MiB'
 
 /** The paths that the operator gave on the command line. `-` is standard input. */
-interface NamedFiles {
-  readonly files: readonly string[]
-  readonly envFiles?: readonly string[] | undefined
-}
+type NamedFiles = Pick<LoadOptions, 'files' | 'envFiles'>
 
 /** Returns the reader for one command. It reads each file once, because a pipe allows no more. */
 export async function openProjectFiles(

@@ -1,14 +1,11 @@
+import type { TimeRange } from '#model/responses/endpoints/requests.ts'
 import type { ApiEvent } from '#model/responses/system.ts'
+import type { ListingOptions } from '../output/listing.ts'
 import { parseTemplate } from '../output/template.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { parseFilterFlags, type Session } from '../session/session.ts'
 
-interface EventFlags {
-  readonly since?: string
-  readonly until?: string
-  readonly filter?: readonly string[]
-  readonly format?: string
-}
+type EventFlags = TimeRange & Pick<ListingOptions, 'filter' | 'format'>
 
 /**
  * With one of these filters the user selects the sources. Otherwise only cluster events are shown.

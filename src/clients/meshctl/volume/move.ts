@@ -1,11 +1,7 @@
 // `volume move`.
+import type { WaitFlags } from '../rollout/wait.ts'
 import type { Session } from '../session/session.ts'
 import { waitForTransfer } from './wait-transfer.ts'
-
-interface MoveFlags {
-  readonly detach?: boolean
-  readonly quiet?: boolean
-}
 
 /**
  * Moves a volume, with those that share a task with it.
@@ -16,7 +12,7 @@ export async function moveVolume(
   session: Session,
   reference: string,
   node: string,
-  { detach = false, quiet = false }: MoveFlags,
+  { detach = false, quiet = false }: Omit<WaitFlags, 'timeout'>,
 ): Promise<void> {
   const { client, io } = session
   const { ID, Volumes } = await client.call('POST /mesh/volumes/{}/move', reference, {
