@@ -1,6 +1,5 @@
 // The `network` commands.
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
-import { isNotFound } from '../../api-client/client-error.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
 import type { IpamConfig } from '#model/docker.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
@@ -13,10 +12,10 @@ import {
   type ListingRow,
 } from '../output/listing.ts'
 import {
-  forEachItem,
   inspectEach,
   parseFilterFlags,
   printWarnings,
+  removeEach,
   type Session,
 } from '../session/session.ts'
 
@@ -139,14 +138,8 @@ export async function removeNetworks(
   names: readonly string[],
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await forEachItem(names, session, async (name) => {
-    try {
-      await session.client.call('DELETE /networks/{}', name)
-      session.io.out(`${name}\n`)
-    } catch (error) {
-      if (flags.force !== true || !isNotFound(error)) throw error
-    }
-  })
+  const remove = (name: string) => session.client.call('DELETE /networks/{}', name)
+  await removeEach(names, session, remove, { ignoresMissing: flags.force === true })
 }
 
 const prunePrompt =

@@ -1,6 +1,7 @@
 import type { Readable, Writable } from 'node:stream'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
+import { isNotFound } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
@@ -77,10 +78,15 @@ export const removeEach = (
   names: readonly string[],
   session: Session,
   remove: (name: string) => Promise<unknown>,
+  { ignoresMissing = false } = {},
 ): Promise<void> =>
   forEachItem(names, session, async (name) => {
-    await remove(name)
-    session.io.out(`${name}\n`)
+    try {
+      await remove(name)
+      session.io.out(`${name}\n`)
+    } catch (error) {
+      if (!ignoresMissing || !isNotFound(error)) throw error
+    }
   })
 
 /** Looks up each name as `forEachItem` does, and prints what it has found even if others fail. */

@@ -1,7 +1,6 @@
 // `volume ls`, `inspect` and `rm`.
 import { printable } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
-import { isNotFound } from '../../api-client/client-error.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import {
   printListing,
@@ -9,7 +8,13 @@ import {
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
-import { forEachItem, parseFilterFlags, printWarnings, type Session } from '../session/session.ts'
+import {
+  inspectEach,
+  parseFilterFlags,
+  printWarnings,
+  removeEach,
+  type Session,
+} from '../session/session.ts'
 
 const columns = {
   Name: 'NAME',
@@ -73,16 +78,12 @@ export async function inspectVolumes(
   references: readonly string[],
   flags: { readonly format?: string },
 ): Promise<void> {
-  const volumes: VolumeReport[] = []
-  try {
-    await forEachItem(references, session, async (reference) => {
-      const found = await session.client.call('GET /mesh/volumes/{}', reference)
-      volumes.push(...found.map((volume) => withAges(volume, session.io.nowMs())))
-    })
-  } finally {
-    const optional = ['Epoch', 'Device', 'SizeBytes', 'LastBackupAt', 'LastVerifiedAt']
+  const optional = ['Epoch', 'Device', 'SizeBytes', 'LastBackupAt', 'LastVerifiedAt']
+  const find = (reference: string) => session.client.call('GET /mesh/volumes/{}', reference)
+  await inspectEach(references, session, find, (found) => {
+    const volumes = found.flat().map((volume) => withAges(volume, session.io.nowMs()))
     printObjects(session.io, volumes, { ...flags, optional })
-  }
+  })
 }
 
 function withAges(volume: VolumeReport, nowMs: number): VolumeReport {
@@ -99,17 +100,8 @@ export async function removeVolumes(
   references: readonly string[],
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await forEachItem(references, session, async (reference) => {
-    try {
-      printWarnings(
-        session,
-        await session.client.call('DELETE /mesh/volumes/{}', reference, {
-          query: { force: `${flags.force === true}` },
-        }),
-      )
-      session.io.out(`${reference}\n`)
-    } catch (error) {
-      if (flags.force !== true || !isNotFound(error)) throw error
-    }
-  })
+  const query = { force: `${flags.force === true}` } as const
+  const remove = async (name: string) =>
+    printWarnings(session, await session.client.call('DELETE /mesh/volumes/{}', name, { query }))
+  await removeEach(references, session, remove, { ignoresMissing: flags.force === true })
 }
