@@ -116,24 +116,20 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
 /** Returns `spec` with the settings that the flags name. */
 export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
   const { externalCa } = flags
+  const count = (flag: string, text?: string) => ifGiven(text, (it) => parseCount(flag, it))
+  const duration = (flag: string, text?: string) => ifGiven(text, (it) => parseDurationNs(flag, it))
   const changes = {
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {
       TaskHistoryRetentionLimit: ifGiven(flags.taskHistoryLimit, parseHistoryLimit),
     },
-    Dispatcher: {
-      HeartbeatPeriod: ifGiven(flags.dispatcherHeartbeat, (text) =>
-        parseDurationNs('--dispatcher-heartbeat', text),
-      ),
-    },
+    Dispatcher: { HeartbeatPeriod: duration('--dispatcher-heartbeat', flags.dispatcherHeartbeat) },
     Raft: {
-      KeepOldSnapshots: ifGiven(flags.maxSnapshots, (text) => parseCount('--max-snapshots', text)),
-      SnapshotInterval: ifGiven(flags.snapshotInterval, (text) =>
-        parseCount('--snapshot-interval', text),
-      ),
+      KeepOldSnapshots: count('--max-snapshots', flags.maxSnapshots),
+      SnapshotInterval: count('--snapshot-interval', flags.snapshotInterval),
     },
     CAConfig: {
-      NodeCertExpiry: ifGiven(flags.certExpiry, (text) => parseDurationNs('--cert-expiry', text)),
+      NodeCertExpiry: duration('--cert-expiry', flags.certExpiry),
       ExternalCAs:
         externalCa && (await Promise.all(externalCa.filter(Boolean).map(parseExternalCa))),
     },
