@@ -7,15 +7,11 @@
 // messages: every text and list in them is bounded.
 
 import * as z from 'zod'
-import type { HostPort } from '#mesh/base/host-port.ts'
-import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { nodeId } from '#mesh/base/ids.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { truncateProblem } from '#mesh/base/mesh-error.ts'
-import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import type { NetworkDelta } from './tables/network-delta.ts'
-import type { NetworkTable } from './tables/network-table.ts'
 import type { RouteDelta } from './tables/route-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './tables/route-table.ts'
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
@@ -49,60 +45,10 @@ export interface ResolverQuery {
 }
 
 /** What the previous ingress of a node reaches, or reached before it died. */
-export interface PredecessorReach {
-  readonly peers: readonly NodeId[]
-  /** The peers that it reaches by a call-back. They can call only the process that has the data path port. */
-  readonly callBackPeers: readonly NodeId[]
-  readonly hasNetworks: boolean
-}
+export type PredecessorReach = Omit<Extract<ToIngress, { kind: 'predecessor' }>, 'kind'>
 
 /** A message from the daemon to the ingress. */
-export type ToIngress =
-  | { readonly kind: 'hello'; readonly version: string }
-  | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
-  | { readonly kind: 'routes'; readonly table: RouteTable }
-  /** A delta against the table that was last sent on this connection. */
-  | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
-  | { readonly kind: 'networks'; readonly table: NetworkTable }
-  /** A delta against the network table that was last sent on this connection. */
-  | { readonly kind: 'networks-changed'; readonly change: NetworkDelta }
-  /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
-  | { readonly kind: 'edge-certificates'; readonly certificates: readonly EdgeCertificate[] }
-  /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
-  | {
-      readonly kind: 'edge-credentials'
-      readonly version: number
-      readonly credentials: EdgeCredentials | null
-    }
-  /** Refuse new connections to the task, and report the open ones until there are none. */
-  | { readonly kind: 'drain'; readonly task: string }
-  /** The daemon has added an address to the machine, which needs sockets before it is announced. */
-  | { readonly kind: 'address-added' }
-  /** The response to a `resolver-query` in Base64, or null if there is none. */
-  | { readonly kind: 'resolver-response'; readonly id: number; readonly response: string | null }
-  /** The daemon has dealt with the last `access-text`, so the ingress may send the next. */
-  | { readonly kind: 'access-text-taken' }
-  /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
-  | { readonly kind: 'daemon-addresses'; readonly control: HostPort; readonly gossip: HostPort }
-  /**
-   * The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now.
-   * `hasTimedOut`: a handshake of the daemon has timed out, so the path may lose large packets.
-   */
-  | { readonly kind: 'probe-peer'; readonly node: NodeId; readonly hasTimedOut?: boolean }
-  /** For the next minute, the timeouts and retries of tunnels take `factor` times as long. */
-  | { readonly kind: 'slowdown'; readonly factor: number }
-  /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
-  | {
-      readonly kind: 'detour-request'
-      readonly id: number
-      readonly node: NodeId
-      readonly port: 'control' | 'gossip'
-    }
-  | ({ readonly kind: 'predecessor' } & PredecessorReach)
-  /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
-  | { readonly kind: 'retire'; readonly limitMs: number }
-  /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
-  | { readonly kind: 'shutdown'; readonly graceful: boolean; readonly limitMs?: number }
+export type ToIngress = Readonly<z.infer<typeof toIngressSchema>>
 
 /** The message that sets the edge's credentials. */
 export type EdgeCredentialsMessage = Extract<ToIngress, { kind: 'edge-credentials' }>
@@ -283,7 +229,7 @@ const edgeOutline = z.object({
 /** The compiler has validated rules and middlewares, and a worker builds each route on its own. */
 const edge = z.custom<EdgeRoutes>((value) => edgeOutline.safeParse(value).success)
 
-const table = z.object({
+const tableFields = z.object({
   edge: edge.exactOptional(),
   edgeUpstreams: edgeUpstreams.exactOptional(),
   version: count,
@@ -317,7 +263,9 @@ const table = z.object({
   ),
 })
 
-const change: z.ZodType<RouteDelta> = table.extend({
+const table: z.ZodType<RouteTable> = tableFields
+
+const change: z.ZodType<RouteDelta> = tableFields.extend({
   closed: z.array(z.object({ protocol, port })),
   removedUpstreams: z.array(z.string()).exactOptional(),
   keepsEdge: z.boolean().exactOptional(),
@@ -326,26 +274,41 @@ const change: z.ZodType<RouteDelta> = table.extend({
 })
 
 /** Validates a message from the daemon. */
-export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind', [
+export const toIngressSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('hello'), version: z.string() }),
   z.object({ kind: z.literal('identity'), identity }),
   z.object({ kind: z.literal('routes'), table }),
+  /** A delta against the table that was last sent on this connection. */
   z.object({ kind: z.literal('routes-changed'), change }),
   z.object({ kind: z.literal('networks'), table: networkTableSchema }),
+  /** A delta against the network table that was last sent on this connection. */
   z.object({ kind: z.literal('networks-changed'), change: networkDeltaSchema }),
+  /** Certificates that precede those of the next `edge-credentials`, as all may not fit a message. */
   z.object({ kind: z.literal('edge-certificates'), certificates: z.array(edgeCertificateSchema) }),
+  /** It holds private keys, and is never saved or logged. Null while the edge is disabled. */
   z.object({
     kind: z.literal('edge-credentials'),
     version: count,
     credentials: edgeCredentialsSchema.nullable(),
   }),
+  /** Refuse new connections to the task, and report the open ones until there are none. */
   z.object({ kind: z.literal('drain'), task: z.string() }),
+  /** The daemon has added an address to the machine, which needs sockets before it is announced. */
   z.object({ kind: z.literal('address-added') }),
+  /**
+   * The daemon uses the way to a peer, or doubts it. An idle tunnel to the peer gets a PING now.
+   * `hasTimedOut`: a handshake of the daemon has timed out, so the path may lose large packets.
+   */
   z.object({ kind: z.literal('probe-peer'), node, hasTimedOut: z.boolean().exactOptional() }),
+  /** For the next minute, the timeouts and retries of tunnels take `factor` times as long. */
   z.object({ kind: z.literal('slowdown'), factor: z.number().min(1) }),
+  /** The response to a `resolver-query` in Base64, or null if there is none. */
   z.object({ kind: z.literal('resolver-response'), id: count, response: z.string().nullable() }),
+  /** The daemon has dealt with the last `access-text`, so the ingress may send the next. */
   z.object({ kind: z.literal('access-text-taken') }),
+  /** Where the ingress reaches the daemon's ports, when a peer asks for a detour to one of them. */
   z.object({ kind: z.literal('daemon-addresses'), control: hostPort, gossip: hostPort }),
+  /** Asks for a detour to a port of a peer's daemon. The reply is `detour-grant`. */
   z.object({
     kind: z.literal('detour-request'),
     id: count,
@@ -354,11 +317,14 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
   z.object({
     kind: z.literal('predecessor'),
-    peers: z.array(node),
-    callBackPeers: z.array(node),
+    peers: z.array(node).readonly(),
+    /** The peers that it reaches by a call-back. They can call only the process that has the data path port. */
+    callBackPeers: z.array(node).readonly(),
     hasNetworks: z.boolean(),
   }),
+  /** Leave the sockets to the successor, and exit after the last connection or `limitMs`. */
   z.object({ kind: z.literal('retire'), limitMs: z.number().nonnegative() }),
+  /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
   z.object({
     kind: z.literal('shutdown'),
     graceful: z.boolean(),
