@@ -190,7 +190,7 @@ export class IngressWorker {
       traffic: this.#taskStats,
       admitsStream: (peer, streams) => this.load.admitsPeerStream(peer, streams),
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
-      onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
+      onPeerConnected: (peer) => this.#tunnelPool.linkTo(peer)?.notifyInbound(),
     })
     this.#overlay = this.#createOverlay()
     this.#acceptors = this.#createAcceptors()
@@ -204,7 +204,7 @@ export class IngressWorker {
       dialer,
       clock,
       random,
-      isSilent: (node) => this.#tunnelPool.isSilent(node),
+      isSilent: (node) => this.#tunnelPool.linkTo(node)?.isSilent ?? false,
       accessLog: this.#accessLog,
       writeAccessLine: (line) => this.#accessFile.add(line),
       load: this.load,
@@ -263,8 +263,10 @@ export class IngressWorker {
         return this.#overlay.renew()
       case 'slowdown':
         return this.#setSlowdown(message.factor)
-      case 'probe-peer':
-        return this.#tunnelPool.probe(message.node, message.hasTimedOut)
+      case 'probe-peer': {
+        const link = this.#tunnelPool.linkTo(message.node)
+        return message.hasTimedOut === true ? link?.reduceSegments() : link?.probe()
+      }
       case 'expect-peers':
         return this.#expectPeers(message.nodes)
       case 'sync':
@@ -341,7 +343,7 @@ export class IngressWorker {
     return new NodeLoad(counts, capacity, {
       clock,
       countSockets: () => loop.openSockets + localDialer.openFlows,
-      countStreamsTo: (node) => this.#tunnelPool.countStreamsTo(node),
+      countStreamsTo: (node) => this.#tunnelPool.linkTo(node)?.openStreams ?? 0,
       maxStreams: { perThread: maxLinkStreams, perNode: maxStreamsPerPeer },
       onNearlyFull: () => {
         this.#cancelShed ??= clock.after(shedDelayMs, () => {
@@ -412,7 +414,7 @@ export class IngressWorker {
       channels,
       routes: this.#routes,
       send: (message) => send({ kind: 'detour', message }),
-      relaysTo: (node) => this.#tunnelPool.relaysTo(node),
+      relaysTo: (node) => this.#tunnelPool.linkTo(node)?.ways.relays() ?? [],
       onRelayClosing: (relay) => {
         for (const node of this.#tunnelPool.renewThrough(relay)) this.#overlay.renewPeer(node)
       },
@@ -427,14 +429,15 @@ export class IngressWorker {
       clock,
       random,
       connect: (to, node, lane) => {
-        const address = this.#tunnelPool.addressOf(node) ?? to
-        this.#tunnelPool.probe(node)
-        const way = this.#tunnelPool.wayTo(node)
+        const link = this.#tunnelPool.linkTo(node)
+        const address = link?.address ?? to
+        link?.probe()
+        const way = link?.ways.current ?? 'direct'
         const route = { node, address, way, affinity: random.below(256) }
         return this.#detours.dialer.connect(route, lane, packetProtocol)
       },
       onPeerFailed: (node, reason) => {
-        if (connectFailures.test(reason)) this.#tunnelPool.recheckWay(node)
+        if (connectFailures.test(reason)) this.#tunnelPool.linkTo(node)?.recheckWay()
         this.#warn('cannot send overlay packets to a peer', node, reason)
       },
       onTapFailed: (device, code) => {

@@ -4,8 +4,6 @@ import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { DialHandler } from '#platform/io/byte-stream.ts'
 import { parseAddress } from '#platform/io/loop.ts'
 import type { FlowDialHandler } from '../datagram/datagram-stream.ts'
-import type { Way } from '../detour/signal.ts'
-import type { PeerAddress } from '../tls/secure-channel.ts'
 import { DialQueue } from './dial-queue.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
@@ -56,39 +54,13 @@ export class TunnelPool {
       this.#cancelIdleProbes ??= this.#deps.clock.every(idleProbePeriodMs, () => this.#probeIdle())
   }
 
-  /** See `PeerLink.probe`, and for `hasTimedOut`, `PeerLink.reduceSegments`. */
-  probe(node: NodeId, hasTimedOut = false): void {
-    if (hasTimedOut) this.#links.get(node)?.reduceSegments()
-    else this.#links.get(node)?.probe()
-  }
-
-  /** See `PeerLink.address`. */
-  addressOf(node: NodeId): PeerAddress | undefined {
-    return this.#links.get(node)?.address
-  }
-
-  /** See `PeerLink.recheckWay`. */
-  recheckWay(node: NodeId): void {
-    this.#links.get(node)?.recheckWay()
-  }
-
-  /** `node` has connected to this node. See `PeerLink.notifyInbound`. */
-  notifyInbound(node: NodeId): void {
-    this.#links.get(node)?.notifyInbound()
+  /** Undefined if `node` is no peer. Do not keep the link, because `setPeers` may replace it. */
+  linkTo(node: NodeId): PeerLink | undefined {
+    return this.#links.get(node)
   }
 
   isReachable(node: NodeId): boolean {
     return this.#links.get(node)?.isReachable ?? false
-  }
-
-  /** The way of the newest tunnel to `node` that has responded, or else `direct`. */
-  wayTo(node: NodeId): Way {
-    return this.#links.get(node)?.ways.current ?? 'direct'
-  }
-
-  /** See `PeerWays.relays`. */
-  relaysTo(node: NodeId): NodeId[] {
-    return this.#links.get(node)?.ways.relays() ?? []
   }
 
   /** Replaces the tunnels that pass through `relay`, and returns their peers. */
@@ -96,15 +68,6 @@ export class TunnelPool {
     const affected: NodeId[] = []
     for (const [node, link] of this.#links) if (link.renewThrough(relay)) affected.push(node)
     return affected
-  }
-
-  countStreamsTo(node: NodeId): number {
-    return this.#links.get(node)?.openStreams ?? 0
-  }
-
-  /** See `PeerLink.isSilent`. */
-  isSilent(node: NodeId): boolean {
-    return this.#links.get(node)?.isSilent ?? false
   }
 
   /** Opens a stream to a task on `node`. Returns null if no tunnel to that node can take one. */
