@@ -23,20 +23,11 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   #queue: Uint8Array[] = []
   #queuedBytes = 0
 
-  private constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
+  /** @param dial - Null for a flow that the peer has opened. */
+  constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
     this.id = id
     this.#host = host
     this.#openState = new StreamOpenState({ id, kind: 'flow', host, dial })
-  }
-
-  /** Creates a flow that this node opens. */
-  static outbound(id: number, host: StreamHost, dial: FlowDialHandler): TunnelFlow {
-    return new TunnelFlow(id, host, dial)
-  }
-
-  /** Creates a flow for a peer's OPEN frame. */
-  static inbound(id: number, host: StreamHost): TunnelFlow {
-    return new TunnelFlow(id, host, null)
   }
 
   get queuedBytes(): number {

@@ -70,19 +70,12 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #isEofDelivered = false
   #isAbandoned = false
 
-  private constructor(id: number, host: StreamHost, dial: DialHandler | null) {
+  /** @param dial - Null for a stream that the peer has opened. */
+  constructor(id: number, host: StreamHost, dial: DialHandler | null) {
     this.id = id
     this.#host = host
     this.#sendBuffer = new SendBuffer(host.loop)
     this.#state = new StreamOpenState({ id, kind: 'stream', host, dial })
-  }
-
-  static outbound(id: number, host: StreamHost, dial: DialHandler): TunnelStream {
-    return new TunnelStream(id, host, dial)
-  }
-
-  static inbound(id: number, host: StreamHost): TunnelStream {
-    return new TunnelStream(id, host, null)
   }
 
   get queuedBytes(): number {

@@ -159,7 +159,7 @@ export class Tunnel implements StreamHost {
   /** Opens a stream. Requires `hasStreamCapacity`. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
     this.#lastStreamId += 1
-    const stream = TunnelStream.outbound(this.#lastStreamId, this, handler)
+    const stream = new TunnelStream(this.#lastStreamId, this, handler)
     this.#add(stream)
     this.#tasks.set(stream, request.task)
     this.sendControl(encodeTunnelFrame(stream.id, frameType.open, encodeOpen(request)))
@@ -170,7 +170,7 @@ export class Tunnel implements StreamHost {
   /** Opens a datagram flow. Requires `hasFlowCapacity`. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
     this.#lastStreamId += 1
-    const flow = TunnelFlow.outbound(this.#lastStreamId, this, handler)
+    const flow = new TunnelFlow(this.#lastStreamId, this, handler)
     this.#add(flow)
     this.sendControl(encodeTunnelFrame(flow.id, frameType.open, encodeOpen(request)))
     return () => flow.cancel()
@@ -359,11 +359,11 @@ export class Tunnel implements StreamHost {
       return this.countOpenResponse(false)
     }
     if (isFlow) {
-      const flow = TunnelFlow.inbound(frame.stream, this)
+      const flow = new TunnelFlow(frame.stream, this, null)
       this.#add(flow)
       return this.#handler.onFlow(request, flow)
     }
-    const stream = TunnelStream.inbound(frame.stream, this)
+    const stream = new TunnelStream(frame.stream, this, null)
     this.#add(stream)
     this.#handler.onStream(request, stream)
   }
