@@ -1,4 +1,4 @@
-import type { DialFailure } from '#platform/io/byte-stream.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
 
 /**
  * The path of one UDP flow to or from a task: a connected socket, or a flow inside a tunnel. It is
@@ -21,10 +21,5 @@ export interface FlowHandler {
   onClosed(): void
 }
 
-/**
- * Receives the result of a dial. Exactly one method is called, unless the dial is cancelled first.
- */
-export interface FlowDialHandler {
-  onOpen(stream: DatagramStream): void
-  onFailed(failure: DialFailure): void
-}
+/** Receives the result of the dial of a flow. */
+export type FlowDialHandler = DialHandler<DatagramStream>

@@ -1,5 +1,5 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import type { DialFailure } from '#platform/io/byte-stream.ts'
+import type { DialHandler } from '#platform/io/byte-stream.ts'
 import type { CloseCause, Loop, Slab } from '#platform/io/loop.ts'
 import { encodeTunnelFrame, frameType, type Frame, type FrameType } from './tunnel-frame.ts'
 
@@ -49,12 +49,6 @@ export interface FrameSink {
   releaseLater(slab: Slab): void
 }
 
-/** Receives the result of an OPEN. Exactly one method is called, unless the dial is cancelled. */
-interface OpenHandler<Stream> {
-  onOpen(stream: Stream): void
-  onFailed(failure: DialFailure): void
-}
-
 /** Identifies the stream of a `StreamOpenState`. */
 export interface StreamOpenOptions<Stream> {
   readonly id: number
@@ -62,7 +56,7 @@ export interface StreamOpenOptions<Stream> {
   readonly kind: 'stream' | 'flow'
   readonly host: StreamHost
   /** Null for a stream that the peer opened. */
-  readonly dial: OpenHandler<Stream> | null
+  readonly dial: DialHandler<Stream> | null
 }
 
 /**
@@ -71,7 +65,7 @@ export interface StreamOpenOptions<Stream> {
 export class StreamOpenState<Stream> {
   readonly #options: StreamOpenOptions<Stream>
   #phase: 'dialling' | 'accepting' | 'open' | 'closed'
-  #dial: OpenHandler<Stream> | null
+  #dial: DialHandler<Stream> | null
 
   constructor(options: StreamOpenOptions<Stream>) {
     this.#options = options
@@ -118,7 +112,7 @@ export class StreamOpenState<Stream> {
   }
 
   /** Returns the handler of a pending dial, which the caller notifies after its own clean-up. */
-  close(): OpenHandler<Stream> | null {
+  close(): DialHandler<Stream> | null {
     const dial = this.#dial
     this.#phase = 'closed'
     this.#dial = null

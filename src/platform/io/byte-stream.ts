@@ -41,8 +41,8 @@ export interface StreamHandler {
 }
 
 /** Receives the result of a dial. Exactly one method is called, unless the dial is cancelled. */
-export interface DialHandler {
-  onOpen(stream: ByteStream): void
+export interface DialHandler<Stream = ByteStream> {
+  onOpen(stream: Stream): void
   onFailed(failure: DialFailure): void
 }
 
