@@ -162,22 +162,13 @@ export class IngressMain {
       spawn,
       events: {
         onLoaded: (fallbackReason) => this.#onWorkerLoaded(fallbackReason),
-        onApplied: (version) => this.#send({ kind: 'applied', version }),
-        onCredentialsApplied: (version) =>
-          this.#send({ kind: 'edge-credentials-applied', version }),
+        onReport: (message) => this.#send(message),
         onListenFailed: (address, code) => this.#binds.reportListenFailure(address, code),
         onListenerFailed: (listener, error) => {
           const fingerprint = fingerprintOf(listener)
           this.#setupErrors.set(formatPort(listener), { fingerprint, error })
           this.#updateBinds()
         },
-        onPeerStatus: (node, isReachable, relay, hasSmallSegments) => {
-          const way = { ...(relay && { relay }), ...(hasSmallSegments && { hasSmallSegments }) }
-          this.#send({ kind: 'peer-status', node, isReachable, ...way })
-        },
-        onDetourFound: (id, grant) => this.#send({ kind: 'detour-grant', id, grant }),
-        onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
-        onWake: (serviceId) => this.#send({ kind: 'wake', serviceId }),
         onAccess: (batch) => this.#writeAccess(batch),
         onAccessText: ({ text, dropped }) => deps.accessFile?.add(text, dropped),
         onWarning: (message, fields) => {

@@ -250,7 +250,7 @@ export class IngressWorker {
       case 'edge-credentials':
         if (message.credentials === null) this.#acceptors.clear()
         this.#credentials.replace(message.credentials)
-        return this.#deps.send({ kind: 'credentials-applied', version: message.version })
+        return this.#deps.send({ kind: 'edge-credentials-applied', version: message.version })
       case 'ports':
         return this.#applyBindChange(message)
       case 'drain':

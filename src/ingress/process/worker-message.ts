@@ -74,14 +74,12 @@ export type FromWorker =
    * requested.
    */
   | { readonly kind: 'loaded'; readonly fallbackReason: string | null }
-  | { readonly kind: 'applied'; readonly version: number }
-  | { readonly kind: 'credentials-applied'; readonly version: number }
+  | Extract<FromIngress, { kind: 'applied' | 'edge-credentials-applied' }>
   | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | Extract<FromIngress, { kind: 'peer-status' }>
+  | Extract<FromIngress, { kind: 'peer-status' | 'open-connections' | 'wake' }>
   | { readonly kind: 'detour'; readonly message: ToBroker }
-  | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
   /** `utilization` is the share of a core that the thread has used since its last report. */
@@ -89,7 +87,6 @@ export type FromWorker =
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | ({ readonly kind: 'access-text' } & AccessText)
   | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
-  | { readonly kind: 'wake'; readonly serviceId: string }
   | { readonly kind: 'synced' }
   | { readonly kind: 'finished' }
 

@@ -13,10 +13,10 @@ import type { IngressCounts } from '#wire/ingress-counts.ts'
 import type { AccessText } from '#wire/access-text.ts'
 import type {
   EdgeCredentialsMessage,
+  FromIngress,
   TunnelIdentity,
   WarningFields,
 } from '#wire/ingress-message.ts'
-import type { DetourGrant } from '../detour/broker-message.ts'
 import { DetourBroker, type DaemonAddresses } from '../detour/broker.ts'
 import type { DetourPort, Way } from '../detour/signal.ts'
 import type { AccessBatch } from '../http/exchange/access-log.ts'
@@ -55,18 +55,10 @@ export interface WorkerPoolEvents {
    * A worker has loaded. `fallbackReason` says why any worker could not use io_uring as requested.
    */
   onLoaded(fallbackReason: string | null): void
-  /** Every worker uses the route table of this version. */
-  onApplied(version: number): void
-  /** Every worker uses the edge's credentials of this version. */
-  onCredentialsApplied(version: number): void
+  /** A report that goes to the daemon as it is. */
+  onReport(message: FromIngress): void
   onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
-  /** `relay` is set if the peer is reachable by a detour. */
-  onPeerStatus(node: NodeId, isReachable: boolean, relay?: NodeId, hasSmallSegments?: boolean): void
-  /** The reply to `findDetour`. */
-  onDetourFound?(id: number, grant: DetourGrant | null): void
-  onOpenConnections(task: string, open: number): void
-  onWake(serviceId: string): void
   /** Resolves once the lines are written. Until then the worker buffers further lines. */
   onAccess(batch: AccessBatch): Promise<void>
   /** Lines for the edge's access log file. */
@@ -146,7 +138,7 @@ export class WorkerPool {
       workers: () => this.#workers.filter(({ isDead, isListening }) => isListening && !isDead),
       post: ({ handle }, message) => handle.post({ kind: 'detour', message }),
       closeFd: (fd) => nativeSockets()?.close(fd),
-      onFound: (id, grant) => options.events.onDetourFound?.(id, grant),
+      onFound: (id, grant) => options.events.onReport({ kind: 'detour-grant', id, grant }),
       onLimited: (peer) => {
         if (throttle.shouldLog(peer)) options.events.onWarning(tooManyDetours, { peer })
       },
@@ -173,7 +165,7 @@ export class WorkerPool {
     return this.#appliedByAll
   }
 
-  /** Repeats `onPeerStatus` for every peer that has been reported. */
+  /** Repeats `peer-status` for every peer that has been reported. */
   replayPeerStatus(): void {
     for (const [node, way] of this.#peerStatus) this.#emitPeerStatus(node, way)
   }
@@ -185,7 +177,8 @@ export class WorkerPool {
   /** Asks a worker that reaches `node` for a detour to one of its daemon's ports. */
   findDetour(id: number, node: NodeId, port: DetourPort): void {
     const worker = this.#workers.find(({ peerStatus }) => peerStatus.get(node))
-    if (worker === undefined) this.#options.events.onDetourFound?.(id, null)
+    if (worker === undefined)
+      this.#options.events.onReport({ kind: 'detour-grant', id, grant: null })
     else worker.handle.post({ kind: 'detour', message: { kind: 'find', id, node, port } })
   }
 
@@ -433,10 +426,10 @@ export class WorkerPool {
       case 'applied':
         worker.applied = message.version
         return this.#reportApplied()
-      case 'credentials-applied':
+      case 'edge-credentials-applied':
         worker.credentialsVersion = message.version
         if (this.#workers.some((each) => each.credentialsVersion !== message.version)) return
-        return events.onCredentialsApplied(message.version)
+        return events.onReport(message)
       case 'listen-failed':
         return events.onListenFailed(message.address, message.code)
       case 'listener-failed':
@@ -458,7 +451,7 @@ export class WorkerPool {
       case 'warning':
         return events.onWarning(message.message, message.fields)
       case 'wake':
-        return events.onWake(message.serviceId)
+        return events.onReport(message)
       case 'synced':
         return void (worker.isSynced = true)
       case 'finished':
@@ -487,7 +480,7 @@ export class WorkerPool {
     // Versions start at a daemon's wall clock, so those of a later daemon can be lower.
     if (version === 0 || version === this.#appliedByAll) return
     this.#appliedByAll = version
-    this.#options.events.onApplied(version)
+    this.#options.events.onReport({ kind: 'applied', version })
   }
 
   #onPeerStatus(worker: PoolWorker, status: Extract<FromWorker, { kind: 'peer-status' }>): void {
@@ -516,15 +509,20 @@ export class WorkerPool {
   }
 
   #emitPeerStatus(node: NodeId, way: Way | null): void {
-    const relay = way === null || way === 'direct' ? undefined : way
-    this.#options.events.onPeerStatus(node, way !== null, relay, this.#smallSegments.has(node))
+    this.#options.events.onReport({
+      kind: 'peer-status',
+      node,
+      isReachable: way !== null,
+      ...(way !== null && way !== 'direct' && { relay: way }),
+      ...(this.#smallSegments.has(node) && { hasSmallSegments: true }),
+    })
   }
 
   /** Waits until every worker has reported, because a partial sum could reach zero too early. */
   #reportOpen(task: string): void {
     const reporting = this.#workers.filter(({ isDead }) => !(isDead && this.#isFinishing))
     if (reporting.some((worker) => !worker.openConnections.has(task))) return
-    this.#options.events.onOpenConnections(task, this.#countOpen(task))
+    this.#options.events.onReport({ kind: 'open-connections', task, open: this.#countOpen(task) })
   }
 
   #countOpen(task: string): number {

@@ -82,15 +82,11 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
     },
     events: {
       onLoaded: noop,
-      onApplied: (version) => {
-        applied = version
+      onReport: (report) => {
+        if (report.kind === 'applied') applied = report.version
       },
-      onCredentialsApplied: () => {},
       onListenFailed: noop,
       onListenerFailed: () => {},
-      onPeerStatus: noop,
-      onOpenConnections: noop,
-      onWake: () => {},
       onAccess: async () => {},
       onWarning: noop,
       onFinished: noop,

@@ -63,13 +63,14 @@ function options(): WorkerPoolOptions {
     },
     events: {
       onLoaded: (fallbackReason) => events.push(['loaded', fallbackReason]),
-      onApplied: (version) => events.push(['applied', version]),
-      onCredentialsApplied: (version) => events.push(['credentials', version]),
+      onReport: (report) => {
+        if (report.kind === 'applied') events.push(['applied', report.version])
+        if (report.kind === 'edge-credentials-applied') events.push(['credentials', report.version])
+        if (report.kind === 'peer-status') events.push(['peer', report.node, report.isReachable])
+        if (report.kind === 'open-connections') events.push(['open', report.task, report.open])
+      },
       onListenFailed: (port, code) => events.push(['listen-failed', port, code]),
       onListenerFailed: () => {},
-      onPeerStatus: (node, isReachable) => events.push(['peer', node, isReachable]),
-      onOpenConnections: (task, open) => events.push(['open', task, open]),
-      onWake: () => {},
       onAccess: async ({ lines }) => void events.push(['access', lines.length]),
       onWarning: (message) => events.push(['warning', message]),
       onFinished: () => events.push(['finished']),
@@ -180,12 +181,12 @@ test('a table counts as applied once every worker has applied it', () => {
 
 test('credentials count as applied once every worker has them, also a successor', () => {
   pool.setEdgeCredentials({ kind: 'edge-credentials', version: 7, credentials: null })
-  worker(0).emit({ kind: 'credentials-applied', version: 7 })
+  worker(0).emit({ kind: 'edge-credentials-applied', version: 7 })
   worker(1).events.onExit('crashed')
   clock.advance(1000)
   assert.deepEqual(events, [])
   assert.equal(worker(2).kinds()[0], 'edge-credentials')
-  worker(2).emit({ kind: 'credentials-applied', version: 7 })
+  worker(2).emit({ kind: 'edge-credentials-applied', version: 7 })
   assert.deepEqual(events, [['credentials', 7]])
 })
 
