@@ -81,7 +81,6 @@ const hasReusePort = process.platform === 'linux' || process.platform === 'freeb
 const workers = hasReusePort ? (settings.workers ?? availableParallelism()) : 1
 const { engine, reason, isFallback } = chooseEngine(settings.engine)
 const workerOptions: IngressWorkerOptions = {
-  listenAddress: settings['listen-addr'],
   dataPathPort: settings['data-path-port'],
   isShared: workers > 1,
   maxFlows: flowLimit(workers),
@@ -111,7 +110,6 @@ let hasReportedLoaded = false
 const loop = new NodeLoop(systemClock)
 const ingress = new IngressMain(
   {
-    ...workerOptions,
     workers,
     minWorkers: settings['min-workers'],
     isDeferred: settings['first-worker'] === 'deferred',

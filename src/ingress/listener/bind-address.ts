@@ -1,6 +1,7 @@
 // Decides which addresses a node binds for its published ports.
 import { networkInterfaces } from 'node:os'
 import type { ListenSpec } from '#platform/io/loop.ts'
+import type { StartupSettings } from '#wire/ingress-settings.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 
 /**
@@ -23,12 +24,6 @@ export interface BindChange {
 export const bindKey = ({ protocol, host, port }: BindAddress): string =>
   `${protocol} ${host} ${port}`
 
-/** Returns the address on which a node accepts tunnels from its peers. */
-export const dataPathAddress = (node: {
-  readonly listenAddress: string
-  readonly dataPathPort: number
-}): BindAddress => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
-
 /** Whether an address is one of the data path. No service can publish that port. */
 export const isDataPath = (address: PortKey, node: { readonly dataPathPort: number }): boolean =>
   address.protocol === 'tcp' && address.port === node.dataPathPort
@@ -37,7 +32,8 @@ export const isDataPath = (address: PortKey, node: { readonly dataPathPort: numb
  * Returns all addresses of the data path. Beside the IPv4 wildcard, each IPv6 address gets a socket: a
  * dual-stack one could not be bound while the ingress of an earlier release hands its IPv4 socket over.
  */
-export function dataPathAddresses(first: BindAddress, local: readonly string[]): BindAddress[] {
+export function dataPathAddresses(node: StartupSettings, local: readonly string[]): BindAddress[] {
+  const first = { protocol: 'tcp', host: node.listenAddr, port: node.dataPathPort } as const
   const hosts = first.host === '0.0.0.0' ? local.filter((host) => host.includes(':')) : []
   return [first, ...hosts.filter((host) => host !== '::1').map((host) => ({ ...first, host }))]
 }

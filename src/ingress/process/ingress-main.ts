@@ -24,7 +24,6 @@ import type { AccessBatch } from '../http/exchange/access-log.ts'
 import {
   bindAddressesOf,
   bindKey,
-  dataPathAddress,
   dataPathAddresses,
   type BindAddress,
 } from '../listener/bind-address.ts'
@@ -38,8 +37,6 @@ import type { RoutesMessage } from './worker-message.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 
 export interface IngressMainOptions {
-  readonly listenAddress: string
-  readonly dataPathPort: number
   /** The largest number of workers. */
   readonly workers: number
   /** How many of them start without waiting for load. Default: 1. */
@@ -147,7 +144,7 @@ export class IngressMain {
       clock,
       log,
       isRequiredHost: (host) =>
-        [options.listenAddress, options.settings.publishAddr, '::'].includes(host),
+        [options.settings.listenAddr, options.settings.publishAddr, '::'].includes(host),
       serviceOf: ({ protocol, port }) =>
         this.#table?.listeners.find((each) => each.port === port && each.protocol === protocol)
           ?.serviceName,
@@ -434,7 +431,7 @@ export class IngressMain {
     const valid = listeners.filter(({ error }) => error === undefined)
     const invalid = listeners.filter(({ error }) => error !== undefined)
     const published = this.#wildcards.expand(bindAddressesOf(valid, { listen, local }), local)
-    const dataPath = dataPathAddresses(dataPathAddress(this.#options), local)
+    const dataPath = dataPathAddresses(this.#options.settings, local)
     this.#binds.setDesired([...dataPath, ...published], invalid)
   }
 

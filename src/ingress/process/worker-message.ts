@@ -95,7 +95,6 @@ export type FromThread = FromWorker | ({ readonly kind: 'handoff' } & Handoff)
 
 /** The settings of a worker, fixed at its start. */
 export interface IngressWorkerOptions {
-  readonly listenAddress: string
   readonly dataPathPort: number
   /** Whether other workers listen on the same ports. */
   readonly isShared: boolean

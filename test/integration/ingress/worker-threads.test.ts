@@ -50,7 +50,6 @@ afterEach(() => {
 /** Starts `size` workers whose port routes to `task`. The task must respond to `a` with `a`. */
 async function start(size: number, task = tasks.named('a')): Promise<void> {
   const options = {
-    listenAddress: host,
     dataPathPort: await freePort(),
     isShared: size > 1,
     maxFlows: 100,

@@ -24,7 +24,7 @@ const host = '127.0.0.1'
 
 const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'io_uring',
-  options: { listenAddress: host, dataPathPort, isShared: false, maxFlows: 100 },
+  options: { dataPathPort, isShared: false, maxFlows: 100 },
   index: 0,
   limiterMemories: [SharedCounts.allocateMemory()],
   limiterSeed: 0,

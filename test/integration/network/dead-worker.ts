@@ -22,7 +22,7 @@ const waitForQueues = (count: number): Promise<void> =>
   )
 
 execSync(`ip tuntap add ${device} mode tap multi_queue vnet_hdr && ip link set ${device} up`)
-const options = { listenAddress: '127.0.0.1', dataPathPort: 4789, isShared: false, maxFlows: 1 }
+const options = { dataPathPort: 4789, isShared: false, maxFlows: 1 }
 const threads = new WorkerThreads(1, process.argv[2] as Engine, options)
 let reports = 0
 const worker = threads.spawn({ onMessage: () => void reports++, onExit: () => {} })

@@ -77,7 +77,6 @@ export class TestNode {
     this.loop = loop
     this.worker = new IngressWorker(
       {
-        listenAddress: at.address,
         dataPathPort: at.port,
         isShared: true,
         maxFlows: testMaxFlows,

@@ -84,8 +84,6 @@ function start(publishAddr: string, inherited: HeldAddress[] | null = null): voi
 function create(publishAddr: string): void {
   ingress = new IngressMain(
     {
-      listenAddress: '127.0.0.1',
-      dataPathPort,
       workers: 1,
       settings: { ...settings, publishAddr },
       version: '1',
