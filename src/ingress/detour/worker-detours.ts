@@ -1,21 +1,16 @@
 import { unreachable } from '#mesh/base/assert.ts'
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Loop } from '#platform/io/loop.ts'
 import type { SecureChannels } from '../tls/secure-channel.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
-import { DetourRequests } from './detour-requests.ts'
-import type { FromBroker, ToBroker } from './broker-message.ts'
+import { DetourRequests, type DetourContext } from './detour-requests.ts'
+import type { FromBroker } from './broker-message.ts'
 import { Callee } from './callee.ts'
 import { DetourDialer } from './detour-dialer.ts'
 import { DetourRelay } from './detour-relay.ts'
 
-export interface WorkerDetoursDeps {
-  readonly loop: Loop
-  readonly clock: Clock
+export interface WorkerDetoursDeps extends Omit<DetourContext, 'requests'> {
   readonly channels: Pick<SecureChannels, 'connect' | 'dialBack'>
   readonly routes: Pick<RouteIndex, 'table' | 'isPeer' | 'peer'>
-  readonly send: (message: ToBroker) => void
   /** Returns the relays to ask for a detour to `node`, the most promising one first. */
   readonly relaysTo: (node: NodeId) => readonly NodeId[]
   readonly onRelayClosing: (relay: NodeId) => void

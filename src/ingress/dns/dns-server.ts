@@ -8,6 +8,7 @@ import { nativeSockets } from '#platform/io/node/node-socket.ts'
 import { handleOf } from '#platform/io/node/tcp-handle.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import type { DnsCounts } from '#wire/ingress-series.ts'
+import type { BindAddress } from '../listener/bind-address.ts'
 import { frameMessage, readMessages } from './dns-message.ts'
 import { ClientLimiter, DnsResolver, type DnsResolverDeps } from './dns-resolver.ts'
 
@@ -15,15 +16,7 @@ export interface DnsServerOptions extends DnsResolverDeps {
   /** The UDP and TCP port on each gateway address. */
   readonly port: number
   /** Returns a descriptor for the socket that the previous ingress has at an address, or null. */
-  readonly inherit?: (address: DnsAddress) => number | null
-}
-
-/** One of the two sockets on a gateway address. */
-export interface DnsAddress {
-  readonly protocol: 'tcp' | 'udp'
-  readonly host: string
-  readonly port: number
-  readonly boundFd?: number
+  readonly inherit?: (address: BindAddress) => number | null
 }
 
 /** A TCP connection is closed if it takes this long to send a query and read the response. */
@@ -50,7 +43,7 @@ export class DnsServer implements Disposable {
   /** By gateway address. Aborting one closes its sockets. */
   readonly #gateways = new Map<string, AbortController>()
   readonly #connections = new ClientLimiter(maxConnectionsPerClient, maxConnections)
-  readonly #sockets = new Set<DnsAddress>()
+  readonly #sockets = new Set<BindAddress>()
   /** The number of UDP queries and TCP connections in progress. */
   #pending = 0
   /** Set by `retire`. */
@@ -66,7 +59,7 @@ export class DnsServer implements Disposable {
   }
 
   /** The open sockets, each with its descriptor. */
-  get sockets(): DnsAddress[] {
+  get sockets(): BindAddress[] {
     return [...this.#sockets]
   }
 
@@ -156,7 +149,7 @@ export class DnsServer implements Disposable {
     const fd = inherit?.({ protocol: 'tcp', ...where }) ?? null
     await once(tcp.listen(fd === null ? { ...where, reusePort: true } : { fd }), 'listening')
     tcp.on('error', (error) => log.debug({ error: error.message }, 'DNS socket error'))
-    const register = (protocol: DnsAddress['protocol'], boundFd: number | undefined): void => {
+    const register = (protocol: BindAddress['protocol'], boundFd: number | undefined): void => {
       if (boundFd === undefined) return
       const socket = { protocol, ...where, boundFd }
       this.#sockets.add(socket)

@@ -1,6 +1,4 @@
-import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Random } from '#mesh/base/random.ts'
 import { parseAddress, type Loop } from '#platform/io/loop.ts'
 import { tapDevice } from '#model/network.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
@@ -14,13 +12,8 @@ import { field, hasBytes, read32 } from './packet.ts'
 import { PeerLanes, type PeerLanesDeps } from './peer-lanes.ts'
 import { TapAttachment } from './tap-attachment.ts'
 
-export interface OverlayDeps {
+export interface OverlayDeps extends Omit<PeerLanesDeps, 'onPacket' | 'onUnsent'> {
   readonly loop: Loop
-  readonly clock: Clock
-  readonly random: Random
-  readonly connect: PeerLanesDeps['connect']
-  /** Several dials in a row have failed. */
-  readonly onPeerFailed: (node: NodeId, reason: string) => void
   /** A TAP device exists, but cannot be opened. `code` is an errno name. */
   readonly onTapFailed: (device: string, code: string) => void
   readonly onWake?: (serviceId: string) => void
@@ -56,7 +49,6 @@ export class Overlay {
       onPacket: (node, bytes, offset, length) => this.#onPacket(node, bytes, offset, length),
       onUnsent: (bytes, offset, length) =>
         this.#forwarderOf(bytes, offset, length)?.stats.drop('no-connection'),
-      onLaneFailed: deps.onPeerFailed,
     }
   }
 

@@ -18,7 +18,8 @@ export interface PeerLanesDeps {
   onPacket(node: NodeId, bytes: Uint8Array, offset: number, length: number): boolean
   /** A queued packet was dropped, because its lane closed or never opened. */
   onUnsent(bytes: Uint8Array, offset: number, length: number): void
-  onLaneFailed(node: NodeId, reason: string): void
+  /** Several dials in a row have failed. */
+  onPeerFailed(node: NodeId, reason: string): void
 }
 
 export interface LanePeer {
@@ -130,7 +131,7 @@ export class PeerLanes implements LaneOwner {
     const { clock, random } = this.#deps
     const delayMs = backoffMs(this.#failures++, initialRedialMs, maxRedialMs)
     this.#redialAtMs = clock.monotonicMs() + jitterMs(delayMs, random)
-    if (delayMs === maxRedialMs) this.#deps.onLaneFailed(this.peer.node, error)
+    if (delayMs === maxRedialMs) this.#deps.onPeerFailed(this.peer.node, error)
   }
 
   #followedLane(hash: number): Lane {

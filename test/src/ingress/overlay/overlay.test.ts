@@ -66,7 +66,7 @@ function setUp(isFollower = false) {
       },
       onPacket: () => true,
       onUnsent: () => void (events.unsent += 1),
-      onLaneFailed: (_node, reason) => void events.failures.push(reason),
+      onPeerFailed: (_node, reason) => void events.failures.push(reason),
     },
   )
   const endIteration = (): void => deferred.splice(0).forEach((action) => action())
