@@ -18,12 +18,7 @@ export function diffIngress(
 ): Record<string, string> {
   const uid = settings.user?.uid ?? process.getuid?.()
   const desired = { ...settings, version, revision: controlRevision, uid }
-  const running = {
-    ...link.settings,
-    version: link.version,
-    revision: link.revision,
-    uid: link.uid ?? uid,
-  }
+  const running = { ...link.ready, ...link.ready.settings, uid: link.uid ?? uid }
   const changed = compared.filter((name) => running[name] !== desired[name])
   const replaced = readReplacedFiles(link.pid) ?? []
   return {

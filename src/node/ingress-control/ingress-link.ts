@@ -1,5 +1,6 @@
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
+import { assert } from '#mesh/base/assert.ts'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
@@ -9,7 +10,6 @@ import { diffNetworks } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { diffRoutes } from '#wire/tables/route-delta.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import type { HeldAddress } from '#wire/ingress-handover.ts'
 import {
   controlSocketName,
   fromIngressSchema,
@@ -19,10 +19,8 @@ import {
   type ResolverQuery,
   type ToIngress,
 } from '#wire/ingress-message.ts'
-import type { StartupSettings } from '#wire/ingress-settings.ts'
 import { nativeSockets, peerProcessOf } from '#platform/io/node/node-socket.ts'
 import { watchStarvation } from '#platform/runtime/starvation.ts'
-import type { Confinement } from '#platform/kernel/confinement.ts'
 
 export interface IngressLinkOptions extends DriverDeps {
   readonly dataDir: string
@@ -40,6 +38,8 @@ export interface IngressLinkOptions extends DriverDeps {
 
 /** The messages that the link does not respond to by itself. */
 export type LinkMessage = Exclude<FromIngress, { kind: 'resolver-query' | 'access-text' }>
+
+type ReadyMessage = Extract<FromIngress, { kind: 'ready' }>
 
 /** Receives the events of an `IngressLink`. */
 export interface IngressLinkHandler {
@@ -78,6 +78,7 @@ export class IngressLink {
   readonly #splitter = new FrameSplitter(maxIngressMessageBytes)
   #pendingMessages: LinkMessage[] = []
   #handler: IngressLinkHandler | null = null
+  #ready: ReadyMessage | null = null
   #pendingTable: RouteTable | null = null
   #sentNetworks: NetworkTable | null = null
   #pendingNetworks: NetworkTable | null = null
@@ -100,15 +101,8 @@ export class IngressLink {
   pid = 0
   /** Null without native calls. */
   uid: number | null = null
-  // These come from the ingress's `ready` message.
-  version = ''
-  revision = 0
+  /** From the latest `ready` message. */
   engine = ''
-  settings: StartupSettings | null = null
-  networks: NetworkTable | null = null
-  sockets: readonly HeldAddress[] = []
-  isRetired = false
-  confinement: Confinement | null = null
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
@@ -162,20 +156,20 @@ export class IngressLink {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
           // Without native calls, the ingress is not confined and could send any signal itself.
           if (nativeSockets() === null) link.pid = message.pid
-          link.version = message.version
-          link.revision = message.revision
-          link.confinement = message.confinement ?? null
+          link.#ready = message
           link.engine = message.engine
-          link.settings = message.settings
-          link.networks = message.networks ?? null
-          link.sockets = message.sockets
-          link.isRetired = message.isRetired
           link.#handler = null
           resolve(link)
         },
         onClosed: () => {},
       }
     })
+  }
+
+  /** What the ingress has said about itself in the handshake. */
+  get ready(): Omit<ReadyMessage, 'pid' | 'engine'> {
+    assert(this.#ready !== null, 'the handshake is complete')
+    return this.#ready
   }
 
   /** Delivers events to `handler`, starting with those that arrived since the handshake. */
@@ -191,7 +185,9 @@ export class IngressLink {
 
   /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
   sendRoutes(table: RouteTable): void {
-    this.#pendingTable = isOlderRelease(this.version, '0.7') ? withoutClientAuth(table) : table
+    this.#pendingTable = isOlderRelease(this.ready.version, '0.7')
+      ? withoutClientAuth(table)
+      : table
     if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
   }
 

@@ -134,7 +134,7 @@ export class IngressSupervisor {
     const sendReachSoon = coalesce(options.clock, reachDelayMs, () => this.#sendReach())
     this.#predecessors = new Predecessors(this.#linkOptions, {
       onAdded: (link) => {
-        if (!link.isRetired) this.#inheritNetworks(link)
+        if (!link.ready.isRetired) this.#inheritNetworks(link)
         this.#addDrainSource(link)
       },
       onFollowing: (link) => this.#sendState(link),
@@ -255,10 +255,9 @@ export class IngressSupervisor {
   /** Null while no ingress is connected. */
   get active(): ActiveIngress | null {
     if (this.#link === null) return null
-    const { pid, confinement } = this.#link
     return {
-      pid,
-      confinement,
+      pid: this.#link.pid,
+      confinement: this.#link.ready.confinement ?? null,
       isMeantConfined: Boolean(this.#options.user),
       accessLog: this.#accessLog.observe(),
     }
@@ -507,7 +506,7 @@ export class IngressSupervisor {
     writeIngressPid(this.#options.dataDir, link.pid)
     const { user, dataDir, clock } = this.#options
     if (user && !this.#isStopping) this.#stopFollowingNames ??= followNameFiles(dataDir, clock)
-    const reason = link.confinement?.error
+    const reason = link.ready.confinement?.error
     if (reason !== undefined) this.#log.warn({ reason }, 'the ingress runs as root')
     this.#standby.schedule()
     this.#appliedVersion = 0
@@ -551,7 +550,8 @@ export class IngressSupervisor {
 
   #inheritNetworks(link: IngressLink): void {
     const { signingKey } = this.#options
-    if (signingKey !== undefined) this.#networks ??= verifyTable(link.networks, signingKey)
+    if (signingKey !== undefined)
+      this.#networks ??= verifyTable(link.ready.networks ?? null, signingKey)
   }
 
   #addDrainSource(link: IngressLink): void {

@@ -89,7 +89,7 @@ export class Predecessors {
     return {
       peers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [] : [node])),
       callBackPeers: all.flatMap(([node, relay]) => (isCallBack(relay) ? [node] : [])),
-      hasNetworks: serving.some(({ link }) => (link.networks?.networks.length ?? 0) > 0),
+      hasNetworks: serving.some(({ link }) => (link.ready.networks?.networks.length ?? 0) > 0),
     }
   }
 
@@ -179,8 +179,8 @@ export class Predecessors {
     const known = Promise.withResolvers<void>()
     const closed = Promise.withResolvers<void>()
     const { pid } = link
-    const sockets = link.sockets.map((address) => ({ ...address, pid }))
-    const state = link.isRetired ? 'retired' : 'serving'
+    const sockets = link.ready.sockets.map((address) => ({ ...address, pid }))
+    const state = link.ready.isRetired ? 'retired' : 'serving'
     const peers: Predecessor['peers'] = new Map()
     const initial = { addresses: sockets, peers, closed: closed.promise }
     const predecessor: Predecessor = { link, state, ...initial }
