@@ -13,11 +13,10 @@ const compared = ['version', 'revision', 'uid', ...startupSettingsSchema.keyof()
  */
 export function diffIngress(
   link: IngressLink,
-  settings: IngressSettings,
-  version: string,
+  settings: IngressSettings & { readonly version: string },
 ): Record<string, string> {
   const uid = settings.user?.uid ?? process.getuid?.()
-  const desired = { ...settings, version, revision: controlRevision, uid }
+  const desired = { ...settings, revision: controlRevision, uid }
   const running = { ...link.ready, ...link.ready.settings, uid: link.uid ?? uid }
   const changed = compared.filter((name) => running[name] !== desired[name])
   const replaced = readReplacedFiles(link.pid) ?? []

@@ -86,7 +86,7 @@ export class IngressSupervisor {
   readonly logTail = new LogTail()
   /** The failed requests and handshakes since the daemon started. */
   readonly errors = new ErrorTable()
-  readonly #options: IngressSupervisorOptions
+  readonly #options: IngressSupervisorOptions & IngressLinkOptions
   readonly #log: Log
   #link: IngressLink | null = null
   #process: IngressProcess | null = null
@@ -125,14 +125,19 @@ export class IngressSupervisor {
   #stopFollowingNames: (() => void) | null = null
 
   private constructor(options: IngressSupervisorOptions) {
-    this.#options = options
+    this.#options = {
+      ...options,
+      version: options.version ?? productVersion,
+      queryResolver: (query) => this.#resolvers.query(query),
+      writeAccess: (lines, dropped) => this.#accessLog.write(lines, dropped),
+    }
     this.#log = options.log
     this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
     this.#drains = new IngressDrains(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
     this.#standby = new StandbyIngress(options)
     const sendReachSoon = coalesce(options.clock, reachDelayMs, () => this.#sendReach())
-    this.#predecessors = new Predecessors(this.#linkOptions, {
+    this.#predecessors = new Predecessors(this.#options, {
       onAdded: (link) => {
         if (!link.ready.isRetired) this.#inheritNetworks(link)
         this.#addDrainSource(link)
@@ -436,11 +441,11 @@ export class IngressSupervisor {
    * adopted.
    */
   async #adopt(): Promise<boolean> {
-    const link = await this.#connect()
+    const link = await IngressLink.connect(this.#options)
     if (link === null) return false
     // A successor serves these networks until the daemon has derived its first table.
     this.#inheritNetworks(link)
-    const changes = diffIngress(link, this.#options, this.#version)
+    const changes = diffIngress(link, this.#options)
     if (Object.keys(changes).length === 0) {
       this.#log.info({ pid: link.pid }, 'adopted the running ingress')
       this.#attach(link)
@@ -453,19 +458,6 @@ export class IngressSupervisor {
     )
     await this.#predecessors.add(link)
     return false
-  }
-
-  get #version(): string {
-    return this.#options.version ?? productVersion
-  }
-
-  get #linkOptions(): IngressLinkOptions {
-    return {
-      ...this.#options,
-      version: this.#version,
-      queryResolver: (query) => this.#resolvers.query(query),
-      writeAccess: (lines, dropped) => this.#accessLog.write(lines, dropped),
-    }
   }
 
   get #configuredLinks(): IngressLink[] {
@@ -487,17 +479,13 @@ export class IngressSupervisor {
     do {
       using limit = deadline(clock, startTimeoutMs)
       while (!limit.isExpired && child.exitStatus === null) {
-        const link = await this.#connect()
+        const link = await IngressLink.connect(this.#options)
         if (link !== null) return this.#attach(link)
         await sleep(clock, connectRetryMs)
       }
     } while (child.exitStatus === null && isStarved())
     child.kill()
     throw new MeshError({ code: 'ingress/not-started', exit: child.exitStatus })
-  }
-
-  #connect(): Promise<IngressLink | null> {
-    return IngressLink.connect(this.#linkOptions)
   }
 
   #attach(link: IngressLink): void {
