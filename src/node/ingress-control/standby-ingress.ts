@@ -36,8 +36,7 @@ const stableUptimeMs = 60_000
 export class StandbyIngress {
   readonly #options: StandbyIngressOptions
   #process: IngressProcess | null = null
-  #cancelStart = (): void => {}
-  #isScheduled = false
+  #cancelStart: (() => void) | null = null
   #isStopped = false
   #failures = 0
 
@@ -87,7 +86,7 @@ export class StandbyIngress {
 
   stop(): void {
     this.#isStopped = true
-    this.#cancelStart()
+    this.#unschedule()
     const process = this.#process
     this.#process = null
     process?.kill()
@@ -95,14 +94,13 @@ export class StandbyIngress {
   }
 
   #scheduleStart(delayMs: number): void {
-    if (this.#isStopped || this.#isScheduled || this.#process !== null) return
-    this.#isScheduled = true
-    this.#cancelStart = this.#options.clock.after(delayMs, () => this.#start(true))
+    if (this.#isStopped || this.#process !== null) return
+    this.#cancelStart ??= this.#options.clock.after(delayMs, () => this.#start(true))
   }
 
   #unschedule(): void {
-    this.#cancelStart()
-    this.#isScheduled = false
+    this.#cancelStart?.()
+    this.#cancelStart = null
   }
 
   /** @param isDeferred - It may wait for months, so it does without the memory of a worker thread. */
