@@ -80,7 +80,7 @@ export function decodeQuery(bytes: Buffer): DecodedQuery {
   const hasOneName = bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0
   if (!hasOneName || bytes.readUInt16BE(10) > maxAdditionalRecords) return reject(rcodes.formErr)
   const sectionEnd = findSectionEnd(bytes)
-  const packet = sectionEnd === null ? null : decodePacket(bytes)
+  const packet = sectionEnd === null ? null : orNull(() => dnsPacket.decode(bytes))
   const [entry] = packet?.questions ?? []
   if (sectionEnd === null || entry === undefined) return reject(rcodes.formErr)
   const opt = packet?.additionals?.find((record) => record.type === 'OPT')
@@ -185,10 +185,6 @@ function findSectionEnd(bytes: Buffer): number | null {
     at += 1 + length
   }
   return at - headerBytes < maxNameBytes && at + 5 <= bytes.length ? at + 5 : null
-}
-
-function decodePacket(bytes: Buffer): dnsPacket.Packet | null {
-  return orNull(() => dnsPacket.decode(bytes))
 }
 
 /** RA is always set: without it, glibc takes an empty response for a temporary failure. */

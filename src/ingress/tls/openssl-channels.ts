@@ -226,14 +226,9 @@ export class OpenSslChannels implements SecureChannels {
     if (session.protocol === null) return { refused: 'does not support the tunnel protocol' }
     const [leaf, ...intermediates] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
-    const chain = intermediates.map(readCertificate).filter((certificate) => certificate !== null)
+    const chain = intermediates.flatMap((der) => orNull(() => new X509Certificate(der)) ?? [])
     return verifyDataPathPeer(leaf, trust, chain)
   }
-}
-
-/** Returns null if `der` is not a certificate. */
-function readCertificate(der: Uint8Array): X509Certificate | null {
-  return orNull(() => new X509Certificate(der))
 }
 
 /** More than TLS adds to the records in one slab, which is 22 bytes each. */

@@ -1,4 +1,3 @@
-import type { DialFailure } from '#platform/io/byte-stream.ts'
 import type { CloseCause } from '#platform/io/loop.ts'
 import type { DatagramStream, FlowDialHandler, FlowHandler } from '../datagram/datagram-stream.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
@@ -79,7 +78,7 @@ export class TunnelFlow implements DatagramStream, MuxStream {
         return this.#openState.receiveReady(this)
       case frameType.gone:
         if (!this.#openState.isDialling) return 'GONE for a flow that is open'
-        this.#fail({ kind: 'gone' })
+        this.#destroy()?.onFailed({ kind: 'gone' })
         return null
       case frameType.reset:
         this.abandon('reset')
@@ -106,7 +105,7 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   }
 
   abandon(cause: CloseCause): void {
-    if (this.#openState.isDialling) return this.#fail({ kind: 'failed', cause })
+    if (this.#openState.isDialling) return this.#destroy()?.onFailed({ kind: 'failed', cause })
     this.#destroy()
     this.#handler?.onClosed()
   }
@@ -125,10 +124,6 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   }
 
   afterCollect(): void {}
-
-  #fail(failure: DialFailure): void {
-    this.#destroy()?.onFailed(failure)
-  }
 
   #destroy(): Pick<FlowDialHandler, 'onFailed'> | null {
     const dial = this.#openState.close()
