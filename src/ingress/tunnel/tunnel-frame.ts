@@ -214,9 +214,6 @@ export function writeHeader(
   writeUint32(target, at + 4, (header.type << 24) | header.length)
 }
 
-/**
- * Reads big-endian by hand: every request and response has a header, and a `DataView` costs more.
- */
 /** Encodes a whole frame into a new buffer. */
 export function encodeTunnelFrame(
   stream: number,
