@@ -5,6 +5,7 @@ import { flushCompileCache } from 'node:module'
 import { totalmem } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '#mesh/base/assert.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import { createWorkerLoop } from '#platform/io/engine.ts'
 import { ConnectionHandoff } from '#platform/io/node/node-listeners.ts'
@@ -109,10 +110,7 @@ function takeOver(fd: number): void {
 
 /** An operator can change the limit of a running process with prlimit(1). */
 function followDescriptorLimit(): void {
-  try {
-    machine.descriptors = readDescriptorLimit()
-  } catch {
-    // Reading it takes a descriptor. The last value stays.
-  }
+  // Reading it takes a descriptor. Without one, the last value stays.
+  machine.descriptors = orNull(readDescriptorLimit) ?? machine.descriptors
   worker.load.setCapacity(capacityOf(machine))
 }

@@ -1,4 +1,5 @@
 import { BoundSocket, type Server } from 'node:net'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import {
   createRawServer,
   detachFd,
@@ -116,14 +117,11 @@ export class ListenSockets {
 }
 
 function bindTcp(address: BindAddress, isShared: boolean): ListenSocket | null {
-  try {
-    const { host, port } = address
-    const socket = new BoundSocket({ host, port, reusePort: isShared })
-    const release = (): void => socket.close()
-    return { address: { ...address, boundFd: socket.fd() }, release, standIn: null }
-  } catch {
-    return null
-  }
+  const { host, port } = address
+  const socket = orNull(() => new BoundSocket({ host, port, reusePort: isShared }))
+  if (socket === null) return null
+  const release = (): void => socket.close()
+  return { address: { ...address, boundFd: socket.fd() }, release, standIn: null }
 }
 
 function bindUdp(address: BindAddress): ListenSocket | null {
