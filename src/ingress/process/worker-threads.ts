@@ -5,7 +5,6 @@ import { ConnectionBalancer } from '#platform/io/connection-balancer.ts'
 import type { Engine } from '#platform/io/engine.ts'
 import type { Handoff } from '#platform/io/node/node-listeners.ts'
 import { nativeSockets } from '#platform/io/node/node-socket.ts'
-import { Sockets } from '#platform/kernel/sockets.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '#platform/kernel/thread-resources.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
@@ -54,8 +53,6 @@ export class WorkerThreads {
   /** Descriptors of clients that wait because no worker is running. */
   #pendingClients: number[] = []
   #nextSlot = 0
-  /** Socket calls for the descriptors of dead threads. Created at the first death. */
-  #sockets: Sockets | undefined
 
   constructor(
     count: number,
@@ -160,16 +157,15 @@ export class WorkerThreads {
 
   /** Frees a dead thread's resources, and returns the clients that it had not started to serve. */
   #reclaim(resources: ThreadResources): OrphanedClient[] {
-    const calls = process.platform === 'linux' ? getSyscalls() : null
-    if (calls === null) return []
-    this.#sockets ??= new Sockets(calls)
-    return resources.reclaim(calls, this.#sockets)
+    const sockets = nativeSockets()
+    const calls = sockets && getSyscalls()
+    return sockets && calls ? resources.reclaim(calls, sockets) : []
   }
 
   /** Sends an orphan to the worker that already counts it, or else to any worker. */
   #rehome({ client, ring }: OrphanedClient): void {
     const to = ring === 0 ? -1 : this.#slots.findIndex(({ resources }) => resources.ringFd === ring)
-    const port = this.#sockets?.localAddress(client)?.port
+    const port = nativeSockets()?.localAddress(client)?.port
     if (to < 0 || port === undefined) this.#distribute([client])
     else this.#forward({ client, port, to })
   }
