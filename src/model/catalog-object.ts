@@ -51,6 +51,14 @@ export function getBody<Kind extends CatalogKind>(
 /** Widens a body for storing. TypeScript does not treat an interface as assignable to `Json`. */
 export const toJson = (body: object): Json => body as Json
 
+/** Builds an object to store. `claims` are the names and ports that no other object may hold. */
+export const newObject = (
+  kind: string,
+  id: string,
+  body: object,
+  claims: readonly string[] = [],
+): NewObject => ({ kind, id, claims, body: toJson(body) })
+
 /**
  * Builds the change that creates `object`, or that replaces the stored one of version `ifVersion`.
  * Either is refused if another write came first.
@@ -63,7 +71,7 @@ export function updateChange(
   { kind, id, claims, version }: Omit<StoredObject, 'body'>,
   body: object,
 ): Change {
-  return { kind: 'update', object: { kind, id, claims, body: toJson(body) }, ifVersion: version }
+  return { kind: 'update', object: newObject(kind, id, body, claims), ifVersion: version }
 }
 
 /** Builds the change that removes an object. With a null `ifVersion`, it applies to any version. */

@@ -2,7 +2,7 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { newObject } from '#model/catalog-object.ts'
 import { withSameSpec } from '#model/cluster/spec-version.ts'
 import { pathOf } from '#model/diagnosis/paths.ts'
 import { nodeById, nodeClaims, nodesOf } from '#model/node.ts'
@@ -57,7 +57,7 @@ export function clearOutboundOnlyMarks(deps: OutboundOnlyMarksDeps): Disposable 
     if (marked === undefined || !isWanted() || reasons.some((reason) => reason !== null)) return
     const { OutboundOnly: _mark, ...Mesh } = marked.mesh
     const body = withSameSpec(marked, { ...marked.body, Mesh })
-    const object = { kind: 'node', id, claims: nodeClaims(body), body: toJson(body) }
+    const object = newObject('node', id, body, nodeClaims(body))
     const result = await node.propose([{ kind: 'update', object, ifVersion: marked.version }])
     if (result.kind !== 'refused')
       log.info({ node: id, name: marked.name }, 'the node is no longer outbound only')

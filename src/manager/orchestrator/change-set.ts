@@ -1,13 +1,12 @@
 // The output of a reconciliation pass: its edits, the time of the next pass, and its fencing write.
 import { assert } from '#mesh/base/assert.ts'
 import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
-import type { Json } from '#mesh/base/json.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
-import { putChange, toJson } from '#model/catalog-object.ts'
+import { deleteChange, newObject, putChange, toJson } from '#model/catalog-object.ts'
 import type { Node, Service, Task } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { addressClaims } from '#model/network.ts'
@@ -319,13 +318,9 @@ export class ChangeSet {
       kind === 'task'
         ? addressClaims(this.#tasks.get(id)?.body.Addresses)
         : (this.#claims.get(id) ?? before?.claims ?? [])
-    if (before === undefined) {
-      return body === undefined ? null : { kind: 'create', object: { kind, id, claims, body } }
-    }
-    const ifVersion = before.version
-    if (body === undefined) return { kind: 'delete', ref: { kind, id }, ifVersion }
-    if (jsonEqual(before.body, body)) return null
-    return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
+    if (body === undefined) return before ? deleteChange(kind, id, before.version) : null
+    if (jsonEqual(before?.body, body)) return null
+    return putChange({ kind, id, claims, body }, before?.version)
   }
 
   #index(task: TaskView): void {
@@ -363,9 +358,6 @@ export function withFencing(
   catalog: CatalogReader,
   { leader, term }: { readonly leader: NodeId | null; readonly term: number },
 ): Change[] {
-  const kind = 'leadership'
-  const id = 'leadership'
-  const body: Json = { Leader: leader, Term: term }
-  const object = { kind, id, claims: [], body }
-  return [putChange(object, catalog.get(kind, id)?.version), ...changes]
+  const object = newObject('leadership', 'leadership', { Leader: leader, Term: term })
+  return [putChange(object, catalog.get(object.kind, object.id)?.version), ...changes]
 }

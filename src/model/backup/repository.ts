@@ -2,7 +2,7 @@
 // and the run that a node is to perform on them. It holds no password.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import { memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { ContainerSettings } from '../container-spec.ts'
 import type { ResourceLimits } from '../task-spec.ts'
 
@@ -226,7 +226,7 @@ export const repositoriesOf = (catalog: CatalogReader): readonly BackupRepositor
 /** Builds the change that replaces a stored repository. It applies only to the version in `catalog`. */
 export function updateRepository(catalog: CatalogReader, body: BackupRepository): Change {
   const id = repositoryId(body.Target, body.Name)
-  const object = { kind: repositoryKind, id, claims: [], body: toJson(body) }
+  const object = newObject(repositoryKind, id, body)
   return { kind: 'update', object, ifVersion: catalog.get(repositoryKind, id)?.version ?? null }
 }
 

@@ -2,7 +2,7 @@
 // the first attempt until the certificate is stored.
 import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { deleteChange, putChange, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, newObject, putChange, toJson, typedBody } from '../catalog-object.ts'
 import { servesEdge } from '../cluster/edge-nodes.ts'
 import type { AcmeDnsSettings } from '../edge/acme-settings.ts'
 
@@ -89,8 +89,7 @@ export function orderFor(catalog: CatalogReader, name: string): OrderView | unde
 
 /** Builds the change that writes an order. `version` is the one that was read, or null if none. */
 export function putOrder(id: string, version: number | null, order: AcmeOrder): Change {
-  const object = { kind: orderKind, id, claims: [claimOf(order.Name)], body: toJson(order) }
-  return putChange(object, version ?? undefined)
+  return putChange(newObject(orderKind, id, order, [claimOf(order.Name)]), version ?? undefined)
 }
 
 /** Builds the change that removes an order, unless it has changed. */

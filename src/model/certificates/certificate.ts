@@ -1,6 +1,6 @@
 // The kind `certificate`: a key pair that the edge serves.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { deleteChange, memoize, putChange, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, memoize, newObject, putChange, typedBody } from '../catalog-object.ts'
 
 /** The catalog kind. */
 export const certificateKind = 'certificate'
@@ -107,7 +107,7 @@ export function putCertificate(
     ({ body }) => body.Source === Source && body.Names.join() === Names.join(),
   )
   const id = previous?.id ?? newId
-  const object = { kind: certificateKind, id, claims: [], body: toJson(certificate) }
+  const object = newObject(certificateKind, id, certificate)
   return { id, change: putChange(object, previous?.object.version) }
 }
 

@@ -1,7 +1,7 @@
 // The keys that the leader generates for the edge. Each of the two kinds has one object, whose id
 // is the kind.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { getBody, putChange, toJson } from '../catalog-object.ts'
+import { getBody, newObject, putChange } from '../catalog-object.ts'
 import { servesEdge } from '../cluster/edge-nodes.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
@@ -96,6 +96,5 @@ export function refreshKeys(
 }
 
 function put(catalog: CatalogReader, kind: string, body: object): Change {
-  const object = { kind, id: kind, claims: [], body: toJson(body) }
-  return putChange(object, catalog.get(kind, kind)?.version)
+  return putChange(newObject(kind, kind, body), catalog.get(kind, kind)?.version)
 }

@@ -1,6 +1,6 @@
 // The `cluster` kind: the only object that holds cluster-wide settings and secrets.
 import type { ObjectVersion, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
+import { nameClaim, newObject, putChange, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
 import { parseByteSize } from '../formats/units.ts'
 import { allowPrivilegedLabel } from '../labels/container-options.ts'
@@ -93,9 +93,7 @@ export const hasFormerDefaults = (catalog: CatalogReader): boolean =>
  */
 export function updateCluster(cluster: ClusterSettings, next: Cluster): Change {
   const { id, version } = cluster
-  const body = withSameSpec(cluster, next)
-  const object = { kind: 'cluster', id, claims: clusterClaims, body: toJson(body) }
-  return { kind: 'update', object, ifVersion: version }
+  return putChange(newObject('cluster', id, withSameSpec(cluster, next), clusterClaims), version)
 }
 
 /** The autolock state, which a manager needs to encrypt its keys on disk. */

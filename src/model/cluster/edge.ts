@@ -17,7 +17,7 @@ import { readDynamicFile } from '../edge/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/traefik/labels.ts'
 import { parseGoBool } from '../edge/traefik/options.ts'
 import { upstreamKey } from '../edge/upstreams.ts'
-import { getBody, memoize, toJson, typedBody } from '../catalog-object.ts'
+import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { RoutePort, ServiceRouting } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { readLabel, serviceLabels } from '../labels/service-labels.ts'
@@ -55,7 +55,7 @@ export const clientAuthOptionsOf: (settings: EdgeSettings) => readonly NamedTlsO
 export function edgeObject(settings: EdgeSettings): NewObject {
   const opened = settings.Enabled ? settings.EntryPoints : []
   const claims = opened.map(({ Protocol, Port }) => portClaim(Protocol, Port))
-  return { kind: 'edge', id: edgeId, claims, body: toJson(settings) }
+  return newObject('edge', edgeId, settings, claims)
 }
 
 /** Names the holder of a port claim for operators: `service web`, or an entry point of the edge. */

@@ -1,7 +1,7 @@
 // The `address` kind: a floating address, and the nodes that its constraints select. The id is the address.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, NewObject } from '#mesh/catalog/types.ts'
-import { toJson, typedBody } from '../catalog-object.ts'
+import { newObject, typedBody } from '../catalog-object.ts'
 import type { NodeView } from '../node.ts'
 import { findUnsatisfied } from './constraint.ts'
 import { isLeftOutOfEdge } from './edge-nodes.ts'
@@ -41,12 +41,8 @@ declare module '../catalog-object.ts' {
 }
 
 /** Builds the object to store. */
-export const addressObject = (address: FloatingAddress): NewObject => ({
-  kind: addressKind,
-  id: address.Address,
-  claims: [],
-  body: toJson(address),
-})
+export const addressObject = (address: FloatingAddress): NewObject =>
+  newObject(addressKind, address.Address, address)
 
 /** Lists the floating addresses in order of creation. */
 export const floatingAddressesOf = (catalog: CatalogReader): FloatingAddress[] =>

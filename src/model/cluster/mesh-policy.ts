@@ -10,7 +10,7 @@ import type {
 } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import { deleteChange, memoize, toJson, typedBody } from '../catalog-object.ts'
+import { deleteChange, memoize, newObject, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { kindsWhere, project, projectObject } from '../kinds.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
@@ -76,8 +76,8 @@ function bootstrap(
   first: JoiningNode,
   atMs: number,
 ): Change[] {
-  const cluster = newCluster(choices, ca, atMs)
-  return [createChange('cluster', ca.clusterId, clusterClaims, cluster), ...admit(first)]
+  const object = newObject('cluster', ca.clusterId, newCluster(choices, ca, atMs), clusterClaims)
+  return [{ kind: 'create', object }, ...admit(first)]
 }
 
 /** Docker's defaults, except for the Raft ticks, which are meshd's and last 100 ms. */
@@ -121,7 +121,8 @@ function admit(joiner: JoiningNode, catalog?: CatalogReader): Change[] {
   const id = plain.Description.Hostname.toLowerCase()
   const Labels = catalog && presetLabelsOf(catalog, id)
   const node = Labels ? { ...plain, Spec: { ...plain.Spec, Labels } } : plain
-  const create = createChange('node', joiner.node, nodeClaims(node), node)
+  const object = newObject('node', joiner.node, node, nodeClaims(node))
+  const create: Change = { kind: 'create', object }
   // A preset is used once, so that it cannot label a later machine of the same name.
   const use = deleteChange(nodePresetKind, id, null)
   return Labels ? [create, use] : [create]
@@ -136,8 +137,7 @@ function forceNewCluster(
     const node = typedBody('node', object)
     const body = object.id === survivor ? asSurvivor(node, raftId) : asDemoted(node)
     if (body === null) return []
-    const { kind, id } = object
-    const changed = { kind, id, claims: nodeClaims(body), body: toJson(withNewSpec(body)) }
+    const changed = newObject('node', object.id, withNewSpec(body), nodeClaims(body))
     return [{ kind: 'update', object: changed, ifVersion: null }]
   })
   return [...roles, ...catalog.list('volume').flatMap(markVolume)]
@@ -218,13 +218,4 @@ function memberAddress(node: NodeView): MemberAddress {
     keyDigest: node.mesh.KeyDigest,
     ...(node.mesh.OutboundOnly && { isOutboundOnly: true }),
   }
-}
-
-function createChange(
-  kind: string,
-  id: string,
-  claims: readonly string[],
-  body: Cluster | Node,
-): Change {
-  return { kind: 'create', object: { kind, id, claims, body: toJson(body) } }
 }

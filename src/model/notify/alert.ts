@@ -1,6 +1,6 @@
 // The `alerts` kind: the one object that holds all alerts and deliveries.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { getBody, putChange, toJson } from '../catalog-object.ts'
+import { getBody, newObject, putChange } from '../catalog-object.ts'
 
 /** What an alert is about. Receivers rely on these names. */
 export type AlertKind =
@@ -114,8 +114,5 @@ export const alertStateOf = (catalog: CatalogReader): AlertState =>
  */
 export function alertStateWriter(catalog: CatalogReader): (state: AlertState) => Change {
   const ifVersion = catalog.get(alertsKind, alertsId)?.version
-  return (state) => {
-    const object = { kind: alertsKind, id: alertsId, claims: [], body: toJson(state) }
-    return putChange(object, ifVersion)
-  }
+  return (state) => putChange(newObject(alertsKind, alertsId, state), ifVersion)
 }

@@ -1,7 +1,7 @@
 // The `traffic` kind: what was decided about a service from its traffic. It is apart from the service,
 // because a write of the spec would end a running update and replace the rollback target.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { getBody, putChange, toJson } from '../catalog-object.ts'
+import { getBody, newObject, putChange } from '../catalog-object.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { servingOf, type ServiceView } from '../service.ts'
 import type { TaskView } from '../task.ts'
@@ -126,7 +126,7 @@ export const trafficStateOf = (catalog: CatalogReader, serviceId: string): Traff
 /** Returns the change that stores `state`, conditional on the version that `catalog` has. */
 export function storeTrafficState(catalog: CatalogReader, id: string, state: TrafficState): Change {
   const fields = Object.entries(state).filter(([, value]) => value !== undefined)
-  const object = { kind: trafficKind, id, claims: [], body: toJson(Object.fromEntries(fields)) }
+  const object = newObject(trafficKind, id, Object.fromEntries(fields))
   return putChange(object, catalog.get(trafficKind, id)?.version)
 }
 

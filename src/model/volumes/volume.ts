@@ -7,7 +7,7 @@ import type {
   Change,
   StoredObject,
 } from '#mesh/catalog/types.ts'
-import { memoize, toJson, typedBody } from '../catalog-object.ts'
+import { memoize, newObject, putChange, typedBody } from '../catalog-object.ts'
 import type { Observed, VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
 import type { TransferFields } from './transfer.ts'
@@ -136,7 +136,7 @@ export const deviceAtHome = (
 /** Builds the change that stores a new volume. */
 export const createVolume = (id: string, body: Volume): Change => ({
   kind: 'create',
-  object: { kind: 'volume', id, claims: [], body: toJson(body) },
+  object: newObject('volume', id, body),
 })
 
 /** Why the copy at a volume's home is not the valid one. */
@@ -191,8 +191,7 @@ export const isOnSharedStorage = ({ IsShared, SharedInEpoch, Epoch }: Volume): b
 
 /** Builds the change that replaces a volume's body. It applies only to the version that was read. */
 export function updateVolume({ id, version }: VolumeView, body: Volume): Change {
-  const object = { kind: 'volume', id, claims: [], body: toJson(body) }
-  return { kind: 'update', object, ifVersion: version }
+  return putChange(newObject('volume', id, body), version)
 }
 
 /**

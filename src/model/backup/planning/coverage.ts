@@ -1,6 +1,6 @@
 // What is backed up where: joins the targets, the kept volumes and the labels of their services.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
-import { memoize, putChange, toJson, typedBody } from '../../catalog-object.ts'
+import { memoize, newObject, putChange, typedBody } from '../../catalog-object.ts'
 import { nextRunMs, type ScheduleTimes } from '../../labels/schedule-labels.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
@@ -142,6 +142,6 @@ export const nextBackupMs = (subject: BackupSubject, afterMs: number): number =>
 
 /** Returns the change that stores `body` for a subject, or none if it is stored already. */
 export function putRepository({ id, stored }: BackupSubject, body: BackupRepository): Change[] {
-  const object = { kind: repositoryKind, id, claims: [], body: toJson(body) }
+  const object = newObject(repositoryKind, id, body)
   return jsonEqual(stored?.body, body) ? [] : [putChange(object, stored?.version)]
 }
