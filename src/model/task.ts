@@ -8,7 +8,14 @@ import type {
 } from '#mesh/catalog/types.ts'
 import { parseRfc3339 } from './formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
-import type { DesiredState, StopCause, Task, TaskSpec, TaskState } from './docker.ts'
+import {
+  taskStates,
+  type DesiredState,
+  type StopCause,
+  type Task,
+  type TaskSpec,
+  type TaskState,
+} from './docker.ts'
 import { visibleSlot } from './jobs/job.ts'
 import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
 import { parseMeshLabels } from './labels/mesh-labels.ts'
@@ -124,23 +131,9 @@ export function taskById(catalog: CatalogReader, id: string): TaskView | undefin
 export const taskName = (task: TaskView): string =>
   `${task.serviceName}.${visibleSlot(task.body) ?? task.node ?? ''}`
 
-/** The numeric values of SwarmKit's `TaskState`. A task only moves to a higher one. */
-const stateOrder: Readonly<Record<TaskState, number>> = {
-  new: 0,
-  pending: 64,
-  assigned: 192,
-  accepted: 256,
-  preparing: 320,
-  ready: 384,
-  starting: 448,
-  running: 512,
-  complete: 576,
-  shutdown: 640,
-  failed: 704,
-  rejected: 768,
-  remove: 800,
-  orphaned: 832,
-}
+/** The position of each state in the lifecycle. A task only moves to a higher position. */
+const stateOrder = {} as Record<TaskState, number>
+for (const [at, state] of taskStates.entries()) stateOrder[state] = at
 
 /** Negative if `left` comes before `right` in the lifecycle of a task. */
 export const compareTaskStates = (left: TaskState, right: TaskState): number =>
