@@ -36,8 +36,9 @@ export function beginKeyChange(
   const { GossipKeys, GossipKeyChange: change } = cluster.body.Secrets
   const [primary = key, ...others] = GossipKeys
   const former = change?.Step === 'spread' ? others.slice(1) : others
-  const stepMs = isUrgent ? urgentStepMs : (change?.StepMs ?? normalStepMs)
-  return [updateKeyring(cluster, { keys: [primary, key, ...former], step: 'spread', stepMs, atMs })]
+  const StepMs = isUrgent ? urgentStepMs : (change?.StepMs ?? normalStepMs)
+  const next = { Step: 'spread', AtMs: atMs, StepMs } as const
+  return [updateKeyring(cluster, [primary, key, ...former], atMs, next)]
 }
 
 /** Returns the change that advances a key rotation, or no change if the next step is not due. */
@@ -47,14 +48,9 @@ export function nextKeyChangeStep(catalog: CatalogReader, nowMs: number): Change
   const { GossipKeys, GossipKeyChange: change } = cluster.body.Secrets
   // The absolute value keeps a clock that was set back from stalling the rotation.
   if (change === undefined || Math.abs(nowMs - change.AtMs) < change.StepMs) return []
-  const { StepMs: stepMs } = change
   const [first = '', second = first] = GossipKeys
-  switch (change.Step) {
-    case 'spread':
-      return [updateKeyring(cluster, { keys: [second, first], step: 'seal', stepMs, atMs: nowMs })]
-    case 'seal':
-      return [updateKeyring(cluster, { keys: [first], step: null, stepMs, atMs: nowMs })]
-  }
+  if (change.Step === 'seal') return [updateKeyring(cluster, [first], nowMs)]
+  return [updateKeyring(cluster, [second, first], nowMs, { ...change, Step: 'seal', AtMs: nowMs })]
 }
 
 /**
@@ -67,21 +63,13 @@ export function isKeyExpiring(catalog: CatalogReader, nowMs: number): boolean {
   return change === undefined && Math.abs(nowMs - sinceMs) >= maxKeyAgeMs
 }
 
-interface Keyring {
-  readonly keys: readonly string[]
-  readonly step: 'spread' | 'seal' | null
-  readonly stepMs: number
-  readonly atMs: number
-}
-
-function updateKeyring(cluster: ClusterSettings, { keys, step, stepMs, atMs }: Keyring): Change {
-  const { body } = cluster
-  const { GossipKeyChange: _, ...secrets } = body.Secrets
-  const Secrets: Cluster['Secrets'] = {
-    ...secrets,
-    GossipKeys: keys,
-    GossipKeysAtMs: atMs,
-    ...(step !== null && { GossipKeyChange: { Step: step, AtMs: atMs, StepMs: stepMs } }),
-  }
-  return updateCluster(cluster, { ...body, Secrets })
+function updateKeyring(
+  cluster: ClusterSettings,
+  GossipKeys: readonly string[],
+  GossipKeysAtMs: number,
+  next?: Cluster['Secrets']['GossipKeyChange'],
+): Change {
+  const { GossipKeyChange: _, ...secrets } = cluster.body.Secrets
+  const Secrets = { ...secrets, GossipKeys, GossipKeysAtMs, ...(next && { GossipKeyChange: next }) }
+  return updateCluster(cluster, { ...cluster.body, Secrets })
 }
