@@ -8,6 +8,7 @@ import {
   type EntryPointDefaults,
   type EntryPointSettings,
 } from '../settings.ts'
+import { escapeOptions } from '../traefik/middlewares.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '../traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
@@ -101,15 +102,7 @@ const limitByOption = {
   'transport.respondingtimeouts.idletimeout': 'keep-alive-timeout',
 }
 
-const escapes = [
-  'slash',
-  'backslash',
-  'nullcharacter',
-  'semicolon',
-  'percent',
-  'questionmark',
-  'hash',
-]
+const escapes = Object.keys(escapeOptions)
 
 /**
  * @param entries - The whole static configuration.
@@ -270,12 +263,10 @@ function addEscapeMiddleware(
   options: OptionReader,
   labels: Record<string, string>,
 ): string[] {
-  const allowed = escapes.filter((it) =>
-    options.flag(`http.encodedcharacters.allowencoded${it}`, true),
-  )
+  const allowed = escapes.filter((it) => options.flag(`http.encodedcharacters.${it}`, true))
   if (allowed.length === escapes.length) return []
   for (const escape of escapes) {
-    const label = `traefik.http.middlewares.${name}-escapes.encodedcharacters.allowencoded${escape}`
+    const label = `traefik.http.middlewares.${name}-escapes.encodedcharacters.${escape}`
     labels[label] = `${allowed.includes(escape)}`
   }
   return [`${name}-escapes@swarm`]

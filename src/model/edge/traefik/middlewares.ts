@@ -24,7 +24,8 @@ export interface MiddlewareResult {
 /** `id` identifies the middleware in the cluster. */
 type Reader = (options: OptionReader, id: string) => Middleware[]
 
-const escapeOptions = {
+/** The options of `encodedCharacters`, each with the escape that it allows. */
+export const escapeOptions: Readonly<Record<string, string>> = {
   allowencodedslash: '%2F',
   allowencodedbackslash: '%5C',
   allowencodednullcharacter: '%00',
