@@ -168,10 +168,7 @@ function restartPolicyOf(policy: TaskSpec['RestartPolicy']): RestartPolicy {
   }
 }
 
-function amountsOf(resources?: {
-  readonly NanoCPUs?: number
-  readonly MemoryBytes?: number
-}): ResourceAmounts {
+function amountsOf(resources: NonNullable<TaskSpec['Resources']>['Limits']): ResourceAmounts {
   return { nanoCpus: resources?.NanoCPUs ?? 0, memoryBytes: resources?.MemoryBytes ?? 0 }
 }
 

@@ -87,18 +87,12 @@ export interface ClusterStats {
  * `GET /mesh/stats/services/{id or name}`: the traffic of the last 15 minutes. Each array has one
  * value for each step, oldest first, and the last step ends at the time of the response.
  */
-export interface ServiceHistory {
+export interface ServiceHistory extends PerStep<Omit<TrafficRates, 'Http'>> {
   readonly ServiceID: string
   readonly StepSeconds: number
   /** Null as in `TrafficRates`. */
-  readonly Http: {
-    readonly RequestsPerSecond: readonly number[]
-    readonly ErrorRate: readonly (number | null)[]
-    readonly P95Ms: readonly (number | null)[]
-  } | null
-  readonly Connections: readonly number[]
-  readonly ConnectionsPerSecond: readonly number[]
-  readonly ReceivedBytesPerSecond: readonly number[]
-  readonly SentBytesPerSecond: readonly number[]
+  readonly Http: PerStep<HttpRates> | null
   readonly Missing: readonly MissingNode[]
 }
+
+type PerStep<Rates> = { readonly [Name in keyof Rates]: readonly Rates[Name][] }

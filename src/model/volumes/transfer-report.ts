@@ -31,10 +31,7 @@ export interface TransferProgress {
 export interface TransferReport {
   readonly Transfer?: TransferProgress
   /** The latest one that has ended. `Error` is absent if it succeeded. */
-  readonly LastTransfer?: {
-    readonly ID: string
-    readonly Cause: TransferCause
-    readonly To: string
+  readonly LastTransfer?: Pick<TransferProgress, 'ID' | 'Cause' | 'To'> & {
     readonly EndedAt: string
     readonly Error: string | undefined
   }

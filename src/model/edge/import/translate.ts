@@ -1,5 +1,5 @@
 // Translates Traefik's static configuration as a whole.
-import type { AcmeSettings } from '../acme-settings.ts'
+import type { ContainerProvider } from '../container-record.ts'
 import type { EdgeSettings, EntryPointSettings } from '../settings.ts'
 import { parseConstraints } from '../traefik/constraints.ts'
 import { findDefaultRuleError } from '../traefik/default-rule.ts'
@@ -10,16 +10,12 @@ import { keepOwnLabels } from './own-labels.ts'
 import { translateResolvers, type ImportedResolvers } from './resolvers.ts'
 
 /** The options of Traefik's provider for containers or for services. */
-interface ProviderOptions {
-  readonly ExposedByDefault: boolean
-  readonly Network: string
-  readonly Constraints: string
-}
+type ProviderOptions = Required<Omit<ContainerProvider, 'Node'>>
 
 /** The edge's settings for one Traefik, and the files that are still to be read. */
 export interface TraefikTranslation extends ImportRemarks, Omit<ImportedResolvers, 'acme'> {
   /** `ServiceConstraints` is present only if Traefik has a Swarm provider. */
-  readonly settings: Omit<EdgeSettings, 'Enabled' | 'Acme'> & { readonly Acme?: AcmeSettings }
+  readonly settings: Omit<EdgeSettings, 'Enabled'>
   /** Present if Traefik routes to the stand-alone containers of its machine. */
   readonly containers?: ProviderOptions
   /** The file provider's folder or file, as a path in Traefik's container. */
