@@ -91,17 +91,12 @@ export function planPruning(
 ): PruningPlan {
   const { Run, Backups, Labels = {}, RecoveredFolders } = repository
   const leftovers = unlistedOf(repository, snapshots).filter((it) => isLeftover(repository, it))
+  const withLeftovers = (expired: readonly TargetSnapshot[]): TargetSnapshot[] =>
+    [...expired, ...leftovers].slice(0, maxRemovedBackups)
   const [added, ...listed] = Backups
   if (added === undefined || Run.Pruning?.Error !== undefined) {
-    return {
-      isConfirmed: false,
-      forget: [...removableWithoutBackup(repository, snapshots, clusterId), ...leftovers].slice(
-        0,
-        maxRemovedBackups,
-      ),
-      missing: [],
-      dropped: [],
-    }
+    const forget = withLeftovers(removableWithoutBackup(repository, snapshots, clusterId))
+    return { isConfirmed: false, forget, missing: [], dropped: [] }
   }
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
   if (find(added)?.tags.includes(runTag(Run.ID)) !== true) {
@@ -135,10 +130,7 @@ export function planPruning(
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
   return {
     isConfirmed: true,
-    forget: [...expired.flatMap((it) => find(it) ?? []).filter(isOurs), ...leftovers].slice(
-      0,
-      maxRemovedBackups,
-    ),
+    forget: withLeftovers(expired.flatMap((it) => find(it) ?? []).filter(isOurs)),
     missing: absent.flatMap((it) => (isDropped(it) ? [] : it.ID)),
     dropped: absent.filter(isDropped).map(({ ID }) => ID),
     ...(RecoveredFolders && {
