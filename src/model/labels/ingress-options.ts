@@ -247,7 +247,14 @@ export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions
     ),
     'access-log': {
       description: "Writes requests to the node's log. Default: none.",
-      ...orNone(accessLogOption()),
+      ...orNone({
+        parse: (value) => {
+          const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
+          return every === undefined ? null : { accessLogEvery: Number(every) }
+        },
+        values: 'all, a share such as 1/100',
+      }),
+      ...needsHttp,
     },
   }).map(([name, row]) => [name, { ...row, section: 'Published ports' }]),
 )
@@ -334,17 +341,6 @@ function sizeOption(
       return bytes !== null && bytes >= minBytes && bytes <= maxBytes ? toOptions(bytes) : null
     },
     values,
-    ...needsHttp,
-  }
-}
-
-function accessLogOption(): OptionParser {
-  return {
-    parse: (value) => {
-      const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-      return every === undefined ? null : { accessLogEvery: Number(every) }
-    },
-    values: 'all, a share such as 1/100',
     ...needsHttp,
   }
 }

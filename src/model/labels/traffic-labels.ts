@@ -98,7 +98,10 @@ const rows = {
     section,
     description: 'What rolls a canary back. Default: errors,latency.',
     values: 'errors,latency, errors or none',
-    parse: parseChecks,
+    parse(text) {
+      const sorted = text.replaceAll(' ', '').split(',').sort().join(',')
+      return canaryChecks.find((checks) => checks === sorted) ?? null
+    },
     parent: canaryLabel,
   },
   [sleepLabel]: {
@@ -133,7 +136,10 @@ const rows = {
     section,
     description: 'The range of replicas in which the service follows its load, such as 2-10.',
     values: `a range within 1-${maxReplicas}, such as 2-10; ${sleepLabel} scales to zero`,
-    parse: parseRange,
+    parse(text) {
+      const [, min = 0, max = 0] = /^(\d+)-(\d+)$/.exec(text)?.map(Number) ?? []
+      return min >= 1 && min <= max && max <= maxReplicas ? { min, max } : null
+    },
   },
   'mesh.scale.requests': {
     section,
@@ -237,19 +243,9 @@ function parseIgnored(value: string): IgnoredRequests | null {
   }
 }
 
-function parseChecks(value: string): CanarySettings['checks'] | null {
-  const sorted = value.replaceAll(' ', '').split(',').sort().join(',')
-  return canaryChecks.find((checks) => checks === sorted) ?? null
-}
-
 /** A duration of at least a second, in milliseconds. */
 function parsePeriod(value: string): number | null {
   return parseDuration(value, 1000)
-}
-
-function parseRange(value: string): Pick<ScaleSettings, 'min' | 'max'> | null {
-  const [, min = 0, max = 0] = /^(\d+)-(\d+)$/.exec(value)?.map(Number) ?? []
-  return min >= 1 && min <= max && max <= maxReplicas ? { min, max } : null
 }
 
 function parseAmount(value: string): number | null {
