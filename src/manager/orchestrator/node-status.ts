@@ -5,7 +5,7 @@ import { withSameSpec } from '#model/cluster/spec-version.ts'
 import type { Node, NodeDescription } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
-import { isPresent, presenceOf, type NodeRecord, type Presence } from '#model/observed.ts'
+import { isPresent, presenceOf, type NodeRecord } from '#model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unseenTimeoutMs, type NodeCheck } from './lost-nodes.ts'
 import { engineFaultOf, unhealthyTimeoutMs } from './node-health.ts'
@@ -14,30 +14,19 @@ import { engineFaultOf, unhealthyTimeoutMs } from './node-health.ts'
  * Copies the observed state of each node into its catalog object: status, description and
  * addresses.
  */
-export function updateNodes(changeSet: ChangeSet, { nodes, state, faults }: NodeCheck): void {
+export function updateNodes(changeSet: ChangeSet, check: NodeCheck): void {
   const { observed } = changeSet
-  for (const node of nodes) {
+  for (const node of check.nodes) {
     const presence = presenceOf(observed, node.id)
-    const unseenMs = changeSet.nowMs - (state.absentSinceMs.get(node.id) ?? changeSet.nowMs)
-    const unhealthyMs = changeSet.nowMs - (state.unhealthySinceMs.get(node.id) ?? changeSet.nowMs)
-    // A node stays Down until it recovers, even though a new leader restarts the timers.
-    const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
     const record = observed.nodes.get(node.id)
-    const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
     const mesh = addressesOf(node, observed.members.get(node.id), record)
+    const Addr = statusAddressOf(changeSet, node, hostOf(mesh.ControlAddress))
     const { ManagerStatus: _former, ...rest } = node.body
     const body: Node = {
       ...rest,
       ...(record !== undefined &&
         isPresent(presence) && { Description: descriptionOf(changeSet, node, record) }),
-      Status: statusOf(node, {
-        presence,
-        unseenMs,
-        record,
-        isFollowing,
-        persistentFault: isOverdue ? faults.get(node.id) : undefined,
-        address: statusAddressOf(changeSet, node, hostOf(mesh.ControlAddress)),
-      }),
+      Status: statusOf(changeSet, check, node, Addr),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
     }
@@ -64,22 +53,23 @@ function descriptionOf(
 const disconnectedMessage =
   'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
 
-interface NodeObservation {
-  readonly presence: Presence
-  readonly unseenMs: number
-  readonly record: NodeRecord | undefined
-  readonly isFollowing: boolean
-  /** Why the node is Down although it is alive. */
-  readonly persistentFault: string | undefined
-  readonly address: string
-}
-
-function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] {
-  const { presence, unseenMs, record, isFollowing, persistentFault, address: Addr } = observation
-  switch (presence) {
+function statusOf(
+  { observed, nowMs }: ChangeSet,
+  { state, faults }: NodeCheck,
+  node: NodeView,
+  Addr: string,
+): Node['Status'] {
+  const unseenMs = nowMs - (state.absentSinceMs.get(node.id) ?? nowMs)
+  const unhealthyMs = nowMs - (state.unhealthySinceMs.get(node.id) ?? nowMs)
+  // A node stays Down until it recovers, even though a new leader restarts the timers.
+  const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
+  const fault = faults.get(node.id)
+  const record = observed.nodes.get(node.id)
+  const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
+  switch (presenceOf(observed, node.id)) {
     case 'alive':
     case 'suspect':
-      if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
+      if (isOverdue && fault !== undefined) return { State: 'down', Message: fault, Addr }
       // The API names the disk, from the node's record.
       if (!isFollowing && record?.diskFault === undefined)
         return { State: 'ready', Message: disconnectedMessage, Addr }
