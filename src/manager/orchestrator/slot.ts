@@ -1,5 +1,4 @@
 // Reconciles one slot to one up-to-date task. Replicated and global services share this logic.
-import type { StopCause } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '#model/task.ts'
 import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
@@ -67,7 +66,7 @@ export function reconcileSlot(
   if (slot.successor !== null) {
     for (const task of outgoing) {
       if (mustStop || mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs }))
-        stopOutgoing(changeSet, service, slot, task)
+        stopOutgoing(changeSet, slot, task)
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)
@@ -114,10 +113,10 @@ function replaceOutgoing(
   const [startsAfter] = mayStay && !mayOverlap(service, slot) ? slot.dirty : []
   const keepsServing = mayStay && (mayOverlap(service, slot) || startsAfter !== undefined)
   if (start.kind === 'never') {
-    for (const task of slot.draining) stopOutgoing(changeSet, service, slot, task)
+    for (const task of slot.draining) stopOutgoing(changeSet, slot, task)
     return
   }
-  if (!keepsServing) for (const task of outgoing) stopOutgoing(changeSet, service, slot, task)
+  if (!keepsServing) for (const task of outgoing) stopOutgoing(changeSet, slot, task)
   startTask(changeSet, service, plan, start, { isUpdate, history: slot.tasks, startsAfter })
 }
 
@@ -133,15 +132,8 @@ function startTask(
   else create({ ...options, start })
 }
 
-function stopOutgoing(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  slot: Slot,
-  task: TaskView,
-): void {
-  const isReplaced = slot.dirty.includes(task) && isUpdating(service)
-  const cause: StopCause = isReplaced || !slot.draining.includes(task) ? 'updated' : 'node-drained'
-  stopTask(changeSet, task, cause)
+function stopOutgoing(changeSet: ChangeSet, { draining }: Slot, task: TaskView): void {
+  stopTask(changeSet, task, draining.includes(task) ? 'node-drained' : 'updated')
 }
 
 /** The first successor starts at once. After a successor has failed, the restart policy applies. */
