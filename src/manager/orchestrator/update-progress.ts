@@ -66,7 +66,10 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   const hasStarted = created.length > 0 || isVacant || isChanging || isStarting
   const pending = pendingSince(slot, service, { hasStarted, isVacant })
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
-  const failure = failureOf(created, service) ?? missedDeadline(pending, deadlineAtMs, nowMs)
+  const failed = created.find((task) => isFailedAttempt(task, service))
+  let failure: UpdateFailure | null = failed ? { kind: 'ended-early', task: failed } : null
+  if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity))
+    failure ??= { kind: 'no-progress', task: pending.task }
   const isRetrying = isChanging && failure?.kind === 'ended-early'
   const { delayMs, monitorMs } = service.rollout
   // When a wait ends that begins with the slot's outcome. Null until there is an outcome.
@@ -141,20 +144,6 @@ function pendingSince(
 /** How long a new task of `service` may take to run. */
 export const deadlineMs = (service: ServiceView): number =>
   service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
-
-function failureOf(created: readonly TaskView[], service: ServiceView): UpdateFailure | null {
-  const task = created.find((one) => isFailedAttempt(one, service))
-  return task === undefined ? null : { kind: 'ended-early', task }
-}
-
-function missedDeadline(
-  pending: Pending | null,
-  deadlineAtMs: number | null,
-  nowMs: number,
-): UpdateFailure | null {
-  if (pending === null || deadlineAtMs === null || nowMs < deadlineAtMs) return null
-  return { kind: 'no-progress', task: pending.task }
-}
 
 /** A task that missed its deadline delays the update no further. */
 const failedAtMs = ({ kind, task }: UpdateFailure): number =>

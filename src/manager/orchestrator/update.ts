@@ -23,14 +23,15 @@ export function advanceUpdate(
   if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
   if (failed !== null) return failUpdate(changeSet, service, causeOf(changeSet, failed))
-  const dueAtMs = completeAtMs(slots)
-  if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
+  // When the last slot is done. Infinity if that is not known yet for some slot.
+  const dueAtMs = slots.reduce((last, it) => Math.max(last, it.doneAtMs ?? Infinity), -Infinity)
+  if (dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
   for (const { freeAtMs, deadlineAtMs } of slots) {
     for (const atMs of [freeAtMs, deadlineAtMs]) {
       if (atMs !== null && atMs > changeSet.nowMs) changeSet.requeueAt(service.id, atMs)
     }
   }
-  if (dueAtMs !== null) changeSet.requeueAt(service.id, dueAtMs)
+  if (dueAtMs < Infinity) changeSet.requeueAt(service.id, dueAtMs)
   return service
 }
 
@@ -128,16 +129,6 @@ function pauseUpdate(changeSet: ChangeSet, service: ServiceView, Cause: UpdateCa
   const State = isRollback ? 'rollback_paused' : 'paused'
   const Message = `${isRollback ? 'rollback' : 'update'} paused ${describeCause(Cause)}`
   return setStatus(changeSet, service, { ...status, State, Message, Cause })
-}
-
-/** Returns when the last slot is done, or null if that is not known yet for some slot. */
-function completeAtMs(slots: readonly UpdateProgress[]): number | null {
-  let latest = Number.NEGATIVE_INFINITY
-  for (const { doneAtMs } of slots) {
-    if (doneAtMs === null) return null
-    latest = Math.max(latest, doneAtMs)
-  }
-  return latest
 }
 
 function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
