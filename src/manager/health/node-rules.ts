@@ -455,30 +455,19 @@ export function nodeDown({ observed }: ClusterView, node: NodeView): Condition[]
 /** Reports the fault or the pressure that a node's record has for its disk. */
 export function unusableDisk(view: ClusterView, { id, name }: NodeView): Verdict[] {
   if (liveRecordOf(view, id) === undefined) return [undecided('disk', id)]
-  const disk = (
-    state: string,
-    severity: Finding['severity'],
-    why: string,
-    hint: string,
-  ): Condition[] => [
-    {
-      kind: 'disk',
-      id,
-      subject: name,
-      severity,
-      what: `the disk of node ${name} is ${state}`,
-      why,
-      hint,
-    },
-  ]
+  const about = { kind: 'disk', id, subject: name } as const
+  const disk = `the disk of node ${name}`
   const fault = diskFaultOf(view.observed, id)
-  if (fault) return disk(fault.kind, 'error', describeDiskFault(fault), diskFaultRemedy(fault))
+  if (fault) {
+    const cause = { why: describeDiskFault(fault), hint: diskFaultRemedy(fault) }
+    return [{ ...about, severity: 'error', what: `${disk} is ${fault.kind}`, ...cause }]
+  }
   const pressure = diskPressureOf(view.observed, id)
   if (pressure === undefined) return []
-  const texts = [describeDiskPressure(pressure), diskPressureRemedy(pressure)] as const
+  const cause = { why: describeDiskPressure(pressure), hint: diskPressureRemedy(pressure) }
   return pressure.level === 'critical'
-    ? disk('nearly full', 'error', ...texts)
-    : disk('filling up', 'warning', ...texts)
+    ? [{ ...about, severity: 'error', what: `${disk} is nearly full`, ...cause }]
+    : [{ ...about, severity: 'warning', what: `${disk} is filling up`, ...cause }]
 }
 
 /** The first part completes `node n1`. */
