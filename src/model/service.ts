@@ -45,7 +45,6 @@ export interface ServiceView extends ObjectVersion {
 
 /** A `PortConfig` with defaults filled in. */
 export interface PortView {
-  readonly name: string
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly targetPort: number
   /** 0 if no port has been allocated. */
@@ -175,7 +174,6 @@ export function withReplicas(spec: ServiceSpec, count: number): ServiceSpec | nu
 
 function portView(port: PortConfig): PortView {
   return {
-    name: port.Name ?? '',
     protocol: port.Protocol || 'tcp',
     targetPort: port.TargetPort,
     publishedPort: port.PublishedPort ?? 0,

@@ -24,7 +24,6 @@ export interface ClusterSettings extends ObjectVersion {
   readonly keepsVolumes: boolean
   /** A drain moves volumes that together use fewer bytes than this. */
   readonly volumeMoveLimit: number
-  readonly caCertificatePem: string
   /** Undefined on a worker, because the projection omits it. */
   readonly secrets: Cluster['Secrets'] | undefined
   readonly body: Cluster
@@ -64,7 +63,6 @@ function clusterSettings(object: StoredObject): ClusterSettings {
     rebalances: labels?.[rebalanceLabel] === 'true',
     keepsVolumes: labels?.[volumePlacementLabel] !== 'swarm',
     volumeMoveLimit: parseByteSize(labels?.[volumeMoveLimitLabel] ?? '') ?? defaultVolumeMoveLimit,
-    caCertificatePem: body.CaCertificatePem,
     secrets: body.Secrets,
     body,
   }

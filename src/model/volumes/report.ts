@@ -53,14 +53,12 @@ export interface VolumeReport extends TransferReport {
 
 /** The record of a node that has a volume. */
 interface NodeCopy {
-  readonly name: string
   readonly node: { readonly id: NodeId; readonly name: string }
   readonly record: VolumeRecord
 }
 
 /** All that is known under one name. */
 interface Named {
-  readonly name: string
   readonly homes: readonly VolumeView[]
   readonly uses: readonly VolumeUse[]
 }
@@ -74,7 +72,7 @@ const sortedNodes = (catalog: CatalogReader): NodeView[] =>
 export const copiesOf = ({ catalog, observed }: ClusterView, name: string): NodeCopy[] =>
   sortedNodes(catalog).flatMap((node) => {
     const record = observed.volumes.get(node.id)?.get(name)
-    return record?.exists === true ? { name, node, record } : []
+    return record?.exists === true ? { node, record } : []
   })
 
 /** Lists every named volume that the catalog, a service or a node knows, sorted by name. */
@@ -87,11 +85,7 @@ export function reportVolumes(view: ClusterView, findObstacle: FindObstacle): Vo
     ),
   )
   return [...new Set([...homes.keys(), ...uses.keys(), ...reported])].sort().flatMap((name) => {
-    const named = {
-      name,
-      homes: homes.get(name) ?? [],
-      uses: uses.get(name) ?? [],
-    }
+    const named = { homes: homes.get(name) ?? [], uses: uses.get(name) ?? [] }
     if (named.homes.length === 0) return reportWithoutHome(view, name, named.uses)
     return named.homes.map((volume) => reportHome(view, volume, named, findObstacle))
   })

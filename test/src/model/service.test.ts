@@ -76,7 +76,7 @@ test('reads explicit settings, and converts nanoseconds to milliseconds', () => 
   })
   assert.equal(service.template.maxReplicasPerNode, 2)
   assert.deepEqual(service.ports, [
-    { name: '', protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'ingress' },
+    { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'ingress' },
   ])
 })
 

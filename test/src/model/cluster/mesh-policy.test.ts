@@ -239,7 +239,7 @@ test('views and the policy work on a projection as on the full catalog', () => {
   const upserts = meshPolicy.project(catalog, idOf('n2'))
   projection.apply({ index: catalog.index, reset: true, upserts, removals: [] })
   assert.equal(meshPolicy.clusterCa(projection), null)
-  assert.equal(clusterOf(projection)?.caCertificatePem, secrets.caCertificatePem)
+  assert.equal(clusterOf(projection)?.body.CaCertificatePem, secrets.caCertificatePem)
   assert.deepEqual(meshPolicy.members(projection), meshPolicy.members(catalog))
   const web = serviceByName(projection, 'web')
   assert.deepEqual(web?.ports, serviceByName(catalog, 'web')?.ports)
