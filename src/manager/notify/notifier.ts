@@ -133,7 +133,7 @@ function managerSource(deps: NotifierDeps): AlertSource {
   return {
     async load() {
       // An empty catalog has not been read yet, and says nothing about the receivers.
-      if (node.role !== 'manager' || clusterOf(view().catalog) === undefined) return null
+      if (node.role !== 'manager' || clusterOf(view().catalog) === null) return null
       current ??= decodeState(await disk.read(statePath).catch(() => null), node.clusterId)
       return { state: current, replace }
     },

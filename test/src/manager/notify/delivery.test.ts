@@ -190,7 +190,10 @@ test('a manager reports the loss of its quorum by itself, and the end even after
   cluster.leader = null
   await cluster.run(100)
   cluster.stopDaemon('n3')
+  cluster.hasCatalog = false
   cluster.startDaemon('n3')
+  await cluster.run(10)
+  cluster.hasCatalog = true
   await cluster.run(100)
   assert.deepEqual(cluster.take(), [['Manager n3 has lost its quorum']])
   assert.match(cluster.messages[0]?.events[0]?.detail ?? '', /2 of 3 managers \(missing: n1 and n2/)

@@ -33,6 +33,8 @@ export class NotifiedCluster extends FakeCluster {
   rejectsWrites = false
   hasOrchestrator = true
   hasAgents = true
+  /** False while the daemons have not read their logs. */
+  hasCatalog = true
   /** The result of each attempt. */
   respond: (receiver: string) => Promise<string | null> | string | null = () => null
   readonly #clock = new FakeClock(settleMicrotasks)
@@ -84,7 +86,7 @@ export class NotifiedCluster extends FakeCluster {
     const notifier = startNotifier({
       node: this.#nodeOf(name),
       certificatePem: () => this.certificates.get(name) ?? newCertificate,
-      view: () => this.view,
+      view: () => (this.hasCatalog ? this : new FakeCluster()).view,
       explanations: () => this.lastPass?.explanations ?? new Map(),
       disk: {
         read: async () => this.#files.get(name) ?? null,
