@@ -47,6 +47,7 @@ services:
     volumes: [data:/data]
     deploy:
       placement: { constraints: [node.hostname==h4] }
+      labels: { mesh.backup.keep: last=10 }
   echo:
     image: busybox
     stop_signal: SIGKILL
