@@ -148,7 +148,8 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
       names.filter((it) => it.startsWith('swarm')),
       ['swarm back', 'swarm ingress'],
     )
-    const events = await docker('events --since 1m --until 0s')
+    // docker rounds a relative time down to the second, so `0s` would leave out the latest events.
+    const events = await docker('events --since 1m --until=-1s')
     assert.match(events, /name=local/)
     assert.doesNotMatch(events, /name=unused/)
     assert.match(await docker('network prune -f'), /^local$/m)
