@@ -91,6 +91,7 @@ const keepsAddress: Scenario = {
         ]
         flags.push(...networks.flatMap((network) => ['--network', network]))
         await createService(fixture, name, flags, ['peer', 'peer'])
+        await waitForSingleTask(fixture, name)
         await waitForSource(fixture, port, fixture.outside.address)
       }),
     )
