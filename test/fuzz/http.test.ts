@@ -13,7 +13,7 @@ import type { BodyFormat } from '#ingress/http/message/message.ts'
 import type { ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
-import { Llhttp, type ParseResult, type ParsedMessage } from './llhttp.ts'
+import { Llhttp, withAsciiQuery, type ParseResult, type ParsedMessage } from './llhttp.ts'
 
 /**
  * Differential fuzzing against llhttp. If both parsers accept a message, they must agree on its end
@@ -157,10 +157,6 @@ function compare(proxy: ProxyResult, reference: ParseResult): void {
     if (actual.isLast || expected.isLast) return
   }
 }
-
-/** Like Traefik, the proxy passes bytes above 0x7f in a query. llhttp refuses such a request as a whole. */
-const withAsciiQuery = (message: string): string =>
-  message.replace(/(?<=^[A-Z]+ [^ ?]*\?)[^ ]*/, (query) => query.replaceAll(/[\x80-\xff]/g, 'x'))
 
 /** Asserts that llhttp reads the forwarded bytes as one message with the same body. */
 function checkForwarded(forwarded: ForwardedMessage, llhttp: Llhttp): void {

@@ -28,7 +28,7 @@ import { buildEdgeTable, httpRoute } from '../src/ingress/router/edge-table.ts'
 import { testLoad } from '../src/ingress/test-load.ts'
 import { mutate, pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest } from '../support/fuzz.ts'
-import { Llhttp } from './llhttp.ts'
+import { Llhttp, withAsciiQuery } from './llhttp.ts'
 
 /** The slabs and deferred actions of a loop. */
 class MemoryLoop implements Pick<Loop, 'allocate' | 'wrap' | 'bytesOf' | 'release' | 'defer'> {
@@ -251,10 +251,10 @@ test('survives any frames from a client, and forwards one request for each strea
             task.receive(response)
           }
           for (const { sent } of tasks) {
-            const request = Buffer.concat(sent)
+            const request = withAsciiQuery(Buffer.concat(sent).toString('latin1'))
             // llhttp knows a fixed set of methods, and the proxy forwards any token.
-            if (!/^(GET|HEAD|PUT|POST) /.test(request.toString('latin1', 0, 5))) continue
-            const { messages, isRejected } = llhttp.read(request)
+            if (!/^(GET|HEAD|PUT|POST) /.test(request)) continue
+            const { messages, isRejected } = llhttp.read(Buffer.from(request, 'latin1'))
             assert.deepEqual([isRejected, messages.length], [false, 1])
           }
         }),

@@ -96,3 +96,7 @@ export class Llhttp {
     return isBodiless ? 1 : 0
   }
 }
+
+/** Like Traefik, the proxy passes bytes above 0x7f in a query. llhttp refuses such a request as a whole. */
+export const withAsciiQuery = (message: string): string =>
+  message.replace(/(?<=^[A-Z]+ [^ ?]*\?)[^ ]*/, (query) => query.replaceAll(/[\x80-\xff]/g, 'x'))
