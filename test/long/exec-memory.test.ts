@@ -9,6 +9,7 @@ import { build } from 'esbuild'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { DaemonCluster, runProgram } from '#test/support/daemon.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { withoutUnusedDockerode } from '#tools/packaging/bundle.ts'
 
 const rounds = 20
 const cases = [
@@ -44,6 +45,7 @@ test('meshctl exec ends without an invalid access to memory', async () => {
     bundle: true,
     platform: 'node',
     format: 'esm',
+    plugins: [withoutUnusedDockerode],
     banner: {
       js: "const require = process.getBuiltinModule('module').createRequire(import.meta.url)",
     },

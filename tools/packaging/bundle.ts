@@ -89,7 +89,7 @@ const lazyBuiltins: Plugin = {
  * Leaves out dockerode's SSH transport and its gRPC client for BuildKit, which it loads at its
  * start. meshd reaches the engine only through a Unix socket, and builds no images.
  */
-const withoutUnusedDockerode: Plugin = {
+export const withoutUnusedDockerode: Plugin = {
   name: 'without-unused-dockerode',
   setup(bundler) {
     const filter = /\/(?:docker-modem\/lib\/ssh|dockerode\/lib\/(?:session|buildkit))\.js$/
