@@ -5,6 +5,8 @@ export interface PlantedBug {
   /** Must occur exactly once in the file. */
   readonly find: string
   readonly replace: string
+  /** Removes a second guard, which would hide the bug. */
+  readonly also?: Pick<PlantedBug, 'file' | 'find' | 'replace'>
   /** The control simulation must find it by a rule for data. Other bugs are for that of Raft. */
   readonly isAboutData?: true
   /** The control simulation must find it by a rule for backups. */
@@ -181,6 +183,11 @@ export const plantedBugs: readonly PlantedBug[] = [
     file: 'mesh/discovery/writer-log.ts',
     find: 'if (record.version <= this.#coverage.through) continue',
     replace: '',
+    also: {
+      file: 'mesh/node/gossip/discovery-driver.ts',
+      find: 'if (this.#records.isKnown(range)) return',
+      replace: '',
+    },
     isAboutTrust: true,
   },
   {

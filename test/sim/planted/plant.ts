@@ -36,6 +36,7 @@ export async function searchForBug(
     }
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
+    if (bug.also) await plant({ ...bug, ...bug.also }, folder)
     const isControl = bug.isAboutData ?? bug.isAboutBackups
     const other = bug.isAboutTraffic ? 'traffic' : bug.isAboutTrust ? 'hostile' : 'raft'
     const simulation = isControl ? 'control' : other
