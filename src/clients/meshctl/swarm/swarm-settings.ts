@@ -113,11 +113,12 @@ export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Pr
   if (key !== '') io.out(describeUnlockKey(key))
 }
 
+const count = (flag: string, text?: string) => ifGiven(text, (it) => parseCount(flag, it))
+const duration = (flag: string, text?: string) => ifGiven(text, (it) => parseDurationNs(flag, it))
+
 /** Returns `spec` with the settings that the flags name. */
 export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec> {
   const { externalCa } = flags
-  const count = (flag: string, text?: string) => ifGiven(text, (it) => parseCount(flag, it))
-  const duration = (flag: string, text?: string) => ifGiven(text, (it) => parseDurationNs(flag, it))
   const changes = {
     EncryptionConfig: { AutoLockManagers: parseSwitch('--autolock', flags.autolock) },
     Orchestration: {
