@@ -35,6 +35,9 @@ export interface Listener {
   readonly config: ListenerConfig
 }
 
+/** What a request needs of its listener. A subrequest has no entry in the route table. */
+export type RequestListener = Omit<Listener, 'key' | 'config'>
+
 /** Sends the traffic that it matches to an upstream. */
 export interface Route {
   readonly options: RouteOptions & Pick<ListenerOptions, 'accessLogEvery'>

@@ -18,7 +18,7 @@ import {
   type StreamDialHandler,
 } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
-import type { Listener, Route } from '../../upstream/route-index.ts'
+import type { RequestListener, Route } from '../../upstream/route-index.ts'
 import {
   BufferedRequest,
   hasBufferedBody,
@@ -63,9 +63,6 @@ import { OutcomeReader } from './outcome-reader.ts'
 import { RequestRecord } from './request-record.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 import { IdleTicks, latePartyOf, requestTickMs, type WaitState } from './timeouts.ts'
-
-/** What a request needs of its listener. A subrequest has no entry in the route table. */
-export type RequestListener = Omit<Listener, 'key' | 'config'>
 
 /** How often a request may be sent, including the first time. */
 const maxAttempts = 3

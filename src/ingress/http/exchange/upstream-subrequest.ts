@@ -7,6 +7,7 @@ import {
   type Subrequest,
   type SubrequestResponse,
 } from '../../middleware/auth-client.ts'
+import type { RequestListener } from '../../upstream/route-index.ts'
 import { EdgeRequest } from '../message/edge-request.ts'
 import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import type { DirectResponse } from '../message/local-reply.ts'
@@ -18,7 +19,7 @@ import {
   type ResponseHead,
 } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
-import { Exchange, type RequestListener } from './exchange.ts'
+import { Exchange } from './exchange.ts'
 import type { HttpContext } from './http-context.ts'
 
 const noAddress = { host: '0.0.0.0', port: 0 }
