@@ -300,6 +300,9 @@ export class TaskController {
     if (this.#isClosed) return
     const effects = this.#machine.step(input, this.#deps.clock.monotonicMs())
     for (const effect of effects) this.#perform(effect)
+    // Without a record, the leader would wait for this end for ever, and start no successor.
+    const isUnrecorded = this.#record === null && this.#task.hasEnded && !this.#latest.hasEnded
+    if (isUnrecorded && !this.mayRun && !this.#isRemoved) this.#step({ kind: 'end-unrecorded' })
     this.#deps.onStep(this)
   }
 

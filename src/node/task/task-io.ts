@@ -8,6 +8,8 @@ export type TaskInput =
   | { readonly kind: 'desired'; readonly desired: DesiredState }
   /** The task was deleted from the catalog, so its container and its record must be removed. */
   | { readonly kind: 'unassigned' }
+  /** The task had ended before this daemon started, but a recovered catalog is older than its end. */
+  | { readonly kind: 'end-unrecorded' }
   /** The daemon is stopping, and the task cannot outlive it (process engine only). */
   | { readonly kind: 'daemon-stopping' }
   /** The first inspection, or one after a failed request. An unfinished effect is repeated. */

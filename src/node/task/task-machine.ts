@@ -166,6 +166,8 @@ export class TaskMachine {
       case 'unassigned':
         this.#isUnassigned = true
         return this.#reconcile()
+      case 'end-unrecorded':
+        return this.#report(this.#state === 'orphaned' ? 'shutdown' : this.#state, 'ended earlier')
       case 'daemon-stopping':
         this.#isDaemonStopping = true
         return this.#reconcile()
