@@ -319,12 +319,15 @@ describe(
 
     test('leaves a holder whose switch port stops forwarding within 5 s, and does not return', async () => {
       const cut = await world.underLoad(async () => {
+        // Until n1 has probed the new holder once, it trusts an announcement for 11 s. No command shows that probe.
+        await sleep(3000)
         world.lan.setSilent(2, true)
         await waitFor('n1 has the addresses too', () => ownerCounts() === '2,2')
       })
       assertGaps(cut, 5000)
       await eventually(async () => {
         const reasons = await lines(world.node(1), 'address', 'ls', '--format', '{{.Reason}}')
+        assert.equal(reasons.length, floatingAddresses.length)
         for (const reason of reasons)
           assert.match(reason, /^n1 holds it, but so does n2, which is cut/)
       })
