@@ -2,7 +2,7 @@ import { assert } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
-import type { ClientStream, DialFailure } from '#platform/io/byte-stream.ts'
+import type { ClientStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
 import type { Address } from '#platform/io/loop.ts'
 import { firstTunnelMs, type Endpoint, type UpstreamControl } from '#wire/tables/route-table.ts'
 import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
@@ -30,12 +30,6 @@ export type ConnectFailure =
   | 'exhausted'
   | 'reset'
 
-/** Receives the result of a dial. Exactly one method is called, unless the dial is cancelled. */
-export interface StreamDialHandler<Stream> {
-  onOpen(stream: Stream): void
-  onFailed(failure: DialFailure): void
-}
-
 /** The protocol-specific part of connecting. `Stream` is the protocol's type of upstream connection. */
 export interface ConnectorHandler<Stream> extends AttemptOwner {
   /**
@@ -46,7 +40,7 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
   acquireHost(endpoint: Endpoint, isClientShown: boolean): Stream | null
   /** Follows each `acquireHost` once: after a failed dial, or on `reconnect` or `close`. */
   releaseHost(endpoint: Endpoint): void
-  dial(endpoint: Endpoint, request: DialRequest, handler: StreamDialHandler<Stream>): CancelDial
+  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler<Stream>): CancelDial
   onConnected(stream: Stream): void
   onConnectFailed(failure: ConnectFailure): void
 }
@@ -78,7 +72,7 @@ const unusedAddress: Address = { host: '0.0.0.0', port: 0 }
  * The handler may be called before `connect` returns. A connector can be used again after `close`,
  * and does not allocate if the first host has a pooled connection.
  */
-export class Connector<Stream> implements StreamDialHandler<Stream> {
+export class Connector<Stream> implements DialHandler<Stream> {
   /** The host that is being dialled or is connected. */
   endpoint: Endpoint | null = null
   /** It is dialling, or waiting for a task. */

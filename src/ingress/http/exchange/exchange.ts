@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
-import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
+import type { ByteStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { sentByTask } from '#wire/ingress-errors.ts'
@@ -11,12 +11,7 @@ import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
-import {
-  Connector,
-  type ConnectFailure,
-  type ConnectorHandler,
-  type StreamDialHandler,
-} from '../../upstream/connector.ts'
+import { Connector, type ConnectFailure, type ConnectorHandler } from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { RequestListener, Route } from '../../upstream/route-index.ts'
 import {
@@ -370,11 +365,7 @@ export class Exchange
     this.#upload?.sendTo(null)
   }
 
-  dial(
-    endpoint: Endpoint,
-    request: DialRequest,
-    handler: StreamDialHandler<UpstreamStream>,
-  ): CancelDial {
+  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler<UpstreamStream>): CancelDial {
     const host = this.#requireHost()
     const dial: HttpDial = {
       endpoint,

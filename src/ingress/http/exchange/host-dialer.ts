@@ -1,14 +1,13 @@
-import type { ByteStream } from '#platform/io/byte-stream.ts'
+import type { ByteStream, DialHandler } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { StreamDialHandler } from '../../upstream/connector.ts'
 import type { Dialer } from '../../upstream/dialer.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { Upstream } from '../../upstream/route-index.ts'
 import type { ConnectionOwner, UpstreamCodec, UpstreamStream } from '../message/streams.ts'
 
 /** One request's need for a new connection. */
-export interface HttpDial extends StreamDialHandler<UpstreamStream> {
+export interface HttpDial extends DialHandler<UpstreamStream> {
   readonly endpoint: Endpoint
   readonly request: DialRequest
   /** With `http`, HTTP/2 is neither used nor offered. */
