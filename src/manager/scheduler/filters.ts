@@ -41,6 +41,8 @@ export interface Candidate {
   readonly presence: Presence
   readonly record: NodeRecord | undefined
   readonly isFollowing: boolean
+  /** By service id, the number of its tasks here whose successor is assigned to another node. */
+  readonly outgoing?: ReadonlyMap<string, number> | undefined
   readonly info: NodeInfo
   /** Absent when only the static filters run. */
   readonly allocator?: Allocator

@@ -14,7 +14,11 @@ const maxRecentFailures = 5
 /** Exceeds the number of tasks on any node, so that the criteria of a rank do not overlap. */
 const rankBase = 2 ** 24
 
-type RankedNode = Pick<Candidate, 'info' | 'record'>
+type RankedNode = Pick<Candidate, 'info' | 'record' | 'outgoing'>
+
+/** Counts the service's other slots that will be on the node when the replacements have ended. */
+export const spreadCount = (node: RankedNode, { serviceId, slot }: TaskRequirements): number =>
+  node.info.slotCount(serviceId, slot) - (node.outgoing?.get(serviceId) ?? 0)
 
 /** Whether the service has failed on the node so often that any other node is better. */
 export const isFailingOn = (
@@ -33,11 +37,10 @@ export const hasDiskPressure = ({ record }: RankedNode): boolean =>
  */
 export function rankOf(node: RankedNode, requirements: TaskRequirements, nowMs: number): number {
   const { info } = node
-  const { serviceId, slot, replaces } = requirements
   const isFailing = isFailingOn(info, requirements, nowMs)
   const penalty = 2 * Number(isFailing) + Number(hasDiskPressure(node))
-  const ofService = penalty * rankBase + info.slotCount(serviceId, slot)
-  return ofService * rankBase + info.runnableWithout(replaces)
+  const ofService = penalty * rankBase + spreadCount(node, requirements)
+  return ofService * rankBase + info.runnableWithout(requirements.replaces)
 }
 
 /** How a `NodeRanking` judges nodes. */

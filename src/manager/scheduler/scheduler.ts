@@ -67,6 +67,7 @@ export type NodeSelection =
 export class Scheduler {
   readonly #store: SchedulerStore
   readonly #seed: number
+  readonly #outgoing = new Map<NodeId, Map<string, number>>()
   #assignments = 0
   #comparedNodes = 0
 
@@ -129,8 +130,11 @@ export class Scheduler {
     const { load, observed, nowMs } = this.#store
     const requirements = { serviceId, spec, slot: -1 }
     const ranking = new NodeRanking(load, {
-      rank: (node) =>
-        rankOf({ info: load.infoOf(node), record: observed.nodes.get(node) }, requirements, nowMs),
+      rank: (node) => {
+        const record = observed.nodes.get(node)
+        const outgoing = this.#outgoing.get(node)
+        return rankOf({ info: load.infoOf(node), record, outgoing }, requirements, nowMs)
+      },
       fits: (node) => this.checkNode(node, requirements) === null,
       random: this.#tieBreaker(),
     })
@@ -232,6 +236,15 @@ export class Scheduler {
     return assigned
   }
 
+  /** Takes a slot's runnable tasks. If they are on two nodes, only the newer counts in the spread. */
+  discountOutgoing(tasks: readonly TaskView[]): void {
+    if (tasks.length !== 2) return
+    const [successor, old] = newestFirst(tasks.flatMap(({ id }) => this.#store.task(id) ?? []))
+    if (!successor?.node || !old?.node || old.node === successor.node) return
+    const counts = this.#outgoing.getOrInsertComputed(old.node, () => new Map())
+    counts.set(old.serviceId, (counts.get(old.serviceId) ?? 0) + 1)
+  }
+
   #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
     if (spec.genericResources.size === 0) return {}
     const candidate = this.#candidate(node)
@@ -249,7 +262,8 @@ export class Scheduler {
     const presence = presenceOf(observed, id)
     const record = observed.nodes.get(id)
     const isFollowing = observed.contacts.get(id)?.isFollowing !== false
-    return { node, presence, record, isFollowing, info: load.infoOf(id), allocator }
+    const outgoing = this.#outgoing.get(id)
+    return { node, presence, record, isFollowing, outgoing, info: load.infoOf(id), allocator }
   }
 }
 
@@ -283,7 +297,13 @@ export function scheduleTasks(
   const tasks = store.tasks().filter((task) => task.isRunnable)
   const unassigned = tasks.filter((task) => task.node === null)
   if (unassigned.length === 0) return
-  const select = seriesSelector(store, scheduler, tasks)
+  const slotsByService = new Map<string, Map<number, TaskView[]>>()
+  const tasksInSlot = ({ serviceId, slot }: TaskView): TaskView[] =>
+    slotsByService.getOrInsertComputed(serviceId, () => new Map()).getOrInsert(slot, [])
+  for (const task of tasks) tasksInSlot(task).push(task)
+  for (const slots of slotsByService.values())
+    for (const [slot, inSlot] of slots) if (slot > 0) scheduler.discountOutgoing(inSlot)
+  const select = seriesSelector(store, scheduler, tasksInSlot)
   for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
     if (scheduler.isExhausted) return
     const best = select(task)
@@ -293,6 +313,7 @@ export function scheduleTasks(
       const StartsAfter = selection.startsAfter?.id
       if (StartsAfter !== undefined) store.patchTask(task, { StartsAfter, DesiredState: 'ready' })
       scheduler.assign(task, selection.node)
+      scheduler.discountOutgoing(tasksInSlot(task))
       continue
     }
     markPending(store, task, formatPendingError(selection.explanation))
@@ -304,16 +325,11 @@ export function scheduleTasks(
 function seriesSelector(
   store: SchedulerStore,
   scheduler: Scheduler,
-  runnable: readonly TaskView[],
+  tasksInSlot: (task: TaskView) => readonly TaskView[],
 ): (task: TaskView) => NodeSelection {
-  const tasksInSlot = new Map<string, Map<number, number>>()
-  for (const { serviceId, slot } of runnable) {
-    const counts = tasksInSlot.getOrInsertComputed(serviceId, () => new Map())
-    counts.set(slot, (counts.get(slot) ?? 0) + 1)
-  }
   let series: { readonly first: TaskView; readonly next: () => NodeSelection } | null = null
   return (task) => {
-    const isAlone = tasksInSlot.get(task.serviceId)?.get(task.slot) === 1
+    const isAlone = tasksInSlot(task).length === 1
     const data = store.placeData(task)
     if (!isAlone || task.body.StartsAfter !== undefined || data !== null) {
       series = null

@@ -1,5 +1,6 @@
 import { labelOf } from '#model/cluster/constraint.ts'
 import type { Candidate, TaskRequirements } from './filters.ts'
+import { spreadCount } from './node-ranking.ts'
 
 /**
  * Applies spread preferences: keeps the eligible nodes in the branches with the fewest tasks of the
@@ -23,7 +24,7 @@ export function applySpreadPreferences(
       )
     const counts = new Map<string, number>()
     for (const candidate of all) {
-      const count = candidate.info.slotCount(requirements.serviceId, requirements.slot)
+      const count = spreadCount(candidate, requirements)
       counts.set(branchOf(candidate), (counts.get(branchOf(candidate)) ?? 0) + count)
     }
     const countOf = (candidate: Candidate): number => counts.get(branchOf(candidate)) ?? 0

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '#mesh/base/random.ts'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '#model/docker.ts'
 import { interruptedErr, type TaskView } from '#model/task.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -99,6 +100,41 @@ for (const { parallelism, atOnce } of [
     cluster.setImage('web', 'v2')
     cluster.pass()
     assert.equal(runnableOf(cluster, 'v2').length, atOnce)
+  })
+}
+
+for (const Order of ['stop-first', 'start-first'] as const) {
+  test(`${Order}: a parallel update ends evenly spread, whenever it supersedes another`, () => {
+    for (let seed = 0; seed < 96; seed++) {
+      const cluster = new FakeCluster(seed)
+      const random = new SeededRandom(seed)
+      const nodes = ['n1', 'n2', 'n3'].map((name) => cluster.addNode(name))
+      const Replicas = 3 + random.below(2)
+      const Preferences = random.below(2) ? [{ Spread: { SpreadDescriptor: 'node.labels.z' } }] : []
+      for (const z of ['n1', 'n2', 'n3']) cluster.setLabels(z, { z })
+      cluster.addService('web', {
+        Mode: { Replicated: { Replicas } },
+        UpdateConfig: { Order },
+        TaskTemplate: { ContainerSpec: { Image: 'v1' }, Placement: { Preferences } },
+      })
+      cluster.converge()
+      cluster.setImage('web', 'v2')
+      for (let steps = random.below(4); steps > 0; steps--) {
+        cluster.runAgents()
+        cluster.pass()
+      }
+      cluster.patchSpec('web', { UpdateConfig: { Order, Parallelism: 2 * random.below(2) } })
+      cluster.setImage('web', 'v3')
+      finish(cluster)
+      const counts = nodes.map(
+        (id) => runnableOf(cluster, 'v3').filter(({ node }) => node === id).length,
+      )
+      assert.deepEqual(
+        counts.toSorted((a, b) => a - b),
+        [1, 1, Replicas - 2],
+        `seed ${seed}`,
+      )
+    }
   })
 }
 
