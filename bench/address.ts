@@ -32,8 +32,9 @@ export async function* measureAddress({
   readonly rounds: number
 }): AsyncIterable<Result> {
   await using world = await AddressLan.start(3, ['--constraint', 'node.hostname==n1'])
-  for (const address of floatingAddresses)
+  for (const address of floatingAddresses) {
     await ok(world.node(1), 'address', 'add', address, '--constraint', 'node.role==worker')
+  }
   yield* await measurePowerCuts(world, rounds)
   printProgress('handovers')
   yield* await measureHandovers(world)

@@ -158,8 +158,9 @@ async function deliver(setup: Setup, { stack, deploy }: Delivery): Promise<Sampl
   const startedMs = performance.now()
   await deploy()
   while ((await running()).filter((id) => !former.has(id)).length < kinds.length) {
-    if (performance.now() - startedMs > timeoutMs)
+    if (performance.now() - startedMs > timeoutMs) {
       assert.fail(JSON.stringify((await tasks()).map(({ Status }) => Status)))
+    }
     await sleep(pollMs)
   }
   const seconds = (performance.now() - startedMs) / 1000

@@ -46,15 +46,17 @@ export async function* measureIngress(options: IngressBenchOptions): AsyncIterab
   // All rows come first, so that no row is measured with code that is optimised only for its load.
   for (const row of rows) {
     printRound(0, rounds, row.name)
-    for (const proxy of proxiesServing(proxies, row.path))
+    for (const proxy of proxiesServing(proxies, row.path)) {
       await measure({ row, backend }, proxy, proxy.needsWarmUp === true ? warmSeconds : seconds)
+    }
   }
   const table = new SampleTable()
   for (const row of rows) {
     for (let round = 1; round <= rounds; round++) {
       printRound(round, rounds, row.name)
-      for (const proxy of proxiesServing(proxies, row.path))
+      for (const proxy of proxiesServing(proxies, row.path)) {
         table.add(row, proxy, await measure({ row, backend }, proxy, seconds))
+      }
     }
     yield* engines.map((engine) => table.result(row, engine))
   }

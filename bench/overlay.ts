@@ -275,8 +275,9 @@ function selectPath(
       `ip link set ${unused} nomaster; ip link set ${used} master ${bridgeDevice(network.id)}`,
     )
   }
-  for (const host of [client, server])
+  for (const host of [client, server]) {
     shellIn(host, `ip link set eth0 mtu ${mtu}; ip neigh flush all`)
+  }
 }
 
 const iperfReport = z.object({ end: z.object({ sum_received: z.object({ bytes: z.number() }) }) })

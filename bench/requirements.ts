@@ -122,10 +122,11 @@ function findUncompared(names: readonly BenchName[], { peers, edgeRows }: BenchO
       !peers.includes('traefik') &&
       !(peers.includes('haproxy') && maxRatio.HAProxy !== undefined),
   )
-  if (names.includes('edge') && rows.length > 0)
+  if (names.includes('edge') && rows.length > 0) {
     lines.push(
       `edge needs traefik in --peers, or --rows without ${rows.map(({ id }) => id).join()}`,
     )
+  }
   return lines
 }
 
@@ -185,6 +186,7 @@ export function installRequirements(): void {
     run('env', 'DEBIAN_FRONTEND=noninteractive', 'apt-get', 'install', '--yes', ...missing)
   }
   run(join(productRoot, 'test/support/docker/unpack-engine.sh'))
-  for (const name of ['traefik', 'rclone'])
+  for (const name of ['traefik', 'rclone']) {
     run(join(productRoot, 'test/support/conda-program.sh'), name)
+  }
 }

@@ -115,8 +115,9 @@ export async function formSwarm(
   assert.ok(first)
   await first.docker('swarm', 'init', ...addressFlags(first))
   const token = await first.docker('swarm', 'join-token', '-q', role)
-  for (const engine of others)
+  for (const engine of others) {
     await engine.docker('swarm', 'join', ...addressFlags(engine), '--token', token, first.address)
+  }
 }
 
 /** Uses neither virtual IPs nor ingress ports, for which Swarm needs a kernel with IPVS. */

@@ -148,8 +148,9 @@ const tests = results.flatMap(({ job, tests }) =>
 if (isWholeCi) {
   const passed = tests.filter(({ outcome }) => outcome === 'passed').map(({ name }) => name)
   const file = 'test/runner/promises.ts'
-  for (const name of findUntestedPromises(passed))
+  for (const name of findUntestedPromises(passed)) {
     tests.push({ file, root: file, name, outcome: 'failed', reason: '' })
+  }
 }
 
 if (isVerbose || values.ci) {
@@ -164,8 +165,9 @@ for (const { file, name, outcome, reason } of tests) {
   const label = outcome === 'skipped' && !allowsSkips ? 'must not be skipped' : outcome
   console.log(`${label}: ${file}: ${name}${reason === '' ? '' : ` (${reason})`}`)
 }
-for (const name of leftOut)
+for (const name of leftOut) {
   console.log(`left out of the rotation, because the run was slow: ${name}`)
+}
 
 const outcomes = new Set(tests.map(({ outcome }) => outcome))
 const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)

@@ -134,8 +134,9 @@ async function startComparisons(
         })
         continue
       }
-      for (const [name, theirs] of others)
+      for (const [name, theirs] of others) {
         add({ row, ours: meshd, theirs, atMost: row.maxRatio[name] })
+      }
     }
   }
   return comparisons

@@ -50,8 +50,9 @@ async function startAll(
   const proxies: ProxyUnderTest[] = []
   for (const engine of engines) proxies.push(await startMeshd(sandbox, topology, engine))
   if (peers.includes('haproxy')) proxies.push(startHaproxyPair(sandbox, topology))
-  if (peers.includes('haproxy-splice'))
+  if (peers.includes('haproxy-splice')) {
     proxies.push(startSplicingHaproxy(sandbox, topology.backend))
+  }
   if (peers.includes('nginx')) {
     const nginx = startNginxProxy(sandbox, topology)
     await waitFor('nginx has its workers', () => childrenOf(nginx.main).length > 0, 10_000)

@@ -225,8 +225,9 @@ async function measureCpu(triangle: Triangle, options: DetourBenchOptions): Prom
   const costs = { direct: [] as number[], detour: [] as number[] }
   for (let round = 0; round < options.rounds; round++) {
     printRound(round + 1, options.rounds)
-    for (const path of ['direct', 'detour'] as const)
+    for (const path of ['direct', 'detour'] as const) {
       costs[path].push(await costOf(ports.http[path], options.seconds))
+    }
   }
   const ratios = ratiosOf(costs.detour, costs.direct)
   const [detour, direct] = [costs.detour, costs.direct].map((all) =>

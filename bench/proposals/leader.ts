@@ -95,8 +95,9 @@ async function measureConcurrent(
 
 async function measureSequential(node: LocalMeshNode): Promise<Result> {
   const latencies: number[] = []
-  for (let number = 0; number < sequentialProposals; number++)
+  for (let number = 0; number < sequentialProposals; number++) {
     latencies.push(await proposeOne(node, 0))
+  }
   return {
     name: 'one proposal at a time, median',
     value: quantile(latencies, 0.5),

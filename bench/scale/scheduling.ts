@@ -35,8 +35,9 @@ export async function* measureScheduling(
 ): AsyncIterable<Result> {
   const reconciler = new Reconciler()
   const ours = schedule(size, (input) => reconciler.pass({ ...input, state: initialLeaderState }))
-  if (ours.tasks !== size.services * size.replicas)
+  if (ours.tasks !== size.services * size.replicas) {
     throw new Error(`only ${ours.tasks} tasks were assigned`)
+  }
   const name = `schedule ${ours.tasks} tasks on ${size.nodes} nodes`
   yield* [
     { name, value: ours.cpuMs, unit: 'ms of CPU' },

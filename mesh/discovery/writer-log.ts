@@ -95,8 +95,9 @@ export class WriterLog {
     }
     this.#coverage.cover(range.since, range.through)
     // A full state lacks the tombstones that its sender has purged.
-    if (range.isComplete && range.since === 0)
+    if (range.isComplete && range.since === 0) {
       this.#purgedThrough = Math.max(this.#purgedThrough, range.through)
+    }
     return changed
   }
 
@@ -156,8 +157,9 @@ export class WriterLog {
    * Purges old tombstones and the records of earlier epochs. Returns the latter with null values.
    */
   tick(nowMs: number): DiscoveryRecord[] {
-    if (this.#dropOlderAtMs !== null && this.#isRestoring(nowMs))
+    if (this.#dropOlderAtMs !== null && this.#isRestoring(nowMs)) {
       this.#dropOlderAtMs = nowMs + this.#options.restartGraceMs
+    }
     const isGraceExpired = this.#dropOlderAtMs !== null && nowMs >= this.#dropOlderAtMs
     if (isGraceExpired) this.#dropOlderAtMs = null
     if (!isGraceExpired && this.#tombstones === 0) return []

@@ -91,8 +91,9 @@ export async function fetchCaCertificate(
   const url = new URL('info', signUrl)
   const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
   const isLocal = host === 'localhost' || isLoopbackIp(host)
-  if (!isLocal && url.protocol !== 'https:')
+  if (!isLocal && url.protocol !== 'https:') {
     return { refused: 'plain HTTP does not authenticate it' }
+  }
   const tls = isLocal
     ? { rejectUnauthorized: false }
     : { ca: [...getCACertificates('default'), ...getCACertificates('system')] }
@@ -109,8 +110,9 @@ async function signOnServers(
 ): Promise<string | { readonly refused: string }> {
   const { servers = [], signerPem, trustedPem } = ca
   const { node, clusterId, role, peerId, publicKey, pkcs10Proof } = subject
-  if (servers.length === 0)
+  if (servers.length === 0) {
     return { refused: 'the cluster has no CA key, and no external CA for it' }
+  }
   // `verifyPeer` and `issuedAtMs` read these names. RFC 2606 reserves the domain.
   const issued = Math.floor(sinceMs / 1000)
   const names = [`${node}.${clusterId}.node`, `${peerId}.peer`, `${role}.role`, `${issued}.issued`]

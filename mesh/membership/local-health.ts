@@ -62,10 +62,12 @@ export class LocalHealth {
       lateAckPoints * Math.floor(roundTripMs / this.#stallStepMs),
     )
     if (score === 0 && this.#lateAcks.size === 0) return
-    for (const [id, { atMs }] of this.#lateAcks)
+    for (const [id, { atMs }] of this.#lateAcks) {
       if (nowMs - atMs > lateAckMs) this.#lateAcks.delete(id)
-    if (score >= (this.#lateAcks.get(member)?.score ?? 1))
+    }
+    if (score >= (this.#lateAcks.get(member)?.score ?? 1)) {
       this.#lateAcks.set(member, { score, atMs: nowMs })
+    }
     const scores = [...this.#lateAcks.values()].map((late) => late.score)
     this.#latencyScore = scores.toSorted((left, right) => right - left)[minLateMembers - 1] ?? 0
   }

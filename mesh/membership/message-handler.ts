@@ -49,11 +49,13 @@ export class MessageHandler {
     const isSenderBehind = merge.apply(message.updates, nowMs)
     const corrections = this.#correctionsFor(message)
     if (isSenderBehind) corrections.unshift(toStatement(merge.selfEntry()))
-    if (message.kind === 'ping' && message.target === this.#deps.self)
+    if (message.kind === 'ping' && message.target === this.#deps.self) {
       return this.#ack(message, replyTo, corrections, nowMs)
+    }
     this.#dispatch(message, replyTo, nowMs)
-    if (corrections.length > 0 && this.#mayCorrect(sender.id, nowMs))
+    if (corrections.length > 0 && this.#mayCorrect(sender.id, nowMs)) {
       effects.send(replyTo, { kind: 'gossip' }, corrections)
+    }
   }
 
   /** A slow member reads a backlog of outdated messages, and each correction can cause another. */

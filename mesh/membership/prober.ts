@@ -111,8 +111,9 @@ export class Prober {
     this.#startTiming(seq, entry, nowMs)
     this.#ping(entry, seq, byDatagram(entry))
     // Every node does this for each accusation, which a slow cluster cannot afford twice.
-    if (entry.state === 'suspect' && !entry.isUdpBlocked && this.#deps.health.latencyFactor > 1)
+    if (entry.state === 'suspect' && !entry.isUdpBlocked && this.#deps.health.latencyFactor > 1) {
       return
+    }
     this.#ping(entry, seq, byStream(entry))
   }
 
@@ -154,8 +155,9 @@ export class Prober {
       const entry = this.#deps.table.get(probe.target)
       if (entry === undefined) this.#probes.delete(probe.target)
       else if (this.#hasFailed(probe, entry, nowMs)) failed.push(entry)
-      else if (!probe.isIndirect && nowMs >= probe.directUntilMs)
+      else if (!probe.isIndirect && nowMs >= probe.directUntilMs) {
         this.#probeIndirectly(probe, entry)
+      }
     }
     return failed
   }
@@ -222,8 +224,9 @@ export class Prober {
     const signed = { requester: request.requester, seq: request.seq }
     const body = { kind: 'ping', seq, target: entry.id, request: signed } as const
     effects.send(byDatagram(entry), body, this.#suspicions(entry))
-    if (entry.isUdpBlocked || requester.over === 'stream')
+    if (entry.isUdpBlocked || requester.over === 'stream') {
       effects.send(byStream(entry), body, this.#suspicions(entry))
+    }
   }
 
   /** Pings `address` with this node's own id as the target. Returns the sequence number. */
@@ -279,8 +282,12 @@ export class Prober {
     // It has refuted a suspicion meanwhile. To accuse it again would keep a slow member busy for ever.
     if (entry.incarnation > probe.incarnation && probe.incarnation > 0) return false
     entry.isPingLost = true
-    if (entry.isRedialRefused || entry.suspectedBy.size > this.#deps.options.expectedConfirmations)
+    if (
+      entry.isRedialRefused ||
+      entry.suspectedBy.size > this.#deps.options.expectedConfirmations
+    ) {
       return true
+    }
     this.#deps.health.penalize(probe.relayCount > 0 ? probe.relayCount - probe.nacks : 1)
     return true
   }
@@ -304,8 +311,9 @@ export class Prober {
     if (member !== null) effects.send({ over: 'stream', member }, body, this.#suspicions(entry))
     for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
       effects.send(byBestPath(relay), body, this.#suspicions(entry))
-      if (entry.isPingLost && !relay.isUdpBlocked)
+      if (entry.isPingLost && !relay.isUdpBlocked) {
         effects.send(byStream(relay), body, this.#suspicions(entry))
+      }
       probe.relayCount++
     }
   }

@@ -167,8 +167,9 @@ export class StateMerge {
     if (update.incarnation < entry.incarnation) return true
     if (isStatement(update)) {
       const address = update.meta.gossipAddress
-      if (update.kind === 'alive' && address !== entry.meta.gossipAddress)
+      if (update.kind === 'alive' && address !== entry.meta.gossipAddress) {
         onAddressConflict(address)
+      }
     } else if (update.incarnation > entry.incarnation) {
       return false
     } else if (nowMs - this.#penalizedAtMs >= minPenaltyIntervalMs) {

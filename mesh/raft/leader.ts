@@ -134,8 +134,9 @@ function transferLeadership(raft: Raft, transferee: Progress, to: RaftId): void 
 
 /** Sends timeout-now once the transferee has the leader's full log. */
 function finishTransfer(raft: Raft, transferee: Progress, from: RaftId): void {
-  if (from === raft.leadTransferee && transferee.match === raft.log.lastIndex)
+  if (from === raft.leadTransferee && transferee.match === raft.log.lastIndex) {
     sendTimeoutNow(raft, from)
+  }
 }
 
 const sendTimeoutNow = (raft: Raft, to: RaftId): void => raft.send(makeMessage('timeout-now', to))

@@ -89,8 +89,9 @@ export class WalManifest {
     const recorded = this.#state
     if (!this.#isPresent) return
     if (recorded === null) throw corruptionError(this.#path, 0, 'the manifest is damaged')
-    if (lastSequence < recorded.sequence)
+    if (lastSequence < recorded.sequence) {
       throw corruptionError(this.#path, 0, 'the newest segment is missing')
+    }
     if (lastSequence === recorded.sequence && endOffset < recorded.synced) {
       throw corruptionError(this.#path, 0, 'the end of the log is damaged or missing')
     }

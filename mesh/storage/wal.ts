@@ -242,18 +242,21 @@ export class Wal {
     const matchesName = path.endsWith(`/${segmentName(header.sequence)}`)
     if (!matchesName) throw corruptionError(path, 0, 'the header does not match the file name')
     const isContiguous = header.sequence === this.#nextSequence && header.chain === this.#chain
-    if (!isFirst && !isContiguous)
+    if (!isFirst && !isContiguous) {
       throw corruptionError(path, 0, 'a segment before this one is missing')
+    }
     const { records, state, damage } = readSegment(file, header, this.#options.key)
-    if (damage !== null && !(isLast && damage.isTorn))
+    if (damage !== null && !(isLast && damage.isTorn)) {
       throw corruptionError(path, damage.offset, 'record')
+    }
     this.#path = path
     this.#lastIndex = 0
     for (const raw of records) {
       const record = decodeRecord(raw)
       if (record === null) throw new MeshError({ code: 'storage/newer-format', path })
-      if (!replay.add(record))
+      if (!replay.add(record)) {
         throw corruptionError(path, 0, 'entries before this segment are missing')
+      }
       this.#track(record)
     }
     this.#nextSequence = header.sequence + 1
@@ -278,8 +281,9 @@ export class Wal {
     const { offset } = state
     const bytesCut = length - offset
     const { log, disk } = this.#options
-    if (bytesCut > 0)
+    if (bytesCut > 0) {
       log.warn({ path, offset, bytesCut }, 'truncated the torn tail of the write-ahead log')
+    }
     await disk.truncate(path, offset)
     state.synced = offset
   }

@@ -35,8 +35,9 @@ export async function exportSnapshot(
   if (disk.isLocked) {
     const text = unlockKeyFile && (await readFile(unlockKeyFile, 'utf8').catch(fail))
     const key = parseUnlockKey(text?.trim() ?? '')
-    if (key === null || !disk.unlock(key))
+    if (key === null || !disk.unlock(key)) {
       throw failure('--unlock-key-file must have the unlock key')
+    }
   }
   for (const { file, takenAtMs } of kept) {
     const content = await openSnapshotFile(disk, file)

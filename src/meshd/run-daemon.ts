@@ -467,8 +467,9 @@ async function prepareStop(context: StartedNode, stopRequest: StopRequest): Prom
   log.info({ ...stopRequest }, 'stopping')
   // The other nodes have dropped the records of a removed one, so none would take over from it.
   if (stopRequest.membership === 'removed') floating[Symbol.dispose]()
-  else if (!stopRequest.leaveRunning)
+  else if (!stopRequest.leaveRunning) {
     await shutdown.run('addresses', floating.handOver(), maxHandOverMs)
+  }
   if (stopRequest.membership !== 'kept') {
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
     await shutdown.run('snapshots', snapshots.clear())

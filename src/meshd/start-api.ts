@@ -114,9 +114,9 @@ export async function startApi(
     )
     return server.on('upgrade', (req, socket, head) => {
       const caller = callerOf(req.socket)
-      if (caller.kind === 'peer' && isStreamUrl(req.url))
+      if (caller.kind === 'peer' && isStreamUrl(req.url)) {
         void options.streams.accept(caller.node, req, socket)
-      else api.upgrade(caller, req, socket, head)
+      } else api.upgrade(caller, req, socket, head)
     })
   }
   // An unauthenticated socket gets the empty node id, which is never authorised.

@@ -105,8 +105,9 @@ function reachFolder(
   const known = backupTargetByName(catalog, target)
   if (known) return toRepository(accessTo(catalog, known, folder, repositoryPassword), streams)
   const password = grantedPassword(catalog, target, folder, node.self)
-  if (password === undefined)
+  if (password === undefined) {
     throw interruption(`this node has no access to ${folder} on ${target}`)
+  }
   // Followers come first, so that the data does not slow the leader.
   const rank = (id: NodeId): number =>
     isPresent(presenceOf(observed, id)) ? Number(id === node.leader().leader) : 2

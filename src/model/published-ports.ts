@@ -135,13 +135,15 @@ function validateHostModePort(
   const { PublishedPort = 0, Protocol = 'tcp' } = port
   if (PublishedPort === 0) return null
   const claim = portClaim(Protocol, PublishedPort)
-  if ((wantedByClaim.get(claim)?.length ?? 0) > 1)
+  if ((wantedByClaim.get(claim)?.length ?? 0) > 1) {
     return `port ${PublishedPort}/${Protocol} is published twice`
+  }
   const holder = describePortHolder(catalog, claim)
   const isHeldBySelf =
     currentByClaim.get(claim)?.some((other) => other.PublishMode !== 'host') === true
-  if (holder === null || isHeldBySelf)
+  if (holder === null || isHeldBySelf) {
     return validatePublishedPort(catalog, PublishedPort, Protocol)
+  }
   return `port ${PublishedPort}/${Protocol} is published on every node by ${holder}`
 }
 
@@ -203,8 +205,9 @@ function allocateDynamicPort(
   for (let step = 0; step < count; step++) {
     const number = firstDynamicPort + ((start + step) % count)
     const isHeld = catalog.holder(portClaim(protocol, number)) !== undefined
-    if (!isHeld && isFree(number) && validatePublishedPort(catalog, number, protocol) === null)
+    if (!isHeld && isFree(number) && validatePublishedPort(catalog, number, protocol) === null) {
       return number
+    }
   }
   return null
 }

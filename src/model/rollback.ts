@@ -72,8 +72,9 @@ export function findRollbackObstacle(
   { TaskTemplate }: ServiceSpec,
 ): string | null {
   const missing = findMissingData(catalog, TaskTemplate.ContainerSpec)
-  if (missing !== undefined)
+  if (missing !== undefined) {
     return `the previous spec needs ${missing.kind} ${missing.name}, which was removed`
+  }
   const removed = overlayIdsOf(TaskTemplate).find((one) => !catalog.get('network', one))
   return removed === undefined ? null : `network ${removed} was removed`
 }

@@ -21,8 +21,9 @@ export interface SpecChange {
 export function specChanges(current: ServiceSpec, wanted: ServiceSpec): SpecChange[] {
   const before = fieldsOf(current)
   const after = fieldsOf(wanted)
-  if (before.get('Image') !== after.get('Image'))
+  if (before.get('Image') !== after.get('Image')) {
     for (const fields of [before, after]) fields.delete(`Labels.${imageLabel}`)
+  }
   foldItems(before, after)
   foldItems(after, before)
   return [...new Set([...before.keys(), ...after.keys()])].sort().flatMap((field): SpecChange[] => {
@@ -163,7 +164,8 @@ function flatten(value: unknown, path: string, into: Map<string, FieldValue>): v
   } else if (Array.isArray(value) && value.every((item) => typeof item === 'string')) {
     if (value.length > 0) into.set(path, JSON.stringify(value))
   } else {
-    for (const [key, inner] of Object.entries(value))
+    for (const [key, inner] of Object.entries(value)) {
       flatten(inner, path === '' ? key : `${path}.${key}`, into)
+    }
   }
 }

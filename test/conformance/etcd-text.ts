@@ -107,8 +107,9 @@ export function renderMessage(message: Message): string {
   if (message.vote !== 0) text += ` Vote:${message.vote}`
   const rendered = entries.map(renderEntry)
   if (rendered.length === 1) text += ` Entries:[${rendered[0]}]`
-  if (rendered.length > 1)
+  if (rendered.length > 1) {
     text += ` Entries:[${rendered.map((entry) => `\n  ${entry}`).join('')}\n]`
+  }
   if (snapshot) text += `\n  Snapshot: ${renderSnapshot(snapshot)}`
   return text
 }
@@ -148,8 +149,9 @@ export interface WarningContext {
 /** Translates a warning to etcd's wording. It throws for an unknown warning. */
 export function renderWarning(text: string, context: WarningContext): string {
   for (const [meshText, renderEtcdText] of warnings) {
-    if (text.endsWith(` ${meshText}`))
+    if (text.endsWith(` ${meshText}`)) {
       return text.slice(0, -meshText.length) + renderEtcdText(context)
+    }
   }
   throw new Error(`no etcd wording for: ${text}`)
 }

@@ -258,8 +258,9 @@ test('ssh:// reaches the socket over one connection', async (t) => {
   const [hostKey, userKey, config, bin] = ['host_key', 'user_key', 'sshd_config', 'bin'].map(
     (name) => join(dir, name),
   ) as [string, string, string, string]
-  for (const key of [hostKey, userKey])
+  for (const key of [hostKey, userKey]) {
     await runProgram('ssh-keygen', ['-qt', 'ed25519', '-N', '', '-f', key])
+  }
   const settings = [
     `ListenAddress 127.0.0.1:2222`,
     `HostKey ${hostKey}`,

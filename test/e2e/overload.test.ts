@@ -26,7 +26,8 @@ test(
     await nodes.waitUntilQuiet(quietCores, 3)
     nodes.cpu.limit(null)
 
-    for (const daemon of nodes.daemons)
+    for (const daemon of nodes.daemons) {
       assert.doesNotMatch(daemon.log(), /is hung|lost the ingress/)
+    }
   },
 )

@@ -59,8 +59,9 @@ test('npm start serves on three addresses, prints example commands, and leaves n
     if (child.exitCode === null) process.kill(-(child.pid as number), 'SIGINT')
     await exited
   }
-  for (const url of urls)
+  for (const url of urls) {
     assert.ok(await isConnectionRefused(url), `${url} still accepts connections`)
+  }
   // A child that was told to stop may take longer than npm.
   await waitFor(
     'no process is left',

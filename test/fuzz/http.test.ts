@@ -150,8 +150,14 @@ function compare(proxy: ProxyResult, reference: ParseResult): void {
         `message ${at} is complete only for ${isActualComplete ? 'the proxy' : 'llhttp'}`,
       )
     }
-    if (actual === undefined || expected === undefined || !isActualComplete || !isExpectedComplete)
+    if (
+      actual === undefined ||
+      expected === undefined ||
+      !isActualComplete ||
+      !isExpectedComplete
+    ) {
       return
+    }
     assert.equal(actual.start, expected.start)
     assert.equal(actual.body, expected.body)
     if (actual.isLast || expected.isLast) return
@@ -225,8 +231,9 @@ function target(
       if (kind === 'request') compare(proxy, llhttp.read(bytes))
       else compareResponses(proxy, bytes, llhttp)
       for (const message of proxy.messages) {
-        if (kind === 'response' || llhttpMethods.test(message.start))
+        if (kind === 'response' || llhttpMethods.test(message.start)) {
           checkForwarded(message, llhttp)
+        }
       }
       return proxy.messages.some((message) => message.isComplete)
     },

@@ -74,8 +74,9 @@ class MemoryStream implements ClientStream {
   }
 
   receive(bytes: Uint8Array): void {
-    if (this.isOpen)
+    if (this.isOpen) {
       this.#handler?.onReceive(this, this.#loop.wrap(Buffer.from(bytes)), 0, bytes.length)
+    }
     this.#loop.run()
   }
 }
@@ -132,8 +133,9 @@ function withProxy(
   assert.ok(manager.counts().http.every(({ inFlight }) => inFlight === 0))
   const types = typesOf(Buffer.concat(client.sent))
   if (scheme === 'h2c') {
-    for (const { sent } of tasks)
+    for (const { sent } of tasks) {
       types.push(...typesOf(Buffer.concat(sent).subarray(clientPreface.length)))
+    }
   }
   return tasks.length > 0 && !types.includes(frameTypes.goAway)
 }
@@ -219,8 +221,9 @@ function randomFrames(heads: (id: number) => Buffer[], random: Random): Buffer {
 /** Mutates the payload, and keeps the length consistent. */
 function damage(bytes: Buffer, random: Random): Buffer {
   const payload = Buffer.from(bytes.subarray(9))
-  if (payload.length > 0)
+  if (payload.length > 0) {
     payload[random.below(payload.length)] = pick([0, 10, 13, 32, 58, 65, random.below(256)], random)
+  }
   const changed = random.below(4) === 0 ? mutate([payload], random).subarray(0, 1000) : payload
   return frame(bytes.readUInt8(3), bytes.readUInt8(4), bytes.readUInt32BE(5), changed)
 }

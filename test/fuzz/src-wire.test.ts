@@ -99,8 +99,9 @@ function decodeFrames(chunks: readonly Uint8Array[]): {
   const onFrame = (frame: CopiedFrame): void => {
     assert.ok(frame.payload.length <= maxFramePayloadBytes)
     if (frame.type === frameType.credit) decodeCount(frame.payload)
-    if (frame.type === frameType.open)
+    if (frame.type === frameType.open) {
       decodeOrNull('tunnel/malformed', () => decodeOpen(frame.payload))
+    }
     const last = frames.at(-1)
     // The boundaries between DATA parts carry no meaning.
     const isContinuation = frame.type === frameType.data && last?.type === frame.type

@@ -103,8 +103,9 @@ async function assertMatchesWithRetry(
   const first = await runAttempt(1)
   if (first.length === 0) return
   context.diagnostic(`retrying, because the first attempt differed: ${JSON.stringify(first)}`)
-  for (const attempt of [2, 3])
+  for (const attempt of [2, 3]) {
     assert.deepEqual(await runAttempt(attempt), [], `attempt ${attempt}`)
+  }
 }
 
 /** Sets the labels that the constraints and preferences of the scenarios use. */

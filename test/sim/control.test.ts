@@ -54,8 +54,9 @@ test('canaries, sleep and autoscaling keep their invariants under faults and new
     'wake',
     'scale-up',
     'scale-down',
-  ] as const)
+  ] as const) {
     assert.ok(search.decisions.has(kind), `no decision was ${kind}`)
+  }
   assert.ok(search.elections > count * 3, `${search.elections} elections`)
 })
 

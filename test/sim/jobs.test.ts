@@ -48,11 +48,13 @@ class JobChecker {
       const run = task.body.JobIteration?.Index ?? -1
       const slot = `${task.serviceName} ${run} ${task.slot || task.node}`
       const isNew = before.get('task', task.id) === undefined
-      if (isNew && this.#completed.has(slot))
+      if (isNew && this.#completed.has(slot)) {
         this.#world.report('completed once', describeTask(task))
+      }
       if (task.state === 'complete') this.#completed.add(slot)
-      if (task.isRunnable && runnable.has(slot))
+      if (task.isRunnable && runnable.has(slot)) {
         this.#world.report('one task per slot', describeTask(task))
+      }
       if (task.isRunnable) runnable.add(slot)
       if (task.serviceName === 'cron' && !this.periods.has(run)) {
         this.periods.set(run, Math.floor(task.createdAtMs / periodMs))

@@ -80,8 +80,9 @@ describe('three managers and a worker', () => {
   test('an HTTP port balances requests and adds the forwarding headers', async () => {
     const seen = new Set<string>()
     await waitFor('four of five tasks have responded', async () => {
-      for (let sent = 0; sent < 40; sent++)
+      for (let sent = 0; sent < 40; sent++) {
         seen.add((await get(url(first(), httpPort))).fields['task'] ?? '')
+      }
       return seen.size >= 4
     })
     for (const node of nodes) {

@@ -82,8 +82,9 @@ function runBatch(
   const allocated = allocatedBytes() - before
   totals.maxAllocatedBytes = Math.max(totals.maxAllocatedBytes, allocated / batch.length)
   const inputBytes = batch.reduce((sum, bytes) => sum + bytes.length, 0)
-  if (allocated > allocationFloorBytes + allocationFactor * inputBytes)
+  if (allocated > allocationFloorBytes + allocationFactor * inputBytes) {
     assertBoundedAllocation(target, batch)
+  }
 }
 
 function decodeOrThrow(target: FuzzTarget, bytes: Uint8Array, random: Random): boolean {

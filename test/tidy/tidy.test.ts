@@ -222,8 +222,9 @@ describe('layout', () => {
 describe('names and text', () => {
   test('file names and identifiers use the terms of the glossary', () => {
     const architecture = read('docs/architecture.md')
-    for (const term of Object.values(bannedWords))
+    for (const term of Object.values(bannedWords)) {
       assert.match(architecture, new RegExp(`^\\| ${term} `, 'im'))
+    }
     const offences = allFiles.flatMap(({ path, identifiers }) =>
       [path, ...identifiers].flatMap(findBannedWords).map((offence) => `${path}: ${offence}`),
     )

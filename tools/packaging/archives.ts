@@ -231,8 +231,9 @@ Description: container orchestrator for Docker Swarm users
 `,
   )
   write('DEBIAN/conffiles', `/etc/logrotate.d/meshd\n/${firewallProfiles['ufw-profile']}\n`)
-  for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
+  for (const name of ['preinst', 'postinst', 'prerm', 'postrm']) {
     write(`DEBIAN/${name}`, expand(name))
+  }
   // A copy has the mode of its source, which depends on the umask of the checkout.
   await run('chmod', ['-R', 'u=rwX,go=rX', root])
   const compression = isCompressed ? '-Zxz' : '-Znone'

@@ -65,8 +65,9 @@ function report(archive: string): void {
 
 try {
   // A user's `dist/meshd_*.deb` must not match an earlier build.
-  if (program.getOptionValueSource('out') === 'default')
+  if (program.getOptionValueSource('out') === 'default') {
     rmSync(dist, { recursive: true, force: true })
+  }
   mkdirSync(outDir, { recursive: true })
   await buildRelease({ directory: release, version, node: null })
   for (const architecture of arch) {

@@ -127,8 +127,9 @@ export function commandReference(name: ProgramName): string {
     ),
     notes && `\`\`\`text\n${notes}\n\`\`\``,
   ])
-  if (common.length > 0)
+  if (common.length > 0) {
     blocks.push('## Common options', optionTable(common.flatMap((same) => same.slice(0, 1))))
+  }
   return blocks.filter((block) => block !== '').join('\n\n')
 }
 

@@ -126,8 +126,9 @@ function nextRemoval(view: MembershipView): MembershipStep | null {
       (left, right) =>
         Number(left.isRecentlyActive) - Number(right.isRecentlyActive) || left.match - right.match,
     )
-  if (voter !== undefined && hasQuorumWithout(voter.id, view))
+  if (voter !== undefined && hasQuorumWithout(voter.id, view)) {
     return changeStep('remove-node', voter.id)
+  }
   if (view.managers.has(view.self)) return null
   // A demoted leader transfers leadership, and its successor then removes it.
   const successor = pickSuccessor(view)

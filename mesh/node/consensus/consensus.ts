@@ -330,8 +330,9 @@ export class Consensus {
     const mayCampaign = this.#removedCheck.mayCampaign()
     if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick(count)
     this.#campaignIfSoleVoter()
-    if (this.#leaderView.isSelf && !this.#isConfSettled)
+    if (this.#leaderView.isSelf && !this.#isConfSettled) {
       this.#isConfSettled = this.#confReconciler.reconcile()
+    }
   }
 
   /** A sole voter has applied all that was acknowledged, so it serves reads without its disk. */

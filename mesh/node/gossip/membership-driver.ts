@@ -203,8 +203,9 @@ export class MembershipDriver {
 
   #receive(from: string, packet: Uint8Array): void {
     const message = decodeSwimMessage(packet)
-    if (isRefused(message))
+    if (isRefused(message)) {
       return this.#log.debug({ from, ...message }, 'dropped a malformed packet')
+    }
     this.#deps.detours?.reportSource(message.sender.id, 'udp', parseHostPort(from)?.host ?? '')
     this.#step({ kind: 'packet', from, message }, from)
   }
@@ -234,8 +235,9 @@ export class MembershipDriver {
     const factor = this.#membership.slowdown
     if (peerClock === undefined || peerClock.factor === factor) return
     peerClock.factor = factor
-    if (factor > 1 && this.#logThrottle.shouldLog('slow'))
+    if (factor > 1 && this.#logThrottle.shouldLog('slow')) {
       this.#log.info({ factor }, 'this node or its peers respond late; its timeouts are longer')
+    }
   }
 
   /** @param wasAlone - No tick was due, so the sample covers a long time and says nothing about now. */

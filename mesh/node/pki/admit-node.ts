@@ -70,8 +70,9 @@ function explainTemporaryFailure(
 ): string {
   const { code, unreachable } = fault
   if (code === 'ca/unavailable') return String(fault.reason)
-  if (code !== 'raft/no-leader')
+  if (code !== 'raft/no-leader') {
     return `the manager ${deps.selfName()} could not complete the join: ${code}`
+  }
   const ca = deps.policy.clusterCa(deps.catalog())
   const hasValidToken = ca !== null && roleOfSecret(secret, ca) !== null
   const missing = hasValidToken ? [unreachable].flat().join(', ') : ''
@@ -132,8 +133,9 @@ async function admit(
   // Signed first, so that a failure of an external CA leaves no node in the catalog.
   const certificatePem = await signNodeCertificate(ca, { node, clusterId, role, ...keys }, deps)
   const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs(), deps.catalog()))
-  if (result.kind === 'refused')
+  if (result.kind === 'refused') {
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
+  }
   deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')
   if (warning !== null) deps.log.warn({ node, name: request.name }, warning)
   return {

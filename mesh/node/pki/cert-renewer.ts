@@ -148,8 +148,9 @@ export class CertRenewer {
           reason === 'disconnected' &&
           this.#deps.isRedundant(reply) &&
           this.#redundantReplies++ < maxRedundantReplies
-        )
+        ) {
           return true
+        }
         await onIssued(reply)
         log.info({ trigger: reason, role: reply.role }, 'certificate renewed')
         return true

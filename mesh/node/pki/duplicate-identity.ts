@@ -53,8 +53,9 @@ export class DuplicateIdentityDetector {
       membership.challenge(known)
       await sleep(clock, challengeIntervalMs)
     }
-    if (isFound || (await isTakenOverTcp))
+    if (isFound || (await isTakenOverTcp)) {
       throw new MeshError({ code: 'membership/identity-in-use', node: self, at: known })
+    }
   }
 
   /**

@@ -50,8 +50,9 @@ export async function joinCluster(
   if (joined.accepted.warning !== undefined) deps.log.warn({}, joined.accepted.warning)
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
   const { gossipKeys, members } = joined.accepted
-  for (const { node, role } of members)
+  for (const { node, role } of members) {
     if (joined.hasSmallSegments && role === 'manager') deps.detours?.reportHandshakeTimeout(node)
+  }
   await warnOfUnreachableManagers(members, deps.log)
   return {
     identity: { ...keys, nodeId, clusterId, role, certificatePem, caCertificatesPem },
@@ -104,7 +105,8 @@ async function warnOfUnreachableManagers(
   log: Log,
 ): Promise<void> {
   for (const { address, reason } of (await probeManagers(members)).flat()) {
-    if (reason !== null)
+    if (reason !== null) {
       log.warn({ address, protocol: 'tcp', reason }, 'cannot reach a manager from here')
+    }
   }
 }

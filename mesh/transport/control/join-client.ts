@@ -89,8 +89,9 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     socket = await dialControl({ ...options, timeoutMs: dialTimeoutMs, alpn: [joinAlpn] })
   } catch (error) {
     const isStalled = isFault(error, 'control/unreachable') && error.fault['isStalled'] === true
-    if (!isStalled || createSocket === undefined)
+    if (!isStalled || createSocket === undefined) {
       return rethrowAs({ code: 'join/unreachable', host, port, isStalled })(error)
+    }
     // The socket is made for one address family.
     const { address } = await lookup(host).catch(() => ({ address: host }))
     const joined = await requestJoin({ ...lastDial, host: address, createSocket })
@@ -153,8 +154,9 @@ function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string
   const server = verifyPeer(leaf?.raw, { caCertificatesPem: [root], clusterId, nowMs }, chain)
   if (!('refused' in server)) return clusterId
   const reason = server.refused
-  if (isWithinValidity(leaf, nowMs))
+  if (isWithinValidity(leaf, nowMs)) {
     throw new MeshError({ code: 'join/server-not-trusted', reason })
+  }
   // The manager is using this certificate, so it is valid by the manager's clock.
   const localTime = new Date(nowMs).toUTCString()
   throw clocksDiffer(`by this machine's clock (${localTime}) ${reason}`)
@@ -188,8 +190,9 @@ function checkReply(
 }
 
 function toJoinError({ reason, isClockSkew, isTemporary, dataPathPort }: JoinRefused): MeshError {
-  if (dataPathPort !== undefined)
+  if (dataPathPort !== undefined) {
     return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
+  }
   if (isClockSkew === true) return clocksDiffer(reason)
   return new MeshError({ code: isTemporary === true ? 'join/not-now' : 'join/refused', reason })
 }

@@ -78,6 +78,7 @@ export async function negotiateSecurity(socket: Socket, signal: AbortSignal): Pr
     const [chunk] = (await once(socket, 'data', { signal })) as [Buffer]
     received = Buffer.concat([received, chunk])
   }
-  if (!received.equals(proposal))
+  if (!received.equals(proposal)) {
     throw new Error(`unexpected multistream reply: ${received.toString('latin1')}`)
+  }
 }

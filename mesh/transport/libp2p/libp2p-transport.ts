@@ -353,11 +353,13 @@ export class Libp2pTransport implements ClusterTransport {
     // A connected peer dials again only if it has lost its connection, or wants to replace it.
     this.#markOutdated(peer.nodeId, connection.timeline.open - simultaneousMs)
     this.#deps.detours?.reportConnection(peer.nodeId)
-    if (connection.direction === 'inbound')
+    if (connection.direction === 'inbound') {
       this.#deps.detours?.reportSource(peer.nodeId, 'tcp', remoteHost(connection))
+    }
     const isFirst = this.#peers.add(connection, peer)
-    for (const oldest of this.#peers.of(peer.nodeId).slice(0, -maxConnectionsPerPeer))
+    for (const oldest of this.#peers.of(peer.nodeId).slice(0, -maxConnectionsPerPeer)) {
       oldest.abort(new Error('the member has too many connections'))
+    }
     if (!isFirst) return
     this.#redialer.onUp(peer.nodeId)
     this.#emitConnection(peer.nodeId, 'up')
@@ -431,8 +433,9 @@ export class Libp2pTransport implements ClusterTransport {
       onEnded()
       const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
-      if (ticket === null && dial.isConnected && signal.aborted)
+      if (ticket === null && dial.isConnected && signal.aborted) {
         detours?.reportHandshakeTimeout(node)
+      }
       if (ticket !== null || isOutboundOnly) return 'failed'
       // A firewall that rejects is no sign that the daemon is gone.
       if (isConnectionRefused(error)) return detours?.isNeeded(port) === true ? 'failed' : 'refused'

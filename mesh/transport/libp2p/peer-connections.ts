@@ -24,8 +24,9 @@ export class PeerConnections {
   /** Returns true if it was the last connection to the node. */
   remove(connection: Connection, node: NodeId): boolean {
     const connections = this.#byNode.get(node)
-    if (connections === undefined || !connections.delete(connection) || connections.size > 0)
+    if (connections === undefined || !connections.delete(connection) || connections.size > 0) {
       return false
+    }
     this.#byNode.delete(node)
     return true
   }

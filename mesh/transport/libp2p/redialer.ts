@@ -133,8 +133,9 @@ export class Redialer {
         existing.target.address !== target.address || existing.target.peerId !== target.peerId
       existing.target = target
       // Failures at the old address do not predict the new one.
-      if (hasMoved && !existing.isDialing && !this.#deps.isConnected(node))
+      if (hasMoved && !existing.isDialing && !this.#deps.isConnected(node)) {
         this.#schedule(existing, 0)
+      }
       return
     }
     const entry = {

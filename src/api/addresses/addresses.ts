@@ -83,8 +83,9 @@ function checkNew(catalog: CatalogReader, address: FloatingAddress): void {
     const hint = `to change its constraints, first run \`meshctl address rm ${Address}\``
     throw conflict(`floating address ${Address} already exists`, undefined, hint)
   }
-  if (catalog.list(addressKind).length >= maxAddresses)
+  if (catalog.list(addressKind).length >= maxAddresses) {
     throw conflict(`a cluster can have at most ${maxAddresses} floating addresses`)
+  }
   const nodes = nodesOf(catalog)
   const owner = nodes.find((node) => canonicalIp(node.address) === Address)
   if (owner !== undefined) {
@@ -171,8 +172,9 @@ export const moveAddress: ApiHandler<'POST /mesh/addresses/{}/move'> = async (co
     const { id } = findNode(view, Node, node.self)
     const { nodes, candidates } = elect(view, body)
     const target = nodes.find((each) => each.id === id)
-    if (target === undefined || !candidates.includes(target))
+    if (target === undefined || !candidates.includes(target)) {
       throw conflict(`${Node} cannot hold ${body.Address}`, target && explainExclusion(target))
+    }
     const better = candidates.find((each) => servesMore(each, target))
     if (better !== undefined) {
       const why = `${explainExclusion(target)}, so ${better.name} would take the address from it`

@@ -79,8 +79,9 @@ export class UserListener implements ExternalClients, Disposable {
     const { node, clock } = this.#deps
     const atMs = clock.nowMs()
     const current = this.#current
-    if (current?.ca === ca && Math.abs(atMs - current.atMs) < maxCertificateAgeMs)
+    if (current?.ca === ca && Math.abs(atMs - current.atMs) < maxCertificateAgeMs) {
       return current.server
+    }
     const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
     const subject = {
       clusterId: node.clusterId,
@@ -134,11 +135,12 @@ export class UserListener implements ExternalClients, Disposable {
     }
     void this.#findUser(fingerprint).then((id) => {
       if (socket.destroyed) return
-      if (id === undefined)
+      if (id === undefined) {
         return this.#refuse(
           socket,
           'the user of the certificate was removed, or the certificate revoked',
         )
+      }
       const own = [...this.#connections.values()].filter((each) => each === id).length
       if (own >= maxConnectionsPerUser || this.#connections.size >= maxConnections) {
         return this.#refuse(socket, 'too many connections of users')

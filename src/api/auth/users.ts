@@ -80,8 +80,9 @@ export const createUser: ApiHandler<'POST /mesh/users/create'> = async (context,
     checkRenewal(existing, Role)
     const valid = existing.filter(({ ExpiresAt }) => Date.parse(ExpiresAt) > nowMs)
     const expired = existing.filter((user) => !valid.includes(user))
-    if (catalog.list('user').length - expired.length >= maxUsers)
+    if (catalog.list('user').length - expired.length >= maxUsers) {
       throw conflict(`a cluster can have at most ${maxUsers} certificates of users`)
+    }
     const ca = withHosts(usableCa(catalog, clusterId, nowMs), wanted.Hosts)
     const notAfterMs = nowMs + wanted.ValiditySeconds * 1000
     const CertificatePem = issueTlsCertificate(
@@ -142,8 +143,9 @@ const findUsers = (catalog: CatalogReader, name: string): ApiUser[] =>
 
 function parsePublicKey(pem: string): Uint8Array {
   const key = orNull(() => createPublicKey(pem))
-  if (key?.asymmetricKeyDetails?.namedCurve === 'prime256v1')
+  if (key?.asymmetricKeyDetails?.namedCurve === 'prime256v1') {
     return key.export({ type: 'spki', format: 'der' })
+  }
   throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
 }
 

@@ -43,8 +43,9 @@ export function selectReports(
 ): BackupReport[] {
   const target = query.get('target')
   const name = query.get('name')
-  if (target !== null && !backupTargetByName(catalog, target))
+  if (target !== null && !backupTargetByName(catalog, target)) {
     throw notFound('backup target', target)
+  }
   const onTarget = reports.filter(({ Target }) => (target ?? Target) === Target)
   if (name === null) return onTarget
   // A volume also remembers the services that were removed.

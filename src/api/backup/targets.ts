@@ -210,8 +210,9 @@ async function placeOf(
   const duplicate = backupTargetsOf(catalog).find(
     (it) => it.Name !== name && jsonEqual(parseTargetAddress(it.Address), address),
   )
-  if (duplicate !== undefined)
+  if (duplicate !== undefined) {
     throw conflict(`backup target ${duplicate.Name} already has this address`)
+  }
   return {
     Address,
     ...(address.kind === 'node' && { StoreNode: findNode(catalog, address.node) }),
@@ -244,15 +245,17 @@ function requireNew(catalog: CatalogReader, name: string): void {
       'change it with `meshctl backup target update`',
     )
   }
-  if (targets.length >= maxTargets)
+  if (targets.length >= maxTargets) {
     throw conflict(`a cluster can have at most ${maxTargets} backup targets`)
+  }
 }
 
 function findNode(catalog: CatalogReader, name: string): NodeId {
   const [node, ...others] = nodesOf(catalog).filter((it) => it.id === name || it.name === name)
   if (node === undefined) throw notFound('node', name)
-  if (others.length > 0)
+  if (others.length > 0) {
     throw badRequest(`several nodes are named ${name}`, undefined, 'use the ID')
+  }
   return node.id
 }
 

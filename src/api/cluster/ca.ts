@@ -103,8 +103,9 @@ export async function updateCa(
   const ExternalCAs = toSettings(config, rootPem)
   // Go clients omit an empty list. Without a key, that cannot be meant to remove the servers.
   const isOmitted = config.ExternalCAs === undefined && keyPem === ''
-  if (isOmitted || jsonEqual(ExternalCAs, current.ExternalCAs ?? []))
+  if (isOmitted || jsonEqual(ExternalCAs, current.ExternalCAs ?? [])) {
     return { cluster, warnings: [] }
+  }
   const Spec = withCaConfig(cluster.Spec, { ExternalCAs })
   const ca = { rootPem, signerPem: CaIntermediatePem ?? rootPem, keyPem }
   return { cluster: { ...cluster, Spec }, warnings: await checkServers(Spec, ca, context) }

@@ -62,11 +62,13 @@ export const parseInitRequest = (body: unknown): InitRequest =>
 /** @throws ApiError 400 */
 export function parseJoinRequest(body: unknown): JoinSwarmRequest {
   const request = decode(joinSchema, body, 'join request')
-  if (request.RemoteAddrs.length === 0)
+  if (request.RemoteAddrs.length === 0) {
     throw badRequest('at least 1 RemoteAddr is required to join')
+  }
   const token = parseJoinToken(request.JoinToken)
-  if (!('refused' in token))
+  if (!('refused' in token)) {
     return { ...request, RemoteAddrs: request.RemoteAddrs.map(remoteAddressOf) }
+  }
   throw badRequest(
     'invalid join token',
     token.refused,

@@ -150,8 +150,9 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     )
     const warnings = storeRemovalWarnings(view.catalog, node.id)
     // Docker's clients ignore the body.
-    for (const reason of warnings)
+    for (const reason of warnings) {
       context.deps.log.warn({ reason }, 'removed a node that holds backups')
+    }
     return [...warnings, ...vacancies]
   })
   sendUpdated(request, Warnings)

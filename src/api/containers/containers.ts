@@ -45,9 +45,9 @@ export async function serveContainerRequest(
   else if (route === 'POST /containers/prune') await pruneContainers(context, engine, request)
   else if (verb === 'connect') await connect(context, engine, request, network)
   else if (verb === 'disconnect') await disconnect(context, engine, request, network)
-  else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route))
+  else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route)) {
     return read(context, engine, request)
-  else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
+  } else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
   else return serveMountRequest(engine, request)
   return true
 }
@@ -59,8 +59,9 @@ function top(
   { caller, req, res, query }: EngineRequest,
 ): Promise<void> {
   if (hasRole(context.localView().catalog, caller, 'deployer')) return engine.forward(req, res)
-  if ([...query.values()].some((value) => value !== ''))
+  if ([...query.values()].some((value) => value !== '')) {
     throw forbidden('a reader may not pass options to ps', 'they could reveal a secret')
+  }
   const columns = new URLSearchParams({ ps_args: '-eo user,pid,ppid,stime,tty,time,comm' })
   req.url = `${req.url?.split('?', 1)[0]}?${columns.toString()}`
   return engine.forward(req, res)

@@ -32,11 +32,11 @@ export async function serveMountRequest(
 ): Promise<boolean> {
   const route = `${req.method} ${path}`
   const showsMounts = /^GET \/(?:containers\/(?:[^/]+\/)?json|system\/df)\/?$/.test(route)
-  if (route === 'POST /containers/create')
+  if (route === 'POST /containers/create') {
     await engine.forward(req, res, await redirectSockets(engine, await readBody(req)))
-  else if (showsMounts && engine.relay?.isInUse === true)
+  } else if (showsMounts && engine.relay?.isInUse === true) {
     await sendContainers(engine, req.url ?? '/', res)
-  else return false
+  } else return false
   return true
 }
 
@@ -51,8 +51,9 @@ export async function redirectSockets({ relay }: LocalEngine, original: Buffer):
   if (relay === null || body === undefined) return original
   const choice = body.Labels?.[socketLabel] ?? 'meshd'
   const { keepsEngineSocket } = containerOptionsOf({ [socketLabel]: choice })
-  if (keepsEngineSocket === undefined)
+  if (keepsEngineSocket === undefined) {
     throw badRequest(`${socketLabel}=${choice}: must be meshd or engine`)
+  }
   let isChanged = false
   const redirect = async (source: string): Promise<string> => {
     const path = await relay.sourceFor(source, keepsEngineSocket).catch((error: unknown) => {

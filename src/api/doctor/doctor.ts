@@ -271,8 +271,9 @@ async function examine(context: ApiContext): Promise<Examination> {
   const quorum = isManager ? hasQuorum(context) : null
   const isUndecided = ([{ id }, outcome]: Awaited<typeof outcomes>[number]): boolean =>
     'error' in outcome && !outcome.isSlow && isPresent(presenceOf(observed, id))
-  if (isManager && (await outcomes).some(isUndecided))
+  if (isManager && (await outcomes).some(isUndecided)) {
     await sleep(context.deps.clock, gossipDelayMs)
+  }
   const examined = (await outcomes).map(([{ id, name, role }, outcome]) => {
     const isSelf = id === context.deps.node.self
     const result: NodeResult = isSelf || isManager ? resultOf(outcome, isSelf) : { kind: 'skipped' }

@@ -56,8 +56,9 @@ export function changeProviders(
   if (added.length > 0) requireVersion(catalog, 'a route to a container', { version: '0.8' })
   for (const provider of added) {
     const { id } = find(provider.Node)
-    if (nodeById(catalog, id)?.runtime === 'process')
+    if (nodeById(catalog, id)?.runtime === 'process') {
       throw badRequest(`node ${provider.Node} has no containers`, 'it runs tasks as processes')
+    }
     const problem = parseConstraints(provider.Constraints ?? '')
     if (typeof problem === 'string') throw badRequest('the constraints are invalid', problem)
     providers.set(id, { ...provider, Node: id })

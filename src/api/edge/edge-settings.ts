@@ -116,8 +116,9 @@ export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request
   const settings = storedEdgeSettings(catalog)
   const { Dynamic = {}, TraefikLabels, ...withoutFile } = settings
   const { caller, query, actor, res } = request
-  if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer'))
+  if (queryFlag(query, 'brief') || !hasRole(catalog, caller, 'deployer')) {
     return sendJson(request, 200, withoutFile)
+  }
   const send = async (): Promise<void> => sendJson(request, 200, settings)
   await (Object.keys({ ...Dynamic, ...TraefikLabels }).length > 0
     ? context.deps.audit.record(actor, request, res, send)
@@ -135,18 +136,20 @@ export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request
   const fileWarnings = change.Dynamic === undefined ? [] : checkDynamicFile(change.Dynamic)
   const ruleError = change.DefaultRule && findDefaultRuleError(change.DefaultRule)
   if (ruleError) throw badRequest('the default rule is invalid', ruleError)
-  if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes)
+  if (JSON.stringify(change.TraefikLabels ?? {}).length > maxDynamicFileBytes) {
     throw badRequest(`Traefik's labels are larger than ${maxDynamicFileBytes / 1024} KB`)
+  }
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {
     const current = storedEdgeSettings(catalog)
     const settings = applyChange(current, change, catalog)
     const isChoice = !jsonEqual(settings.Containers, current.Containers)
-    if (isChoice && !hasRole(catalog, request.caller, 'admin'))
+    if (isChoice && !hasRole(catalog, request.caller, 'admin')) {
       throw forbidden(
         'only an admin may choose the nodes whose containers get routes',
         'root on such a node can then add routes',
       )
+    }
     checkEntryPoints(settings, catalog)
     if (change.Constraints !== undefined) checkConstraints(settings, catalog)
     const defaultsError = findDefaultsError(settings)
@@ -279,8 +282,9 @@ function checkDynamicFile(document: JsonObject): readonly string[] {
   const file = readDynamicFile(document)
   const errors = [...file.errors]
   for (const options of file.tlsOptions.values()) {
-    if (hasDamagedCertificate(options.clientAuth?.caPem ?? ''))
+    if (hasDamagedCertificate(options.clientAuth?.caPem ?? '')) {
       errors.push(`tls.options.${options.name} has a CA that is no valid certificate`)
+    }
   }
   if (errors.length === 0) return file.warnings
   throw badRequest('the file was not applied', errors.slice(0, 10).join('; '))
@@ -306,8 +310,9 @@ function checkLiftedRequirements(current: EdgeSettings, document?: JsonObject): 
       )
     }
     if (next === undefined) return []
-    if (!next.clientAuth?.isRequired)
+    if (!next.clientAuth?.isRequired) {
       return `tls.options.${name} no longer requires a client certificate`
+    }
     return clientAuth?.isVerified && !next.clientAuth.isVerified
       ? `tls.options.${name} no longer verifies client certificates`
       : []

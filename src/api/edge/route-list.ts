@@ -250,8 +250,9 @@ export function routeWarnings(view: ClusterView, service: ServiceView): string[]
   )
   // A router of the dynamic file may require a certificate for a port that the service publishes.
   const mayBeProtected = service.ports.length > 0 && clientAuthOptionsOf(settings).length > 0
-  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault)
+  if (!hasRoutes && !mayBeProtected && !settings.ExposedByDefault) {
     return findContainerLabels(service)
+  }
   const services = servicesOf(catalog).map(servingOf)
   const at = services.findIndex(({ id }) => id === service.id)
   const before = servedEdgeOf(view)

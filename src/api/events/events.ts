@@ -25,8 +25,9 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   const filters = parseFilters(query, filterKeys)
   const engine = canMatchEngine(filters) ? context.engine : null
   const isReader = !hasRole(context.localView().catalog, request.caller, 'deployer')
-  if (isReader && filters.get('event')?.some((action) => /^exec_\w+:/.test(action)))
+  if (isReader && filters.get('event')?.some((action) => /^exec_\w+:/.test(action))) {
     throw forbidden('a reader may not filter by the command of an exec', 'it could hold a secret')
+  }
   if (engine !== null && !isReader && !(context.isManager && canMatchCluster(filters))) {
     return engine.forward(req, res)
   }

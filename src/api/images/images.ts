@@ -59,8 +59,9 @@ export const removeImage: ApiHandler<'DELETE /mesh/images/{*}'> = async (context
       const why = `${services} may need it to run or to roll back`
       throw conflict(`image ${request.reference} is in use`, why, 'update or remove the service')
     }
-    for (const batch of splitIntoBatches([...tags, ...unused].map(deletionOf)))
+    for (const batch of splitIntoBatches([...tags, ...unused].map(deletionOf))) {
       await context.write(batch)
+    }
     const Warnings = warningsOf(catalog, tags, services)
     return { Untagged: tags.map(({ id }) => id), Deleted: unused.map(({ id }) => id), Warnings }
   })
@@ -80,8 +81,9 @@ function warningsOf(
         (one) => one && names.has(normalizeImage(one.template.image)),
       ) ?? [],
   )
-  if (unpinned.length === 0)
+  if (unpinned.length === 0) {
     return users === '' ? [] : [`the layers stay as long as ${users} may need them`]
+  }
   return unpinned.map(
     ({ name, template }) =>
       `${name} has no digest in its spec, so its next tasks pull ${template.image} from a registry; to undo that, push the image again`,

@@ -76,8 +76,9 @@ export const uploadBlob: ApiHandler<'POST /mesh/image-blobs/{}'> = async (contex
   const { req, res } = request
   const Digest = decode(digest, request.reference, 'digest')
   const offset = decode(z.coerce.number().int().min(0), request.query.get('offset') ?? 0, 'offset')
-  if (blobs.store.writeCount >= maxUploads)
+  if (blobs.store.writeCount >= maxUploads) {
     throw unavailable('this manager receives too many layers', undefined, 'push again in a moment')
+  }
   const body = failOnStall(req.iterator({ destroyOnReturn: false }), clock)
   await blobs.store.upload(Digest, offset, body).catch((error: unknown) => {
     // The client reads the error while it is still sending, and then closes the connection.
@@ -184,10 +185,11 @@ function checkPlatform(catalog: CatalogReader, name: string, platform: ImagePlat
   const others = nodes.filter((node) => platformOf(node) !== built)
   const [other] = others
   if (other === undefined) return []
-  if (others.length < nodes.length)
+  if (others.length < nodes.length) {
     return [
       `image ${name} is for ${built}, so it cannot run on ${listOf(others.map((it) => it.name))}`,
     ]
+  }
   throw badRequest(
     `image ${name} is for ${built}, and no node can run it`,
     `the nodes are ${listOf(others.map(platformOf))}`,
@@ -205,8 +207,9 @@ function toApiError(context: ApiContext, error: unknown): unknown {
   const create = (status: number, what: string, hint: string): ApiError =>
     new ApiError({ status, code, what, why, hint })
   if (code === 'image/damaged') return create(400, 'a blob is damaged', 'push again')
-  if (code === 'image/no-space')
+  if (code === 'image/no-space') {
     return create(507, `manager ${self} has no space for the image`, freeSpace)
+  }
   if (code !== 'image/no-majority') return create(503, 'a transfer has failed', 'push again')
   const hint = `bring back the managers that are down, or ${freeSpace}; then push again`
   return create(503, 'the image could not be copied to a majority of the managers', hint)

@@ -29,8 +29,9 @@ const heartbeatMs = 5_000
 export const nodeLogs: ApiHandler<'GET /mesh/logs'> = async (context, { req, res, query }) => {
   const logQuery = parseLogQuery(query)
   const tasks = query.getAll('task').map(parseTaskLog)
-  if (tasks.length > maxTasksPerRequest)
+  if (tasks.length > maxTasksPerRequest) {
     throw badRequest(`more than ${maxTasksPerRequest} tasks in one request`)
+  }
   context.streams.acquire(res)
   const { clock } = context.deps
   const signal = closingSignal(req, res)
@@ -79,8 +80,9 @@ const encodeLine = (line: TaskLine): string =>
 export async function* decodeLines(response: Readable): AsyncGenerator<TaskLine | null> {
   // The pipeline's errors surface through the iterator.
   const lines = pipeline(response, split('\n', { maxLength: maxLineLength }), () => {})
-  for await (const line of lines as AsyncIterable<string>)
+  for await (const line of lines as AsyncIterable<string>) {
     yield line === '' ? null : decodeLine(line)
+  }
 }
 
 function decodeLine(text: string): TaskLine {

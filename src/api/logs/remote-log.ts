@@ -79,8 +79,9 @@ export class RemoteLog {
         yield* this.#reportRestored()
         // A node has no say about a task that it was not asked for, not even in a note.
         const cursor = line && this.#cursors.get(line.task)
-        if (line === null || (cursor && (line.stream === 'note' || cursor.advance(line.at))))
+        if (line === null || (cursor && (line.stream === 'note' || cursor.advance(line.at)))) {
           yield line
+        }
       }
     } finally {
       response.destroy()

@@ -77,10 +77,11 @@ export function parseNetworkRequest(body: unknown): NetworkRequest {
   const { value: request, warnings: dropped } = decodeLeniently(requestSchema, body, 'network')
   const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
   const problem = validateServiceName(Name)
-  if (problem !== null)
+  if (problem !== null) {
     throw badRequest(`invalid network: ${problem}`).asInSwarm(
       Name === '' ? engineError('invalid name: name is empty') : nameError(Name),
     )
+  }
   if (predefinedNames.has(Name)) {
     const isInSwarm = Name === 'host' || Name === 'bridge'
     throw forbidden(`${Name} is a pre-defined network and cannot be created`).asInSwarm(

@@ -12,8 +12,9 @@ export function parseReceiverUrl(text: string): URL {
     const why = 'it must start with https://, http://, smtp:// or smtps://, and name a host'
     throw badRequest('invalid URL', why, 'in a password, write / ? and # as %2F %3F and %23')
   }
-  if (orNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null)
+  if (orNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null) {
     throw badRequest('invalid URL', 'its user or password has a bare %', 'write that as %25')
+  }
   const target = isMailUrl(url) ? parseMailUrl(url) : null
   if (target !== null && 'why' in target) throw badRequest('invalid URL', target.why, target.hint)
   return url
@@ -62,14 +63,17 @@ export function publicAddressOf({ protocol, hostname, port }: URL): string {
 
 /** Lists what an operator may not expect of this URL. */
 export function warningsOf({ protocol, hostname, port, username }: URL, hasCa: boolean): string[] {
-  if (protocol === 'smtp:' && port === '465')
+  if (protocol === 'smtp:' && port === '465') {
     return ['port 465 usually begins with TLS, which needs smtps://']
-  if (protocol === 'smtps:' && (port === '25' || port === '587'))
+  }
+  if (protocol === 'smtps:' && (port === '25' || port === '587')) {
     return [`port ${port} usually offers STARTTLS, which needs smtp://`]
+  }
   if (isLoopbackHost(hostname)) {
     return ['any manager may send, so the receiver must listen at this address on each of them']
   }
-  if (protocol === 'smtp:' && username === '' && !hasCa)
+  if (protocol === 'smtp:' && username === '' && !hasCa) {
     return ['without a login, the server is not verified, and TLS is used only if it offers it']
+  }
   return protocol === 'http:' ? ['with http://, the URL and the messages are not encrypted'] : []
 }

@@ -58,8 +58,9 @@ export const addReceiver: ApiHandler<'POST /mesh/notifications/receivers'> = asy
   const url = parseReceiverUrl(wanted.Url)
   const { catalog } = await context.linearizableView()
   const Format = formatOf(url, wanted.Format)
-  if (Format === 'email' && url.searchParams.has('helo'))
+  if (Format === 'email' && url.searchParams.has('helo')) {
     requireVersion(catalog, 'the parameter helo', { version: '0.8', role: 'manager' })
+  }
   const renewed = withOtherCa(catalog, { ...wanted, Url: url.href })
   if (renewed !== null) {
     const { Name, Address } = renewed
@@ -122,8 +123,9 @@ function requireNew(catalog: CatalogReader, { Name, Url, Format }: NotifyReceive
     const what = `receiver ${existing.Name} already ${twice ? 'has this URL' : 'exists'}`
     throw conflict(what, undefined, `to replace it, run \`meshctl notify rm ${existing.Name}\``)
   }
-  if (receivers.length >= maxReceivers)
+  if (receivers.length >= maxReceivers) {
     throw conflict(`a cluster can have at most ${maxReceivers} receivers`)
+  }
 }
 
 function findReceiver(catalog: CatalogReader, name: string): NotifyReceiver {

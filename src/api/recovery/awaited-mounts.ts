@@ -56,8 +56,9 @@ export function withStoppedServices(
       change.kind !== 'create' ||
       change.object.kind !== 'service' ||
       !waiting.has(change.object.id)
-    )
+    ) {
       return change
+    }
     const body = typedBody('service', change.object)
     const Spec = { ...body.Spec, Labels: { ...body.Spec.Labels, [stoppedLabel]: 'true' } }
     return { ...change, object: { ...change.object, body: toJson({ ...body, Spec }) } }

@@ -153,8 +153,9 @@ function explainNewer(
           const text = `${subject} is newer, but cannot be read: ${unreadable.get(it.ID)}`
           return { it, reason: 'unreadable', text }
         }
-        if (!backups.includes(it) && !unlisted.includes(it))
+        if (!backups.includes(it) && !unlisted.includes(it)) {
           return { it, reason: 'missing', text: `${subject} is newer, but the target lacks it` }
+        }
         if (isDump && !it.IsDump) {
           const text = `${subject} is newer, and has the files, because the service had no task then; \`meshctl volume restore ${repository.Volume?.Name}\` restores those`
           return { it, reason: 'files', text }
@@ -208,8 +209,9 @@ function compareWithEarlierVolume(
   if (larger === undefined) return []
   const name = repository.Volume?.Name
   const fact = `an earlier volume ${name} has a backup of ${humanBytes(larger.Bytes ?? 0)}, taken at ${formatRfc3339(larger.AtMs)}`
-  if (at !== undefined || repository.Backups.some(({ Bytes }) => Bytes !== 0))
+  if (at !== undefined || repository.Backups.some(({ Bytes }) => Bytes !== 0)) {
     return [`${fact}; --at ${larger.ID} selects it`]
+  }
   throw conflict(
     `the backup of volume ${name} is empty`,
     fact,
@@ -229,8 +231,9 @@ export async function chooseBackup(
   owner: BackupOwner,
   { At, Target, isDump }: BackupFilter & { readonly isDump?: true },
 ): Promise<{ readonly backup: ChosenBackup; readonly warnings: readonly string[] }> {
-  if (Target !== undefined && !backupTargetByName(view.catalog, Target))
+  if (Target !== undefined && !backupTargetByName(view.catalog, Target)) {
     throw notFound('backup target', Target)
+  }
   const repositories = repositoriesFor(view, owner).filter(
     (it) => (Target ?? it.Target) === it.Target,
   )

@@ -170,8 +170,9 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       snapshots,
     )
     const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
-    if (backup === undefined)
+    if (backup === undefined) {
       throw noState(Address, backups.length > 0 ? `none matches ${Confirmed ?? At}` : undefined)
+    }
     const reached: ReachedTarget = { ...place, Password, credentials }
     return {
       reached,

@@ -99,8 +99,9 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
 function destinationOf(context: ApiContext, view: ClusterView, reference: string): NodeView {
   const { id } = findNode(view, reference, context.deps.node.self)
   const node = nodeById(view.catalog, id) as NodeView
-  if (node.state === 'down')
+  if (node.state === 'down') {
     throw conflict(`cannot restore on ${node.name}`, 'it is down', 'choose another with --node')
+  }
   return node
 }
 

@@ -50,8 +50,9 @@ export function scopeOf(
   const stored = (From || Empty) && waiting.length === 1 ? waiting[0] : onlyHome(view, selection)
   const owner = stored ?? unstoredVolume(generateId(context.deps.random), name)
   const isKnown = listCopies(view, owner).length + repositoriesFor(view, owner).length > 0
-  if (!stored && (selection.node !== null || !(isKnown || usesByName(catalog).has(name))))
+  if (!stored && (selection.node !== null || !(isKnown || usesByName(catalog).has(name)))) {
     throw notFound('volume', reference)
+  }
   if (As !== undefined) {
     if (Empty) throw badRequest('an empty volume needs no restore', undefined, 'leave out --as')
     const group = groupOf(catalog, newVolume(context, view, As))
@@ -74,8 +75,9 @@ function newVolume(context: ApiContext, view: ClusterView, name: string): Volume
   const named = volumesNamed(view.catalog, name)
   const volume = named[0] ?? unstoredVolume(generateId(context.deps.random), name)
   const hasData = listCopies(view, volume).some((it) => it.Folder === dataFolder && it.HasData)
-  if (named.some(({ home }) => home !== null) || (hasData && named.length === 0))
+  if (named.some(({ home }) => home !== null) || (hasData && named.length === 0)) {
     throw conflict(`a volume ${name} already exists`, undefined, 'choose another name with --as')
+  }
   return requireIdle(view, volume)
 }
 

@@ -53,8 +53,9 @@ export async function chooseSources(
   const [named] = owners
   const copy = From === undefined ? undefined : findDiskCopy(view, named, From)
   const At = From ?? wanted.At
-  if (!isBackupWanted && !isRenamed && !Empty && (At ?? Target ?? Confirmed) === undefined)
+  if (!isBackupWanted && !isRenamed && !Empty && (At ?? Target ?? Confirmed) === undefined) {
     for (const owner of owners) rejectNewerCopy(view, owner)
+  }
   const { sources, warnings }: ChosenSources = Empty
     ? { sources: [{ kind: 'empty', owner: named }], warnings: [] }
     : copy !== undefined
@@ -66,10 +67,12 @@ export async function chooseSources(
     for (const source of sources) rejectDump(view, source)
     warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source)))
   }
-  if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven')
+  if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven') {
     warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
-  if (leftOut.length > 0)
+  }
+  if (leftOut.length > 0) {
     warnings.push(`the task also uses volume ${listOf(leftOut)}, which keeps its present data`)
+  }
   return { sources, warnings: [...new Set(warnings)] }
 }
 
@@ -115,10 +118,12 @@ function diskSource(
   }
   const copy = nearest(owner, chosen)
   // Otherwise it belongs to another restore or move.
-  if (copy !== undefined && nearest(named, copy)?.ID === chosen.ID)
+  if (copy !== undefined && nearest(named, copy)?.ID === chosen.ID) {
     return { kind: 'copy', owner, copy }
-  if (hasNeverHadData(view, owner) || wasLeftEmpty(view, owner, chosen))
+  }
+  if (hasNeverHadData(view, owner) || wasLeftEmpty(view, owner, chosen)) {
     return { kind: 'empty', owner }
+  }
   throw withoutPartner(named, owner, `has no copy of that time on ${chosen.Node}`)
 }
 
@@ -223,8 +228,9 @@ async function chooseOne(
     if (!hasStatus(error, 404)) throw error
     const isAccessory =
       hasNeverHadData(view, owner) && owners.some((it) => !hasNeverHadData(view, it))
-    if (isAccessory && !snapshotId.safeParse(filter.At).success)
+    if (isAccessory && !snapshotId.safeParse(filter.At).success) {
       return { sources: [{ kind: 'empty', owner }], warnings: [] }
+    }
     throw owner === owners[0]
       ? error
       : withoutPartner(owners[0], owner, 'has no backup of that time')

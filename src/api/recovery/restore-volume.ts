@@ -172,12 +172,15 @@ function requireEmptiable(view: ClusterView, volume: VolumeView, node: NodeView 
   }
   const record = node && view.observed.volumes.get(node.id)?.get(name)
   const classes = (usesByName(view.catalog).get(name) ?? []).map(({ mount }) => mount.class)
-  if (body.IsShared || record?.isShared || classes.includes('shared'))
+  if (body.IsShared || record?.isShared || classes.includes('shared')) {
     refuse('it is on shared storage')
-  if (home === null && classes.length > 0 && !classes.includes('kept') && volume.version === 0)
+  }
+  if (home === null && classes.length > 0 && !classes.includes('kept') && volume.version === 0) {
     refuse('it has no home, because each node has a copy of its own')
-  if (record?.device !== undefined && record.hasData)
+  }
+  if (record?.device !== undefined && record.hasData) {
     refuse(`meshd removes no files from ${record.device}`)
+  }
 }
 
 /** A transfer has a time limit, and undoes itself. It needs a live copy in a folder that meshd can replace. */
@@ -223,14 +226,16 @@ function requireCopyable(
   for (const source of sources) {
     if (source.kind !== 'copy') continue
     const { Kind, Node, NodeID } = source.copy
-    if (Kind === 'live' && !isRenamed)
+    if (Kind === 'live' && !isRenamed) {
       refuse(`${Node} has the live copy`, `meshctl volume move ${source.owner.name} ${node.name}`)
+    }
     const writer = source.copy.Folder === dataFolder && findWriter(view, source.owner.name, NodeID)
-    if (writer)
+    if (writer) {
       refuse(
         `${writer} writes to the copy on ${Node}`,
         `\`meshctl service stop ${writer}\`; or \`meshctl backup run ${writer}\`, and leave out --from`,
       )
+    }
   }
 }
 

@@ -136,8 +136,9 @@ export class ApiContext {
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
         if (refusal.ref.kind === 'fence') return lostRace('another network was created')
-        if (refusal.ref.kind === repositoryKind)
+        if (refusal.ref.kind === repositoryKind) {
           return lostRace('the leader has added a repository')
+        }
         return conflict(`${refusal.ref.kind} ${refusal.ref.id} already exists`)
     }
   }

@@ -148,10 +148,11 @@ class MemberAgent extends Agent {
     const socket = connect({ ...tlsOptions, ...where, timeout: 10_000 })
     socket.once('secureConnect', () => {
       const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
-      if ('refused' in peer)
+      if ('refused' in peer) {
         socket.destroy(new Error(`the peer is not a cluster member: ${peer.refused}`))
-      else if (peer.nodeId !== expectedNode)
+      } else if (peer.nodeId !== expectedNode) {
         socket.destroy(new Error('a different node has this address'))
+      }
     })
     return socket
   }

@@ -221,8 +221,9 @@ export function fieldError(
   input: unknown,
 ): SwarmError | null {
   const text = path.map(String).join('.')
-  if (subject === 'swarm spec' && text === 'Name')
+  if (subject === 'swarm spec' && text === 'Name') {
     return engineError('swarm spec must be named "default"')
+  }
   const rule = fieldRules.find(([pattern]) => pattern.test(text))?.[1]
   const value = path.reduce(
     (outer, key) => (outer as Record<PropertyKey, unknown> | undefined)?.[key],

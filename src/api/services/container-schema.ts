@@ -74,8 +74,9 @@ const mounts = z
     for (const { Target } of value) {
       const path = posix.join(Target, '.')
       if (path === '/') context.addIssue({ code: 'custom', message: 'cannot mount over /' })
-      if (seen.has(path))
+      if (seen.has(path)) {
         context.addIssue({ code: 'custom', message: `duplicate mount point: ${path}` })
+      }
       seen.add(path)
     }
   })
@@ -104,8 +105,9 @@ function mountProblem(value: MountFields): string | null {
   const Type = value.Type || 'bind'
   if (Type === 'bind' && !isPath(Source)) return 'a bind mount needs an absolute path as its Source'
   if (Type === 'tmpfs' && Source !== '') return 'a tmpfs mount takes no Source'
-  if (Type === 'volume' && Source.startsWith('/'))
+  if (Type === 'volume' && Source.startsWith('/')) {
     return 'the Source of a volume must be a name, not a path'
+  }
   const options = { bind: 'BindOptions', volume: 'VolumeOptions', tmpfs: 'TmpfsOptions' } as const
   const mismatched = Object.entries(options).find(
     ([type, name]) => type !== Type && !isZeroValue(value[name]),
@@ -232,6 +234,7 @@ const containerFields: z.ZodType<ContainerSpec> = z.strictObject({
  */
 export const containerSpecSchema = containerFields.superRefine((spec, context) => {
   const found = validateTemplates(spec)
-  if (found !== null)
+  if (found !== null) {
     context.addIssue({ code: 'custom', message: found.problem, path: [...found.path] })
+  }
 })

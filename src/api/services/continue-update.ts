@@ -131,8 +131,9 @@ const hasGivenUp = ({ mode }: ServiceView, tasks: TaskView[]): boolean =>
 function runsOnlyTarget(service: ServiceView, tasks: TaskView[]): boolean {
   const target = rollbackSpecOf(service.body)
   const running = tasks.filter(({ state }) => state === 'running')
-  if (target === undefined || running.some((task) => hasCurrentContainer(task, service)))
+  if (target === undefined || running.some((task) => hasCurrentContainer(task, service))) {
     return false
+  }
   return running.some((task) => hasContainerOf(task, target))
 }
 

@@ -74,8 +74,9 @@ export function withAuthOfUpdate<Spec extends HasTemplate>(
   old: Pick<Service, 'Spec' | 'PreviousSpec'>,
 ): SpecWithAuth<Spec> {
   if (headerOf(req) !== '') return withRegistryAuth(spec, registryAuthOf(req))
-  if (from && from !== 'spec' && from !== 'previous-spec')
+  if (from && from !== 'spec' && from !== 'previous-spec') {
     throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
+  }
   const source = from === 'previous-spec' ? old.PreviousSpec : old.Spec
   const stored = source?.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
   return withRegistryAuth(spec, stored ?? null, source)

@@ -235,8 +235,9 @@ function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortC
 
 function checkTrafficLabels(service: Service): void {
   const found = findLabelConflict(viewOfDraft('', { claims: [], body: toJson(service) }))
-  if (found !== null)
+  if (found !== null) {
     throw badRequest(`label ${found.label} cannot work on this service`, found.why, found.hint)
+  }
 }
 
 function checkCanaryKeepsLabel({ Spec: { Name, Labels }, Stable }: Service): void {

@@ -99,8 +99,9 @@ function clusterWarnings(view: ClusterView, self: string): readonly string[] | n
   )
   for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
-    if (isUdpBlocked === true && !isOutboundOnly(view, id) && !describeFamilyGap(view, self, id))
+    if (isUdpBlocked === true && !isOutboundOnly(view, id) && !describeFamilyGap(view, self, id)) {
       warnings.push(udpWarning(meta.name, meta.gossipAddress))
+    }
     if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
   }
   const own = nodeById(view.catalog, self)

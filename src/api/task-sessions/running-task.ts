@@ -64,8 +64,9 @@ function tasksFor(view: ClusterView, reference: string, self: string): TaskView[
   if (parent !== undefined) {
     const tasks = tasksOfService(view.catalog, parent.id)
     const { Global, GlobalJob } = parent.body.Spec.Mode ?? {}
-    if (/^\d+$/.test(place) && !Global && !GlobalJob)
+    if (/^\d+$/.test(place) && !Global && !GlobalJob) {
       return tasks.filter(({ body }) => visibleSlot(body) === Number(place))
+    }
     const node = unlessMissing(() => findNode(view, place, self))
     if (node !== undefined) return tasks.filter((task) => task.node === node.id)
   }

@@ -89,21 +89,24 @@ export function serveSession(
 /** Converts the failure of a `TaskAccess`. */
 export function toApiError(error: unknown, what: string): ApiError {
   if (error instanceof ApiError) return error
-  if (isEngineFault(error) && error.fault.code === 'engine/no-such-container')
+  if (isEngineFault(error) && error.fault.code === 'engine/no-such-container') {
     return notRunning(`${what}: it is not running`)
+  }
   const { why, hint } = causeOf(error)
-  if (isUnreachable(error))
+  if (isUnreachable(error)) {
     return unavailable(
       what,
       `the engine of its node does not respond (${why})`,
       sessionRemedies.runDoctor,
     )
+  }
   return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...(hint && { hint }) })
 }
 
 function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {
-  if (!stream.destroyed && !stream.closed)
+  if (!stream.destroyed && !stream.closed) {
     stream.respond({ ':status': status }, { waitForTrailers })
+  }
 }
 
 const readJson = async <T>(stream: ServerHttp2Stream, schema: z.ZodType<T>): Promise<T> =>

@@ -59,17 +59,20 @@ export class TaskSessions {
     const [, name = '', portText] = sessionPath.exec(path) ?? []
     const port = portText === undefined ? null : Number(portText)
     // With a request body, Node passes a wrapper and not the socket.
-    if (req.headers.upgrade !== sessionProtocol || head.length > 0 || !(socket instanceof Socket))
+    if (req.headers.upgrade !== sessionProtocol || head.length > 0 || !(socket instanceof Socket)) {
       throw badRequest(`${path} needs an upgrade to ${sessionProtocol}, without a body`)
+    }
     if (port !== null && port > 65_535) throw badRequest(`invalid port ${port}`)
     if (caller.kind !== 'peer') this.#context.requireManager()
     const task = taskById(deps.view().catalog, name.slice(name.lastIndexOf('.') + 1))
     const isLocal = task?.node === deps.node.self
-    if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal))
+    if (!task?.node || containerName(task) !== name || (caller.kind === 'peer' && !isLocal)) {
       throw notRunning(`task ${name} is not running`)
+    }
     this.#track(socket)
-    if (!isLocal)
+    if (!isLocal) {
       return this.#relay(socket, await this.#upgradeOn(task.node, task, path as `/tasks/${string}`))
+    }
     const { serveSession, toApiError } = await import('./session-server.ts')
     const access = await deps.taskAccess(task.id).catch((error: unknown) => {
       throw toApiError(error, `cannot reach task ${name}`)

@@ -62,8 +62,9 @@ function describeDeferred(catalog: CatalogReader, service: ServiceView): string 
 /** Returns the warnings for a write that begins, continues or skips a canary. */
 export function stableVersionWarnings(catalog: CatalogReader, service: ServiceView): string[] {
   const { stable, name } = service
-  if (skipsCanary(catalog, service))
+  if (skipsCanary(catalog, service)) {
     return [`this update of ${name} has no canary and is not judged, because no old task runs`]
+  }
   if (stable === null || service.body.Stable?.IsSuperseded === true) return []
   const deferred = describeDeferred(catalog, service)
   const foreign = deferredChangesOf(service).labels.filter((it) => isReadByOthers(catalog, it))

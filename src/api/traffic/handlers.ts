@@ -104,12 +104,13 @@ export const rebalanceService: ApiHandler<'POST /services/{}/rebalance'> = async
     const state = trafficStateOf(view.catalog, service.id)
     const { Move } = state.Rebalance ?? {}
     if (replicasOf(state, service) < 2) throw conflict(what, 'it has fewer than two replicas')
-    if (Move === undefined && movableTasksOf(view, service) === null)
+    if (Move === undefined && movableTasksOf(view, service) === null) {
       throw conflict(
         what,
         'it is being updated, or lacks a task',
         `see \`meshctl service ps ${service.name}\``,
       )
+    }
     const Rebalance = { ...(Move && { Move }), IsRequested: true } as const
     return context.write([storeTrafficState(view.catalog, service.id, { ...state, Rebalance })])
   })

@@ -16,8 +16,9 @@ export function renderTraffic(
   const state = trafficStateOf(catalog, service.id)
   const { Decisions = [], Rebalance } = state
   const { mode } = service
-  if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0 && !Rebalance)
+  if (!hasTrafficLabel(service.mesh.traffic) && Decisions.length === 0 && !Rebalance) {
     return undefined
+  }
   const canary = canaryOnTrial(state, service)
   return {
     ...(canary && { Canary: renderCanary(catalog, canary, service) }),

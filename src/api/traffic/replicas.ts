@@ -40,8 +40,9 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
   const stored = before.body.Spec.Mode?.Replicated?.Replicas ?? 0
   const { sleep, scale } = before.mesh.traffic
   const asSubmitted = { spec, warnings: [] }
-  if ((sleep ?? scale) === null || stored === 0 || modeView(spec.Mode).kind !== 'replicated')
+  if ((sleep ?? scale) === null || stored === 0 || modeView(spec.Mode).kind !== 'replicated') {
     return asSubmitted
+  }
   const kept = { ...spec, Mode: { Replicated: { Replicas: stored } } }
   const state = trafficStateOf(catalog, before.id)
   const submitted = spec.Mode?.Replicated?.Replicas

@@ -124,8 +124,9 @@ async function detachFolder(
     return 'unlinked'
   }
   await emptyFolder(paths.data, new AbortController().signal)
-  for (const entry of await readdir(paths.directory))
+  for (const entry of await readdir(paths.directory)) {
     if (entry !== basename(paths.data)) await removeTree(join(paths.directory, entry))
+  }
   return 'emptied'
 }
 
@@ -150,8 +151,9 @@ async function releaseVolume(
     }))
   }
   for (const { Id, State, task } of containers) {
-    if (task?.hasEnded !== false && State !== 'running')
+    if (task?.hasEnded !== false && State !== 'running') {
       await engine.delete(`/containers/${Id}`, stoppingTasksTimeoutMs)
+    }
   }
   return []
 }
@@ -179,8 +181,9 @@ export async function pruneVolumes(
   const { catalog, observed } = context.localView()
   const names = [...(observed.volumes.get(context.deps.node.self)?.keys() ?? [])]
   const hasKept = volumesOf(catalog).length > 0 || ofSleepers.size > 0 || names.some(isKept)
-  if (!hasKept || !(await engine.prunesNamedVolumes(req.url ?? '/')))
+  if (!hasKept || !(await engine.prunesNamedVolumes(req.url ?? '/'))) {
     return engine.forward(req, res)
+  }
   const filters = parseFilters(query, ['label', 'label!', 'all'])
   const dangling = formatFilters(new Map([['dangling', ['true']]]))
   const { Volumes } = volumesSchema.parse(await engine.json(`/volumes?filters=${dangling}`))

@@ -45,8 +45,9 @@ export function findPlace(view: ClusterView, reference: string, self?: NodeId): 
   const [up, ...more] = nodesOf(view.catalog).filter(
     ({ id, name }) => name === reference && !isNodeLost(view, id),
   )
-  if (up !== undefined && more.length === 0 && nodeById(view.catalog, reference) === undefined)
+  if (up !== undefined && more.length === 0 && nodeById(view.catalog, reference) === undefined) {
     return up.id
+  }
   return nodeId(findObject(view.catalog, 'node', reference, nodeNameOf).id)
 }
 

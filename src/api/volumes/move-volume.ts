@@ -40,8 +40,9 @@ export const moveVolume: ApiHandler<'POST /mesh/volumes/{}/move'> = async (conte
     const running = volume.body.Transfer
     const group = groupOf(view.catalog, volume)
     const Volumes = group.volumes.map(({ name }) => name)
-    if (running?.Source.Kind === 'node' && running.To === To)
+    if (running?.Source.Kind === 'node' && running.To === To) {
       return { ID: firstIdOf(running), Volumes }
+    }
     if (To === volume.home) {
       if (running !== undefined) await context.write(cancelChanges(view, running.Id, now))
       return { ID: '', Volumes }
@@ -75,16 +76,19 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
     const why = `it is already being copied to ${nameOfNode(view, body.Transfer.To)}`
     refuse(why, `wait for that; meshctl volume inspect ${name} shows the progress`)
   }
-  if (home === null || body.Setup !== undefined)
+  if (home === null || body.Setup !== undefined) {
     return refuse('no node has its data yet', `see meshctl volume inspect ${name}`)
+  }
   if (isDown(home)) {
     const hint = `start that node again; if it is lost, ${adviseRestore(view, volume)}`
     refuse(`its home ${nameOfNode(view, home)} is down`, hint)
   }
   const node = nodeById(view.catalog, to)
   if (isDown(to)) refuse(`${target} is down`, 'see meshctl node ls')
-  if (node?.availability === 'drain')
+  if (node?.availability === 'drain') {
     refuse(`${target} is drained`, `meshctl node update --availability active ${target}`)
-  if (volumesNamed(view.catalog, name).some((other) => other.home === to))
+  }
+  if (volumesNamed(view.catalog, name).some((other) => other.home === to)) {
     refuse(`${target} is the home of another volume of that name`, 'choose another node')
+  }
 }

@@ -46,8 +46,9 @@ export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (contex
   const copies = copiesOf(view, name).filter((copy) => node === null || copy.node.id === node)
   let Warnings: string[] = []
   if (folder !== undefined) {
-    if (node === null || !copies[0]?.record.folders?.includes(folder))
+    if (node === null || !copies[0]?.record.folders?.includes(folder)) {
       throw notFound('volume', request.reference)
+    }
     requireNoTransfer(view, name)
     if (!isForced) requireNoRisk(view, name, (it) => it.NodeID === node && it.Folder === folder)
     await removeCopy(context, name, node, folder)
@@ -63,8 +64,9 @@ export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (contex
   } else if (volume === undefined && copies.length === 0) {
     throw notFound('volume', request.reference)
   } else {
-    if (node !== null && volumesNamed(view.catalog, name).length === 0)
+    if (node !== null && volumesNamed(view.catalog, name).length === 0) {
       requireNoSleeper(view, name, node)
+    }
     if (node === null) requireUnused(view, name, volume)
     else if (!isForced) requireNoRisk(view, name, ({ NodeID }) => NodeID === node)
     const filled = copies.filter(({ record }) => hasCopy(record) && !record.isShared)
@@ -154,12 +156,14 @@ export async function removeDockerVolume(
     const local = `\`meshctl volume rm ${name}@${nameOfNode(current, self)}\` removes only what this node has; `
     throw conflict(what, why, `${exists ? local : ''}${whole}`)
   }
-  if (!context.isManager)
+  if (!context.isManager) {
     throw unavailable(what, 'it has a home in the cluster, which only a manager can end', whole)
+  }
   const warnings = await removeHome(context, current, own, false)
   // The response of Docker's API has no place for them.
-  for (const reason of warnings)
+  for (const reason of warnings) {
     context.deps.log.warn({ volume: name, reason }, 'data of a removed volume remains')
+  }
   res.writeHead(204).end()
 }
 
@@ -272,8 +276,9 @@ function endHome(
   if (volume === undefined) return []
   if (volume.epoch !== epoch) throw conflict(`volume ${name} got another home during its removal`)
   // A service that was deployed in the meantime may have a task on the home already.
-  if (usesOf(view, name, volume).some(wantsTasks))
+  if (usesOf(view, name, volume).some(wantsTasks)) {
     return [updateVolume(volume, adoptedVolume(volume, home, 'empty'))]
+  }
   if (!hasRemainingData) return [deleteVolume(volume)]
   // Without this object, the next service would find the remaining data and start on it.
   const fresh = { Name: name, Home: null, Epoch: 1, Services: [], Setup: 'empty' } as const
@@ -295,8 +300,11 @@ async function removeCopies(
     (a, b) => Number(isReachable(view, a)) - Number(isReachable(view, b)),
   )
   for (const node of downFirst) await removeCopy(context, name, node)
-  if (copiesOf(view, name).some(({ node, record }) => hasCopy(record) && !nodes.includes(node.id)))
+  if (
+    copiesOf(view, name).some(({ node, record }) => hasCopy(record) && !nodes.includes(node.id))
+  ) {
     return
+  }
   await retryOnContention(context, async (current) => {
     const unused = volumesNamed(current.catalog, name).filter(
       (volume) => volume.home === null && !usesOf(current, name, volume).some(wantsTasks),

@@ -40,8 +40,9 @@ export class DaemonEndpoint implements Disposable {
 
   /** @throws ClientError if ssh cannot connect. Other addresses are dialled by the first request. */
   static async open(address: DaemonAddress): Promise<DaemonEndpoint> {
-    if (address.kind === 'unix')
+    if (address.kind === 'unix') {
       return new DaemonEndpoint(address, { socketPath: address.path }, plainAgent, null)
+    }
     if (address.kind === 'ssh') {
       const { openSshTunnel } = await import('./ssh-tunnel.ts')
       const tunnel = await openSshTunnel(address).catch((error: Error) => {

@@ -78,8 +78,9 @@ export class TaskSession implements Disposable {
       run: async (onOutput) => {
         const decoder = new LogFrameDecoder()
         try {
-          for await (const chunk of stream)
+          for await (const chunk of stream) {
             for (const frame of decoder.decode(chunk as Buffer)) await onOutput(frame)
+          }
         } catch {
           throw this.#lost()
         }

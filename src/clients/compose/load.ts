@@ -83,8 +83,9 @@ class ProjectLoader {
     }
     const model = this.#loadFiles(files, scope, [], null)
     if (this.#diagnostics.hasErrors) return null
-    if (Object.keys(model.services ?? {}).length === 0)
+    if (Object.keys(model.services ?? {}).length === 0) {
       reject(wholeFile(first), 'no services are defined')
+    }
     const profiles = this.#options.profiles ?? lookup('COMPOSE_PROFILES')?.split(',') ?? []
     const extensions = Object.fromEntries(this.#extensions)
     return finishProject(model, {
@@ -106,8 +107,9 @@ class ProjectLoader {
     const lookup = this.#withEnvFiles(undefined, shell, null)
     const message = 'variables are taken from this file, which docker stack does not read'
     return (name) => {
-      if (lookup(name) !== shell.lookup(name))
+      if (lookup(name) !== shell.lookup(name)) {
         this.#diagnostics.warnOfDifference(wholeFile(resolvePath('.env', shell)), message)
+      }
       return lookup(name)
     }
   }
@@ -154,8 +156,9 @@ class ProjectLoader {
         const own = fileShape.read(document, scope)
         const included = this.#loadIncludes(own, scope, [...chain, file])
         const services = { ...own.services }
-        for (const name of Object.keys(services))
+        for (const name of Object.keys(services)) {
           services[name] = this.#extend({ file, model: own, scope }, name, [])
+        }
         return fileShape.merge(included, { ...own, services }, mergeScope(scope, false))
       })
     })
@@ -192,16 +195,18 @@ class ProjectLoader {
       const model = document === undefined ? {} : fileShape.read(document, scope)
       baseSource = { file: base.file, model, scope }
     }
-    if (entryOf(baseSource.model.services, baseName) === undefined)
+    if (entryOf(baseSource.model.services, baseName) === undefined) {
       reject(at, `${base.file ?? 'this file'} has no service ${baseName}`)
+    }
     const inherited = this.#extend(baseSource, baseName, [...chain, id])
     return serviceShape.merge(inherited, service, mergeScope(source.scope, false))
   }
 
   #keepExtensions(document: YamlValue, scope: FileScope): void {
     if (document.kind !== 'mapping') return
-    for (const [key, value] of document.entries)
+    for (const [key, value] of document.entries) {
       if (key.startsWith('x-')) this.#extensions.set(key, anything.read(value, scope))
+    }
   }
 
   #parse(file: string, scope: FileScope, from: SourcePosition | null): YamlValue[] {
@@ -212,8 +217,9 @@ class ProjectLoader {
   }
 
   #read(file: string, at: SourcePosition | null): string {
-    if (++this.#fileReads > maxFileReads)
+    if (++this.#fileReads > maxFileReads) {
       reject(at ?? wholeFile(file), `more than ${maxFileReads} files are included or extended`)
+    }
     const content = this.#options.readFile(file)
     if (typeof content !== 'string') return new TextDecoder().decode(content)
     reject(at ?? wholeFile(file), `cannot read ${at === null ? 'the file' : file}: ${content}`)

@@ -107,8 +107,9 @@ export function networkKeysOf(service: ComposeService): readonly string[] {
 }
 
 function referencesOf(service: ComposeService, kind: ResourceKind): [string, SourcePosition][] {
-  if (kind === 'networks')
+  if (kind === 'networks') {
     return networkKeysOf(service).map((key) => [key, positionOf(service.networks ?? service, key)])
+  }
   const entries =
     kind === 'volumes' ? service.volumes?.filter(({ type }) => type === 'volume') : service[kind]
   return (entries ?? []).flatMap((entry) =>
@@ -143,8 +144,9 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
   const variables = new Map<string, string>()
   for (const file of envFiles) {
     const { path = '', required = true, format } = file
-    if (required || typeof context.readFile(path) !== 'string')
+    if (required || typeof context.readFile(path) !== 'string') {
       read(variables, path, format || 'service', positionOf(file))
+    }
   }
   const labels = new Map<string, string>()
   for (const path of labelFiles) read(labels, path, 'compose', positionOf(service, 'label_file'))
@@ -169,8 +171,9 @@ function withShellValues(
   { shell, scope }: ProjectContext,
 ): Readonly<Record<string, string | null>> {
   const names = Object.keys(environment).filter((name) => environment[name] === '' && shell(name))
-  if (scope.isSwarmCompatible)
+  if (scope.isSwarmCompatible) {
     return { ...environment, ...Object.fromEntries(names.map((name) => [name, shell(name) ?? ''])) }
+  }
   for (const name of names) {
     const message = `${name} is empty, while docker stack gives it the value that it has in the shell`
     scope.diagnostics.warnOfDifference(positionOf(service.environment ?? service, name), message)
@@ -185,8 +188,9 @@ function checkReferences(
 ): void {
   for (const kind of resourceKinds) {
     for (const [key, at] of referencesOf(service, kind)) {
-      if (!Object.hasOwn(project[kind], key))
+      if (!Object.hasOwn(project[kind], key)) {
         diagnostics.error(at, `${key} is not defined under the top-level key ${kind}`)
+      }
     }
   }
 }

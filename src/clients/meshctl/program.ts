@@ -100,8 +100,9 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
     .filter((noun) => ['service', 'stack'].includes(noun.name()))
     .filter(({ commands }) => commands.some((verb) => verb.name() === name))
     .map((noun) => `\`meshctl ${noun.name()} ${name}\``)
-  if (meant.length > 0)
+  if (meant.length > 0) {
     program.showSuggestionAfterError(false).showHelpAfterError(`try: ${meant.join(' or ')}`)
+  }
   program.helpInformation = () => overview
   addDockerAliases(program)
   addConnectionFlags(program, connection)

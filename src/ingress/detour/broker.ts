@@ -119,8 +119,9 @@ export class DetourBroker<Worker> {
     const { clock } = this.#deps
     const { id, caller, callee, port, affinity, wantsSocket } = request
     const worker = this.#callable.get(callee)?.at(-1)
-    if (worker === undefined || caller === callee || this.#isStopped || !this.#admit(caller))
+    if (worker === undefined || caller === callee || this.#isStopped || !this.#admit(caller)) {
       return this.#deps.post(requester, { kind: 'granted', id, token: null })
+    }
     const token = createToken()
     const callerToken = wantsSocket ? null : createToken()
     const pending: PendingDetour<Worker> = {

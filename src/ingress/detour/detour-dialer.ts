@@ -103,8 +103,9 @@ export class DetourDialer {
     if (signal?.kind === 'grant') requests.reply(relay, signal.id, { token: signal.token })
     else if (signal?.kind === 'deny') requests.reply(relay, signal.id, null)
     else if (signal?.kind === 'closing') this.#onClosing(from)
-    else if (signal?.kind === 'call')
+    else if (signal?.kind === 'call') {
       this.#deps.send({ kind: 'called', call: { ...signal, relay } })
+    }
   }
 
   /** Like `SecureChannels.connect`, on the given way. */

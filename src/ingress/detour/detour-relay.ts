@@ -119,8 +119,9 @@ export class DetourRelay {
         ? new BidirectionalCopy(streams, { onFinished })
         : new ClosingCopy(streams, onFinished, this.#context.clock)
     // The other ports have PINGs, by which their ends notice a dead peer.
-    for (const socket of parties.port === 'control' ? Object.values(streams) : [])
+    for (const socket of parties.port === 'control' ? Object.values(streams) : []) {
       socket.watch(this.#context.clock, () => copy.reset('timed-out'))
+    }
     this.#joined.set(copy, parties)
     copy.start()
   }
@@ -169,8 +170,9 @@ export class DetourRelay {
     const after = isOffered ? [...before, client] : before.filter((other) => other !== client)
     if (after.length === 0) this.#offers.delete(node)
     else this.#offers.set(node, after)
-    if (isOffered || after.length === 0)
+    if (isOffered || after.length === 0) {
       this.#context.send({ kind: 'callable', node, isCallable: isOffered })
+    }
   }
 }
 

@@ -82,8 +82,9 @@ export function decodeSignal(payload: Uint8Array): DetourSignal | null {
 function decodeRequest(bytes: Buffer): DetourRequest {
   const port = ports[bytes.readUInt8(1)]
   const node = bytes.toString('latin1', nodeAt)
-  if (port !== undefined && isId(node))
+  if (port !== undefined && isId(node)) {
     return { node: nodeId(node), port, affinity: bytes.readUInt8(2) }
+  }
   throw new MeshError({ code: 'tunnel/malformed', reason: 'a signal names no port of a node' })
 }
 

@@ -213,8 +213,9 @@ class NetworkNames {
     const { isAttachable, gateway, services, ranges } = this.network
     if (!isAttachable || address === gateway) return false
     if (services.some(({ vip }) => vip === address)) return false
-    if (ranges.some(({ node, range }) => node !== this.#self && isInCidr(address, range)))
+    if (ranges.some(({ node, range }) => node !== this.#self && isInCidr(address, range))) {
       return false
+    }
     return (this.#endpointAt(address)?.state ?? 'down') === 'down'
   }
 

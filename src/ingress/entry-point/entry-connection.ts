@@ -181,9 +181,9 @@ export class EntryConnection implements StreamHandler {
     if (!this.#isCounted && !this.#countHandshake()) return this.#abort(tooManyHandshakes)
     const result = parseClientHello(this.#buffer.subarray(0, this.#length))
     if (result.kind === 'incomplete') this.#neededBytes = result.neededBytes
-    else if (result.kind === 'invalid')
+    else if (result.kind === 'invalid') {
       this.#refuse(alerts.decodeError, 'the ClientHello is malformed')
-    else this.#routeTls(result)
+    } else this.#routeTls(result)
   }
 
   #countHandshake(): boolean {
@@ -208,8 +208,9 @@ export class EntryConnection implements StreamHandler {
     const isPassthrough = tcp?.route.tls === 'passthrough'
     const fallback = this.#routes.matchFallback(serverName, isChallenge && !isPassthrough)
     if (fallback !== undefined) return this.#relay(fallback)
-    if (this.#isPostgres && tcp === undefined)
+    if (this.#isPostgres && tcp === undefined) {
       return this.#refuse(alerts.unrecognizedName, 'no TCP route has this name')
+    }
     // A task behind a passthrough route may order its own certificates.
     if (isPassthrough) return this.#relay(tcp)
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
@@ -218,9 +219,9 @@ export class EntryConnection implements StreamHandler {
     const { requirements } = this.#routes
     const requirement = tcp ? requirements.ofRoute(tcp.route) : requirements.ofHost(serverName)
     const acceptor = acceptors.forName(serverName, requirement)
-    if (acceptor === null)
+    if (acceptor === null) {
       this.#refuse(alerts.internalError, 'no usable certificate or TLS options')
-    else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
+    } else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
     else this.#terminateTcp(acceptor, protocols, tcp)
   }
 
@@ -242,8 +243,9 @@ export class EntryConnection implements StreamHandler {
     const { serverName, protocols: offered } = hello
     const protocol = [...httpProtocols, 'http/1.0'].find((each) => offered.includes(each)) ?? null
     // RFC 7301 §3.2. It keeps a client of another protocol from being redirected to HTTP.
-    if (protocol === null && offered.length > 0)
+    if (protocol === null && offered.length > 0) {
       return this.#refuse(alerts.noProtocol, 'the client offers no HTTP protocol')
+    }
     this.#terminate(acceptor, protocol, (stream) => {
       const { version, cipher, certificates } = stream.describe()
       stream.tls = { version, cipher, certificates, serverName, protocols: offered, optionsId }

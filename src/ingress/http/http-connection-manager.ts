@@ -133,8 +133,9 @@ export class HttpConnectionManager {
       const { port, entryPoint } = connection.listener
       // Another program may serve the port of a removed entry point, which would answer only 404.
       const isRemoved = entryPoint !== null && this.context.deps.routes.listener(port) === undefined
-      if (isRemoved || (tls !== null && this.context.edge.isPassed(port, tls.serverName)))
+      if (isRemoved || (tls !== null && this.context.edge.isPassed(port, tls.serverName))) {
         connection.announceShutdown()
+      }
       if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }
     const silent = new Set<string>()
@@ -145,8 +146,9 @@ export class HttpConnectionManager {
         if (host.isDraining || this.context.isDraining) host.closeIdle(nowMs)
         host.sweep(nowMs)
         isIdle &&= host.isUnused
-        if (host.counters.inFlight > 0 && this.context.deps.isSilent?.(host.node))
+        if (host.counters.inFlight > 0 && this.context.deps.isSilent?.(host.node)) {
           silent.add(host.node)
+        }
       }
     }
     if (silent.size > 0) for (const each of this.#connections) each.leaveSilentNodes(silent)

@@ -112,8 +112,9 @@ function becomeUser(user: UserIds): string | null {
   const missing = (['CAP_SETUID', 'CAP_SETGID', 'CAP_KILL'] as const).filter(
     (name) => !includesCapability(permitted, name),
   )
-  if (missing.length > 0)
+  if (missing.length > 0) {
     return withRemedy(`meshd lacks ${missing.join(' and ')}`, hostRemedies.grantCapability)
+  }
   try {
     const unreachable = exposeFiles(user)
     if (unreachable !== null) return unreachable

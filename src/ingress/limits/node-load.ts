@@ -114,8 +114,9 @@ export class NodeLoad {
     if (this.#ownUnits <= this.#uncheckedUnits) return null
     const used = this.counts.total(totalCells.units)
     if (!this.#isOutsideMargins(used) && this.#headroom(used) < onsets.upstreams) {
-      if (this.counts.count(countTables.targets, target.countKey) > used / 4)
+      if (this.counts.count(countTables.targets, target.countKey) > used / 4) {
         return 'upstream-share'
+      }
     }
     const { perThread, perNode } = this.#deps.maxStreams
     if (holder.isProxy || used < perThread / 2) return null

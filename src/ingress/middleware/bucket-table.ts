@@ -62,8 +62,9 @@ export class BucketTable {
       const cell = Atomics.load(this.#cells, at)
       const fullAt =
         Math.max(now, cell >> timeBits === tag ? Number(cell & timeMask) : 0) + interval
-      if (fullAt - now > refill + Math.min(interval / 2, maxEarlyMicros))
+      if (fullAt - now > refill + Math.min(interval / 2, maxEarlyMicros)) {
         return (fullAt - now - refill) / 1000
+      }
       const next = (tag << timeBits) | (BigInt(fullAt) & timeMask)
       if (Atomics.compareExchange(this.#cells, at, cell, next) === cell) return 0
     }

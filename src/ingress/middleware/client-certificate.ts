@@ -18,8 +18,9 @@ export function passClientCertificate(config: ClientCertificateMiddleware): Midd
   const encode = ({ certificates }: ClientTls): (readonly [FieldName, Uint8Array])[] => {
     const fields: [FieldName, Uint8Array][] = []
     const join = (format: (der: Uint8Array) => string): string => certificates.map(format).join(',')
-    if (config.hasPem)
+    if (config.hasPem) {
       fields.push([pemName, ascii(join((der) => Buffer.from(der).toString('base64')))])
+    }
     if (hasInfo) fields.push([infoName, ascii(escapeQuery(join((der) => summarize(der, config))))])
     return fields
   }
@@ -29,8 +30,9 @@ export function passClientCertificate(config: ClientCertificateMiddleware): Midd
       fields.remove(pemName)
       fields.remove(infoName)
       if (tls === null || tls.certificates.length === 0) return null
-      for (const [name, value] of byConnection.getOrInsertComputed(tls, encode))
+      for (const [name, value] of byConnection.getOrInsertComputed(tls, encode)) {
         fields.add(name, value)
+      }
       return null
     },
   }

@@ -87,8 +87,9 @@ export class ForwardAuth implements MiddlewareStep {
     const user = fields.find(([name]) => name.toLowerCase() === userHeader?.toLowerCase())?.[1]
     if (user) request.userName = Buffer.from(user, 'latin1').toString()
     if (body.length > maxResponseBytes) return responseTooLarge
-    if (status === 401 && signInUrl !== undefined)
+    if (status === 401 && signInUrl !== undefined) {
       return { status: 302, reason: 'see the Location header', fields: [['Location', signInUrl]] }
+    }
     if (status >= 300) return { status, reason: '', fields: this.#resolveLocation(fields), body }
     // The client's own values go even if the server sends none, or it could claim to be anyone.
     for (let index = 0; index < request.fields.fieldCount; index++) {

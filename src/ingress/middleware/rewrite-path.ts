@@ -35,8 +35,9 @@ export function stripPrefixRegex(patterns: readonly string[]): MiddlewareStep {
       for (const pattern of compiled) {
         const matcher = pattern.matcher(path)
         const end = matcher.lookingAt() ? matcher.end() : 0
-        if (end > 0)
+        if (end > 0) {
           return strip(request, encodePath(path.slice(0, end)), encodePath(path.slice(end)))
+        }
       }
       return null
     },

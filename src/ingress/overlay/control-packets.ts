@@ -139,8 +139,9 @@ function icmpErrorType(packet: Uint8Array): number | null {
 function setChecksum(bytes: Uint8Array, at: number, start: number, end: number): void {
   bytes.fill(0, at, at + 2)
   let sum = 0
-  for (let next = start; next < end; next++)
+  for (let next = start; next < end; next++) {
     sum += (bytes[next] ?? 0) << ((next - start) % 2 === 0 ? 8 : 0)
+  }
   while (sum > 0xffff) sum = (sum & 0xffff) + (sum >>> 16)
   bytes.set([~sum >>> 8, ~sum], at)
 }

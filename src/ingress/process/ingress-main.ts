@@ -467,8 +467,9 @@ export class IngressMain {
   }
 
   #writeAccess({ lines, dropped }: AccessBatch): Promise<void> {
-    if (dropped > 0)
+    if (dropped > 0) {
       this.#deps.log.warn({ dropped }, 'dropped access log lines because the buffer was full')
+    }
     const readable = lines.map(({ startedAtMs, ...line }) => ({
       startedAt: new Date(startedAtMs).toISOString(),
       ...line,

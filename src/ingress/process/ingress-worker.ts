@@ -568,8 +568,9 @@ export class IngressWorker {
   #listenForPeers(): void {
     // Without a table, this node would refuse each peer after the handshake, and the peer would dial again.
     if (this.#identity === null || this.#routes.table === null) return
-    for (const [host, address] of this.#dataPaths)
+    for (const [host, address] of this.#dataPaths) {
       if (!this.#listeningHosts.has(host)) this.#listenOn(address)
+    }
   }
 
   #listenOn(address: BindAddress): void {

@@ -86,8 +86,9 @@ export class ListenSockets {
    * Accepts queued and new clients on the main thread, and passes their descriptors to `onClient`.
    */
   startAccepting(onClient: (client: number) => void): void {
-    for (const socket of this.#sockets.values())
+    for (const socket of this.#sockets.values()) {
       socket.standIn ??= createStandIn(socket.address, onClient)
+    }
   }
 
   /** Leaves new clients in the accept queue for the worker. */

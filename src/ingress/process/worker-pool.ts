@@ -177,9 +177,9 @@ export class WorkerPool {
   /** Asks a worker that reaches `node` for a detour to one of its daemon's ports. */
   findDetour(id: number, node: NodeId, port: DetourPort): void {
     const worker = this.#workers.find(({ peerStatus }) => peerStatus.get(node))
-    if (worker === undefined)
+    if (worker === undefined) {
       this.#options.events.onReport({ kind: 'detour-grant', id, grant: null })
-    else worker.handle.post({ kind: 'detour', message: { kind: 'find', id, node, port } })
+    } else worker.handle.post({ kind: 'detour', message: { kind: 'find', id, node, port } })
   }
 
   /** Makes the workers check their idle tunnels to `node` now. */

@@ -149,8 +149,9 @@ export class WorkerThreads {
     new Int32Array(limiterMemories[slot.index] ?? SharedCounts.allocateMemory()).fill(0)
     new ConnectionBalancer(balancerMemory, slot.index, systemClock).clear()
     this.#freeSlots.push(slot)
-    for (const address of this.#canHandOffTunnels ? [] : slot.sockets.addresses)
+    for (const address of this.#canHandOffTunnels ? [] : slot.sockets.addresses) {
       if (isDataPath(address, options)) slot.sockets.close(address)
+    }
     for (const orphan of this.#reclaim(slot.resources)) this.#rehome(orphan)
     this.#updateStandIns()
   }

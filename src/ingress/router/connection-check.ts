@@ -56,8 +56,9 @@ export class ConnectionCheck {
       const serverName = fields.text(hostFrom, domainTo).toLowerCase()
       const facts = { serverName, protocols: tls.protocols, clientHost: request.peerAddress }
       const requirement = requirements.ofHost(serverName)
-      if (requirement.id !== tls.optionsId || this.#routes.matchTls(facts) !== undefined)
+      if (requirement.id !== tls.optionsId || this.#routes.matchTls(facts) !== undefined) {
         return serverName === tls.serverName ? outdated : misdirected
+      }
       passed = { host: ascii(serverName), requirement }
       this.#passed.set(tls, passed)
     }

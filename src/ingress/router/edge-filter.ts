@@ -253,8 +253,9 @@ export class EdgeFilter {
     if (action.kind === 'ping') return handler.onDirectResponse(this.#context.edge.pingReply)
     if (action.kind === 'respond') {
       const { status } = action
-      if (status === edgeReplies.needsTls.status)
+      if (status === edgeReplies.needsTls.status) {
         return handler.onDirectResponse(edgeReplies.needsTls)
+      }
       const reason = status >= 500 ? edgeReplies.invalidRoute.reason : 'this route has no service'
       return handler.onDirectResponse({ status, reason })
     }
@@ -262,8 +263,9 @@ export class EdgeFilter {
     const route = this.#context.deps.routes.routeTo(action.upstream)
     if (route === undefined) return handler.onDirectResponse(localReplies.noTask)
     const { endpoints, port, hasServers } = route.upstream
-    if (hasServers && !countHop(request.fields))
+    if (hasServers && !countHop(request.fields)) {
       return handler.onDirectResponse(localReplies.loopDetected)
+    }
     const { stickyCookie } = action
     this.#action = action
     this.#stickyTask = stickyCookie ? stickyTaskOf(request.fields, stickyCookie, endpoints) : null

@@ -262,8 +262,9 @@ export class EdgeRouter {
   explainMiss(request: EdgeRequest): string {
     for (const [entryPoint, { tls, cleartext }] of this.#indexes) {
       const route = (tls.index.find(request) ?? cleartext.index.find(request))?.config
-      if (route)
+      if (route) {
         return `route ${route.name} serves ${route.isTls ? 'HTTPS' : 'HTTP'} on ${entryPoint}`
+      }
     }
     return ''
   }

@@ -91,8 +91,9 @@ export class PathGuards<Route extends ReviewedRoute> {
     if (index.find(request) === null) return found
     const { path } = request
     const guards = index.findAll(request)
-    if (escapedSeparator.test(path))
+    if (escapedSeparator.test(path)) {
       return guards.some((guard) => this.#applies(guard, found)) ? 'refused' : found
+    }
     if (found === null) return null
     const rivals = guards.filter(
       (guard) =>
@@ -280,7 +281,8 @@ function compileResolved(
   const own = resolvePath(matcher.path)
   if (matcher.kind === 'path-prefix') return (_, path) => path.startsWith(own)
   const bare = own.replace(/\/$/, '')
-  if (matcher.kind === 'path' && (!coversPathInfo || bare === ''))
+  if (matcher.kind === 'path' && (!coversPathInfo || bare === '')) {
     return (_, path) => path === bare || path === `${bare}/`
+  }
   return (_, path) => path === bare || path.startsWith(`${bare}/`)
 }

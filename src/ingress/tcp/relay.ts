@@ -74,8 +74,9 @@ export class Relay
     const route = resolve()
     this.#resolve = resolve
     if (route === undefined) return this.onConnectFailed('no-task')
-    if (this.client.permit.takeTarget(route.upstream) !== null)
+    if (this.client.permit.takeTarget(route.upstream) !== null) {
       return this.onConnectFailed('exhausted')
+    }
     this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
   }
 

@@ -145,10 +145,11 @@ export class TcpListener implements PortListener {
     stream.setKeepAlive(this.#keepAlive)
     // Both paths start later, because the loop first has to register the returned handler.
     if (admitted === null) this.#readProxyHeader(stream, listener)
-    else
+    else {
       loop.defer(() =>
         this.#serve({ stream, key: admitted.key, permit: admitted.permit, traffic }, listener),
       )
+    }
     return stream
   }
 
@@ -162,8 +163,9 @@ export class TcpListener implements PortListener {
       maxConnectionsPerSource: isProxy ? null : options.maxConnectionsPerSource,
     }
     const permit = new Permit(this.#deps.load).begin(source, isProxy)
-    if (permit.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits))
+    if (permit.takeConnection() === null && this.#deps.limiter.tryAcquire(key, limits)) {
       return { key, permit }
+    }
     permit.release()
     this.#deps.listenerStats.of(listenerKey).failed += 1
     return null

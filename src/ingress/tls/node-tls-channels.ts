@@ -90,15 +90,17 @@ export class NodeTlsChannels implements SecureChannels {
       const remote = plainHost(socket.remoteAddress)
       const onFailed = (reason: string): void => acceptor.onRefused(remote, reason)
       if (this.#reserve.has(handleOf(socket)?.fd ?? 0)) socket.destroy()
-      else if (this.#admit(socket, remote, onFailed))
+      else if (this.#admit(socket, remote, onFailed)) {
         socket.once('data', (bytes: Buffer) => this.#onFirstRead(socket, bytes, acceptor))
+      }
     })
     listenOn(server, spec)
   }
 
   unlisten(host?: string): void {
-    for (const [each, server] of this.#servers)
+    for (const [each, server] of this.#servers) {
       if (each === (host ?? each) && this.#servers.delete(each)) server.close()
+    }
   }
 
   connect(
@@ -168,8 +170,9 @@ export class NodeTlsChannels implements SecureChannels {
     this.#tlsServers.accepted ??= this.#createTlsServer(acceptor, (remote, error) => {
       // A joining node checks the port by connecting and closing. That is not a refusal.
       const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
-      if (!isClosedByPeer)
+      if (!isClosedByPeer) {
         acceptor.onRefused(remote, `no handshake: ${handshakeErrorReason(error)}`)
+      }
     })
     this.#tlsServers.accepted.emit('connection', socket)
   }
@@ -235,8 +238,9 @@ export class NodeTlsChannels implements SecureChannels {
   }
 
   #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
-    if (channelProtocolOf(socket.alpnProtocol) === null)
+    if (channelProtocolOf(socket.alpnProtocol) === null) {
       return { refused: 'does not support the tunnel protocol' }
+    }
     const [certificate, ...chain] = peerCertificates(socket)
     const trust = trustOf(this.#requireIdentity(), this.#clock.nowMs())
     return verifyDataPathPeer(certificate?.raw, trust, chain)

@@ -199,8 +199,9 @@ class NodeTlsCodec implements TlsCodec, TlsCodecState {
   #checkClient({ isRequired, isVerified }: ClientAuthOptions): string | null {
     const chain: Uint8Array[] = []
     let next = this.#socket.getPeerX509Certificate()
-    for (; next && chain.length < maxChainLength; next = next.issuerCertificate)
+    for (; next && chain.length < maxChainLength; next = next.issuerCertificate) {
       chain.push(next.raw)
+    }
     this.#certificates = chain
     if (chain.length === 0) return isRequired ? 'peer did not return a certificate' : null
     if (!isVerified) return null

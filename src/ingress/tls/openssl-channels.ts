@@ -95,8 +95,9 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   unlisten(host?: string): void {
-    for (const [each, listener] of this.#listeners)
+    for (const [each, listener] of this.#listeners) {
       if (each === (host ?? each) && this.#listeners.delete(each)) this.#loop.unlisten(listener)
+    }
   }
 
   connect(

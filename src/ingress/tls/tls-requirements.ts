@@ -59,9 +59,9 @@ class HostOptions {
       if (!route.isTls || (entryPoint !== null && !route.entryPoints.includes(entryPoint))) continue
       const own = this.ofRoute(route)
       for (const one of hostMatchersOf(route.matcher)) {
-        if (one.kind === 'host')
+        if (one.kind === 'host') {
           this.#byHost.set(one.name, combine(this.#byHost.get(one.name), own))
-        else this.#byPattern.push([RE2JS.compile(one.pattern), own])
+        } else this.#byPattern.push([RE2JS.compile(one.pattern), own])
       }
     }
   }
@@ -78,8 +78,9 @@ class HostOptions {
   ofName(name: string): TlsRequirement | undefined {
     let found = this.#byHost.get(name) ?? this.#byHost.get(wildcardOf(name))
     if (found !== undefined) return found
-    for (const [pattern, own] of this.#byPattern)
+    for (const [pattern, own] of this.#byPattern) {
       if (pattern.test(name)) found = combine(found, own)
+    }
     return found
   }
 }

@@ -98,9 +98,9 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
   resume(): void {
     this.#isPaused = false
     // An end or a close is never reported from within a call of the handler.
-    if (this.#input === 'ended' || this.#closeCause !== null)
+    if (this.#input === 'ended' || this.#closeCause !== null) {
       this.#loop.defer(() => this.#deliver())
-    else this.#deliver()
+    } else this.#deliver()
     if (!this.#isPaused && !this.#isDetached) this.transport.resume()
   }
 
@@ -168,8 +168,9 @@ export class TlsStream<Transport extends ByteStream = ByteStream>
     const observer = this.#observer
     if (observer !== null) {
       if (error !== null) return this.#failHandshake(error, this.#codec.refusedCertificate)
-      if (!isEstablished)
+      if (!isEstablished) {
         return hasCloseNotify ? this.#failHandshake('closed by the peer') : undefined
+      }
       this.#observer = null
       this.transport.pause()
       if (hasCloseNotify) this.#input = 'ended'

@@ -389,8 +389,9 @@ export class PeerLink {
           connection.candidates = []
           connection.way = way
           connection.pongs = new PongTimes(() => channel.countLosses?.() ?? 0)
-          if (way === 'direct' && isFullSize && this.#segments.restore())
+          if (way === 'direct' && isFullSize && this.#segments.restore()) {
             this.#deps.onWayChanged(this.#node)
+          }
           if (connection === this.#probe && !this.ways.loss.needsTrial) this.#adoptProbe(connection)
           this.#startTunnel(connection, channel, (handler) => connect(way, handler, bulkProtocol))
         },
@@ -459,8 +460,9 @@ export class PeerLink {
     if (isSuperseded || this.#probe !== null) return
     const ways = this.ways.forProbe(way, this.#status)
     if (ways.length > 0) this.#probe = this.#open(() => ways, 'shorterWay')
-    else if (way === 'direct' && this.#segments.takeProbe())
+    else if (way === 'direct' && this.#segments.takeProbe()) {
       this.#probe = this.#open(() => [way], 'fullSegments')
+    }
     if (this.#probe !== null) this.probe()
   }
 
@@ -627,12 +629,14 @@ export class PeerLink {
     const verdict = pongs.judge(nowMs - (pingedAtMs ?? nowMs))
     if (connection === this.#probe) {
       // TCP does not see what is lost behind a relay.
-      if (verdict === 'lost' || (verdict === 'late' && way !== 'direct'))
+      if (verdict === 'lost' || (verdict === 'late' && way !== 'direct')) {
         return this.#failTrial(connection)
+      }
       if (pongs.count <= trialPings) return this.#ping(connection)
       this.#adoptProbe(connection)
-    } else if (way === this.ways.current)
+    } else if (way === this.ways.current) {
       this.ways.loss.record(verdict === 'lost', way === 'direct')
+    }
     const wasReachable = this.isReachable
     // It has answered before its replacement, so the peer was only slow.
     if (connection.wasSilent && this.#connections.has(connection)) this.#timeouts.increase()

@@ -171,8 +171,9 @@ export class FrameDecoder {
 
   /** Decodes a header or delivers payload. Returns the number of bytes consumed. */
   #read(bytes: Uint8Array, from: number, to: number): number {
-    if (this.#remainingBytes > 0)
+    if (this.#remainingBytes > 0) {
       return this.#emit(bytes, from, Math.min(this.#remainingBytes, to - from))
+    }
     const stream = readUint32(bytes, from)
     const length = readUint32(bytes, from + 4) & 0xffffff
     const type = validateHeader(bytes[from + 4] ?? 0, stream, length)
@@ -199,8 +200,9 @@ function validateHeader(type: number, stream: number, length: number): FrameType
   const limits = payloadLengths[type as FrameType] as readonly [number, number] | undefined
   if (limits === undefined) throw malformed(`unknown type ${type}`)
   if (length < limits[0] || length > limits[1]) throw malformed(`type ${type} of ${length} bytes`)
-  if ((stream === 0) !== isConnectionFrame(type))
+  if ((stream === 0) !== isConnectionFrame(type)) {
     throw malformed(`type ${type} on stream ${stream}`)
+  }
   return type as FrameType
 }
 

@@ -50,8 +50,9 @@ export class TunnelPool {
       this.#links.set(node, new PeerLink({ ...peer, address }, this.#deps))
     }
     for (const peer of peers) this.#links.get(peer.node)?.setStatus(peer)
-    if (peers.length > 0)
+    if (peers.length > 0) {
       this.#cancelIdleProbes ??= this.#deps.clock.every(idleProbePeriodMs, () => this.#probeIdle())
+    }
   }
 
   /** Undefined if `node` is no peer. Do not keep the link, because `setPeers` may replace it. */

@@ -202,8 +202,9 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
   /** Whether every tunnel that got DRAIN for the task has answered with DROPPED, or its peer is silent. */
   isDrainAcknowledged(task: string): boolean {
     for (const { pendingDrains, isStalled, peer } of this.#tunnels) {
-      if (pendingDrains.has(task) && !(isStalled && this.#deps.routes.peer(peer)?.isDead))
+      if (pendingDrains.has(task) && !(isStalled && this.#deps.routes.peer(peer)?.isDead)) {
         return false
+      }
     }
     return true
   }
@@ -248,8 +249,9 @@ export class TunnelServer implements Pick<ChannelAcceptor, 'onAccept' | 'onRefus
     this.#sweeps?.wake()
     if (this.#isShuttingDown || this.#deps.clock.nowMs() > notAfterMs) return 'refuse'
     let open = 0
-    for (const inbound of this.#tunnels)
+    for (const inbound of this.#tunnels) {
       if (inbound.peer === peer) open += inbound.tunnel.openStreams
+    }
     if (!this.#deps.admitsStream(peer, open)) return 'refuse'
     return open > maxStreamsPerPeer ? 'reset' : null
   }

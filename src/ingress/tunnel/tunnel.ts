@@ -250,8 +250,9 @@ export class Tunnel implements StreamHost {
 
   sendControl(frame: Uint8Array): void {
     if (this.#isClosed) return
-    if (!this.#writer.queueControl(frame))
+    if (!this.#writer.queueControl(frame)) {
       this.#abortForViolation('the peer sends but does not read')
+    }
   }
 
   /**
@@ -330,8 +331,9 @@ export class Tunnel implements StreamHost {
   #receiveBulkFrame(frame: Frame): void {
     this.hasNewActivity = true
     if (frame.type === frameType.data) return this.#receiveForStream(frame)
-    if (frame.type !== frameType.flush)
+    if (frame.type !== frameType.flush) {
       return this.#abortForViolation('a frame that the bulk connection does not carry')
+    }
     const stream = this.#streams.get(frame.stream)
     if (stream !== undefined) this.#bulk.receiveFlushOnBulk(stream)
   }
@@ -372,8 +374,9 @@ export class Tunnel implements StreamHost {
     const stream = this.#streams.get(frame.stream)
     if (stream === undefined) {
       // Frames can still be in flight for a stream that this side has reset.
-      if (frame.stream > this.#lastStreamId)
+      if (frame.stream > this.#lastStreamId) {
         this.#abortForViolation('frame for a stream that was never opened')
+      }
       return
     }
     if (frame.type === frameType.gone) this.#traffic.gone += 1

@@ -71,8 +71,9 @@ export class UdpListener implements PortListener {
     })
     const binding: UdpBinding = { localAddress: { host: spec.host, port: this.#port }, socket }
     return () => {
-      for (const entry of this.#flows.values())
+      for (const entry of this.#flows.values()) {
         if (entry.binding === binding) this.#closeFlow(entry)
+      }
       socket.close()
     }
   }

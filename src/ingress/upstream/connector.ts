@@ -202,8 +202,9 @@ export class Connector<Stream> implements DialHandler<Stream> {
       (this.bucket ?? this.stickyTask) !== null || route.options.balance === 'source-hash'
     this.#clientRow = clientRowOf(clientGroupOf(sourceKeyOf(this.#source)), isPinned)
     this.bucket ??= balancer.pickBucket(route, this.#source)
-    if (route.upstream.protocol === 'tcp' && this.bucket !== previewBucket)
+    if (route.upstream.protocol === 'tcp' && this.bucket !== previewBucket) {
       this.#splitStats = routes.controlStats.ofSplit(control.split.id)
+    }
   }
 
   #endLoad(): void {

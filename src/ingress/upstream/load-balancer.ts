@@ -51,8 +51,9 @@ export class LoadBalancer {
     bucket: number | null = null,
   ): Endpoint | null {
     const { control, endpoints } = route.upstream
-    if (control?.split === undefined)
+    if (control?.split === undefined) {
       return this.#pickHost(route, excluded, source, stickyTask, null)
+    }
     // The version comes first. In one pool, the balancer would avoid a bad canary, and so hide it.
     const pickOf = (isCanary: boolean): Endpoint | null =>
       this.#pickHost(route, excluded, source, stickyTask, isCanary)

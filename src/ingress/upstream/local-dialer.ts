@@ -102,9 +102,9 @@ export class LocalDialer {
     const { datagrams, routes } = this.#deps
     const address = routes.localAddressOf(request)
     if (address === null) handler.onFailed({ kind: 'gone' })
-    else if (this.#openFlows >= this.#deps.maxFlows)
+    else if (this.#openFlows >= this.#deps.maxFlows) {
       handler.onFailed({ kind: 'failed', cause: 'overflow' })
-    else {
+    } else {
       this.#openFlows += 1
       const traffic = this.#deps.traffic.of(request.task)
       const onClosed = (): void => void (this.#openFlows -= 1)

@@ -160,8 +160,9 @@ export class RouteIndex {
     }
     this.#nodeByTask = null
     for (const task of this.#draining) {
-      if (!this.#localTasks.has(task) && this.#nodeOf(task) === undefined)
+      if (!this.#localTasks.has(task) && this.#nodeOf(task) === undefined) {
         this.#draining.delete(task)
+      }
     }
     this.notifyWaiters()
   }

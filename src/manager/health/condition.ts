@@ -69,8 +69,9 @@ export const liveRecordOf = ({ observed }: ClusterView, id: NodeId): NodeRecord 
 export function detailOfError(error: string, command: string): string {
   const summary = summarizeError(error)
   // The first words alone, such as `create v`, do not name the cause.
-  if (/^[^:(]+$/.test(summary) && error.replace(/^"/, '').startsWith(`${summary}: `))
+  if (/^[^:(]+$/.test(summary) && error.replace(/^"/, '').startsWith(`${summary}: `)) {
     return `${quote(`${summary}: …`)}; the rest may quote a secret, so only ${command} shows it`
+  }
   if (summary !== '') return quote(summary)
   return error && `its error may quote a secret, so only ${command} shows it`
 }

@@ -81,8 +81,9 @@ function describeGroups<Member extends { readonly name: string }>(
 }
 
 function describePrograms(active: NodeObservation['programs']): string {
-  if (active === 'unknown')
+  if (active === 'unknown') {
     return 'the protections of rsync, restic and rclone are not known, because the probe did not finish'
+  }
   if (!active) return 'rsync, restic and rclone cannot be confined'
   const protections = Object.entries({
     no_new_privs: true,

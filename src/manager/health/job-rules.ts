@@ -101,7 +101,8 @@ export function jobConditions(
   if (
     failed === null ||
     (isRetrying && tasks.every((it) => !it.isRunnable || it.state === 'running'))
-  )
+  ) {
     return [undecided('job-failed', service.id), ...late]
+  }
   return [{ ...failed, holdMs: isRetrying ? defaultHoldMs : 0 }, ...late]
 }

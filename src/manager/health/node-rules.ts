@@ -81,8 +81,9 @@ export const nodesCheck: DoctorCheck = {
     const { nodes, hasQuorum } = examination
     const observed = observedNodes(examination)
     const versions = `meshd ${listOf(observed.map(({ observation }) => observation.version))}`
-    if (hasQuorum === null)
+    if (hasQuorum === null) {
       return `only this worker, ${versions}; run the command on a manager to check all nodes`
+    }
     return `${observed.length} of ${nodes.length} checked, ${versions}`
   },
 }

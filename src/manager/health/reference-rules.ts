@@ -45,8 +45,9 @@ export function unknownNeed(catalog: CatalogReader, service: ServiceView): Findi
 /** Reports a node label in `mesh.prefer` that no node has. */
 export function unknownSite(catalog: CatalogReader, { name, mesh }: ServiceView): Finding | null {
   const label = mesh.siteLabel
-  if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined))
+  if (label === null || nodesOf(catalog).some((node) => siteOf(node, label) !== undefined)) {
     return null
+  }
   return {
     severity: 'warning',
     what: `${name} prefers tasks by the node label ${label}, but no node has that label`,

@@ -42,8 +42,9 @@ export const routesCheck: DoctorCheck = {
     const edgeNodes = namesOf(routes.selection?.nodes ?? [])
     const isOnEdge = nodes.some(({ id, name }) => id === self && edgeNodes.includes(name))
     // A worker outside the edge gets neither the labels of routes nor the dynamic file.
-    if (hasQuorum === null && routes.selection !== undefined && !isOnEdge)
+    if (hasQuorum === null && routes.selection !== undefined && !isOnEdge) {
       return { skipped: 'needs a manager, or a node that serves the edge' }
+    }
     if (routes.count === 0) return { skipped: 'the edge has no route' }
     return `${countOf(routes.count, 'route')}${edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''}`
   },
@@ -67,8 +68,9 @@ function checkRoutes({ routes }: Examination): Finding[] {
       : 'start the server, or correct it with `meshctl edge apply`'
     findings.push(finding(problem, remedy))
   }
-  for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes))
+  for (const { subject, problem, hint } of listings.slice(0, maxBrokenRoutes)) {
     findings.push(finding(`${subject}: ${problem}`, hint))
+  }
   return [...selectionFindings(routes), ...findings]
 }
 

@@ -108,8 +108,9 @@ export const servicesCheck: DoctorCheck = {
 function isConfirmed({ catalog, observed }: ClusterView, service: ServiceView): boolean {
   const { id, mesh } = service
   const wanted = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
-  if (wanted.length === 0)
+  if (wanted.length === 0) {
     return isScaledToZero(service) || mesh.isStopped || mesh.traffic.sleep !== null
+  }
   return wanted.every((task) => hasProcess(observed, task))
 }
 

@@ -41,8 +41,9 @@ function bind(
   let body = withService(volume.body, service)
   if (body.IsShared !== true) {
     if (body.Home === null) body = { ...body, Home: node, Setup: body.Setup ?? 'as-is' }
-    if (service.mode.kind === 'replicated' && !mount.isPerSlot)
+    if (service.mode.kind === 'replicated' && !mount.isPerSlot) {
       body = withSlot(store, body, service.id, task.slot)
+    }
   }
   store.volumes.replace(volume, body)
   return body.IsShared === true ? [] : [volume.id]
@@ -102,8 +103,9 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
   const named = store.volumes.named(mount.source)
   const present = named.find(({ home, body }) => home === node || body.IsShared === true)
   const own = ownVolumeOf(store, service, mount)
-  if (present !== undefined && (own === undefined || own === present))
+  if (present !== undefined && (own === undefined || own === present)) {
     return present.body.IsShared === true || !mustLeave(present, placed) ? present : null
+  }
   if (compareTaskStates(task.state, 'starting') < 0) return null
   if (own === undefined) {
     const homeless = volumeFor(store, service, mount)

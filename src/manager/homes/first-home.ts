@@ -63,8 +63,9 @@ export function releaseUnusedHomes(store: HomeStore): void {
   for (const task of store.tasks()) {
     if (!task.isRunnable || task.state !== 'rejected' || task.node === null) continue
     for (const volume of store.volumes.ofTask(task)) {
-      if (volume.home === task.node && isUnused(store, volume, task.node))
+      if (volume.home === task.node && isUnused(store, volume, task.node)) {
         store.volumes.replace(volume, { ...volume.body, Home: null, Epoch: volume.epoch + 1 })
+      }
     }
   }
 }
@@ -73,8 +74,9 @@ function isUnused(store: HomeStore, volume: VolumeView, home: NodeId): boolean {
   const { id, name, body } = volume
   // The directory of `o=bind` is also empty while its disk is not mounted.
   const record = volumeRecordOf(store, home, name)
-  if (record?.device ?? body.Device ?? body.Setup ?? body.Transfer ?? body.LastTransfer)
+  if (record?.device ?? body.Device ?? body.Setup ?? body.Transfer ?? body.LastTransfer) {
     return false
+  }
   if (isHeld(volume) || record === undefined || findDataFault(volume, record) !== null) return false
   // The next survey ignores other workers, so their records do not hold the task here either.
   const witnesses = store.nodes().filter((node) => node.id === home || node.role === 'manager')

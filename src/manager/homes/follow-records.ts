@@ -25,8 +25,9 @@ export function followRecords(store: HomeStore, leadsSinceMs: number): void {
     const { home } = volume
     if (home === null) followImport(store, volume)
     else if (store.node(home) === undefined) followClaims(store, volume)
-    else if (!followRejoinedHome(store, volume, home))
+    else if (!followRejoinedHome(store, volume, home)) {
       followHome(store, store.volumes.replace(volume, withHistory(store, volume, home)), home)
+    }
   }
 }
 
@@ -116,6 +117,7 @@ function followImport(reader: HomeReader, volume: VolumeView): void {
     const hasLooked = record?.surveys?.includes(volume.id) === true
     return hostname.toLowerCase() === FormerHost && hasLooked && record.exists
   })
-  if (found !== undefined && more.length === 0)
+  if (found !== undefined && more.length === 0) {
     reader.volumes.replace(volume, { ...body, Home: found.id, Setup: 'as-is' })
+  }
 }

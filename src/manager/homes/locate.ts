@@ -56,12 +56,13 @@ export function locateVolume(reader: HomeReader, volume: VolumeView): VolumeLoca
   if (outdated !== null) return outdated
   if (home === null) return locateData(reader, volume)
   const node = reader.node(home)
-  if (node === undefined)
+  if (node === undefined) {
     return wait(
       'removed',
       `volume ${name} is on a node that was removed`,
       adviseRestore(reader, volume),
     )
+  }
   const location = locateOn(reader, volume, node)
   const record = volumeRecordOf(reader, home, name)
   const fault = record === undefined || body.Setup ? null : findDataFault(volume, record)

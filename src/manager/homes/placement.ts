@@ -30,8 +30,9 @@ type NodeCheck = DataPlacement['check']
  */
 export function placeData(store: HomeStore, task: TaskView): DataPlacement | null {
   const service = store.service(task.serviceId)
-  if (!task.spec.settings.Mounts?.length || service === undefined || !keepsVolumes(store))
+  if (!task.spec.settings.Mounts?.length || service === undefined || !keepsVolumes(store)) {
     return null
+  }
   // Which services can share a home is known only once this one has a node at all.
   if (!store.nodes().some((node) => suitsAll(node, [service]))) return null
   const writer = checkOtherWriters(store, service)
@@ -43,11 +44,12 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   let settling: { readonly volume: string; readonly atMs: number } | undefined
   for (const volume of kept.map((mount) => enlist(store, service, mount))) {
     const location = locateVolume(store, volume)
-    if (location.kind === 'wait')
+    if (location.kind === 'wait') {
       return waitFor({
         ...location.problem,
         reason: describeWait(store, volume, location.problem),
       })
+    }
     if (location.kind === 'shared') {
       store.volumes.replace(volume, { ...volume.body, IsShared: true })
       checks.push((node) => checkShared(store, volume, node))
@@ -146,8 +148,9 @@ function avoidHomes(
 ): NodeCheck[] {
   return classifyTaskMounts(task, service).flatMap((mount): NodeCheck[] => {
     const { source, isWritable } = mount
-    if (mount.class !== 'replicated' || !isWritable || kept.some((one) => one.source === source))
+    if (mount.class !== 'replicated' || !isWritable || kept.some((one) => one.source === source)) {
       return []
+    }
     const home = ownVolumeOf(store, service, mount)?.home
     const isOther = (node: NodeView): boolean =>
       node.id !== home && node.availability === 'active' && suitsAll(node, [service])

@@ -51,15 +51,18 @@ export function withSilentNodes(
   leadsSinceMs: number,
 ): Volume {
   const { SilentNodes: earlier, ...body } = volume.body
-  if (body.Home ?? body.IsShared ?? body.Setup ?? body.FormerHost)
+  if (body.Home ?? body.IsShared ?? body.Setup ?? body.FormerHost) {
     return earlier ? body : volume.body
+  }
   const SilentNodes = witnessesOf(store, volume).flatMap((node) => {
-    if (node.role === 'manager' || hasResponded(store, volume, node) || isDown(store, node))
+    if (node.role === 'manager' || hasResponded(store, volume, node) || isDown(store, node)) {
       return []
+    }
     const sinceMs = Math.max(volume.updatedAtMs, node.createdAtMs, leadsSinceMs)
     // A time far in the future comes from a wrong clock.
-    if (earlier?.includes(node.id) || Math.abs(store.nowMs - sinceMs) >= responseTimeoutMs)
+    if (earlier?.includes(node.id) || Math.abs(store.nowMs - sinceMs) >= responseTimeoutMs) {
       return node.id
+    }
     store.requeueAt(null, sinceMs + responseTimeoutMs)
     return []
   })
@@ -92,10 +95,11 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   const suitable = nodes.filter((node) => suitsAll(node, users))
   if (isShared && sharing.some((node) => suitable.includes(node))) return { kind: 'shared' }
   const [first, ...more] = suitable.filter(hasData)
-  if (first !== undefined)
+  if (first !== undefined) {
     return more.length > 0
       ? { kind: 'several', nodes: [first, ...more] }
       : { kind: 'found', node: first }
+  }
   // A service that its constraints keep apart from this one has its own volume of that name.
   const excluded = nodes
     .filter(hasData)
@@ -140,7 +144,8 @@ export function endUnusedSurveys(reader: HomeReader): void {
       ...decisions
     } = volume.body
     const isSurvey = Home === null && Epoch === 1 && Object.keys(decisions).length === 0
-    if (isSurvey && Services.length > 0 && usersOf(reader, volume).length === 0)
+    if (isSurvey && Services.length > 0 && usersOf(reader, volume).length === 0) {
       reader.volumes.remove(volume)
+    }
   }
 }

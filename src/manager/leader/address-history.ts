@@ -28,8 +28,9 @@ export function recordHolders(deps: AddressHistoryDeps): Disposable {
       async pass() {
         const addresses = stored().map((it) => ({ ...it, body: typedBody(addressKind, it) }))
         cancelExpiry?.()
-        if (addresses.some(({ body }) => body.Move !== undefined))
+        if (addresses.some(({ body }) => body.Move !== undefined)) {
           cancelExpiry = clock.after(moveTimeoutMs / 10, () => void controller.run())
+        }
         const changes = addresses.flatMap(({ body, version }): Change[] => {
           const next = recordHolder(view(), body, clock.nowMs())
           return next ? [{ kind: 'update', object: addressObject(next), ifVersion: version }] : []

@@ -59,8 +59,9 @@ export function clearOutboundOnlyMarks(deps: OutboundOnlyMarksDeps): Disposable 
     const body = withSameSpec(marked, { ...marked.body, Mesh })
     const object = newObject('node', id, body, nodeClaims(body))
     const result = await node.propose([{ kind: 'update', object, ifVersion: marked.version }])
-    if (result.kind !== 'refused')
+    if (result.kind !== 'refused') {
       log.info({ node: id, name: marked.name }, 'the node is no longer outbound only')
+    }
   }
 
   const scope = new DisposableStack()

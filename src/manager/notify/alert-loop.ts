@@ -117,8 +117,9 @@ export class AlertLoop {
   #logChanges({ Alerts }: AlertState, afterSeq: number): void {
     for (const { Kind: kind, Subject: subject, Fired, Resolved } of Alerts) {
       const { ID: event, Seq } = Resolved ?? Fired
-      if (Seq > afterSeq)
+      if (Seq > afterSeq) {
         this.#deps.log.info({ kind, subject, event }, Resolved ? 'alert resolved' : 'alert fired')
+      }
     }
   }
 

@@ -104,10 +104,12 @@ function describeFailure(error: MailError): string {
   const status = /^\d{3}[ -]([45]\.\d{1,3}\.\d{1,3})\b/.exec(response)?.[1]
   const codes = status === undefined ? responseCode : `${responseCode} ${status}`
   // Postfix delays its refusal of a greeting until it knows the recipient.
-  if (/\b(?:EHLO|HELO)\b/i.test(`${command} ${response}`))
+  if (/\b(?:EHLO|HELO)\b/i.test(`${command} ${response}`)) {
     return `the server refused the greeting (${codes}); ${heloAdvice}`
-  if (/relay(?:ing)? (?:access )?(?:denied|not permitted)|unable to relay/i.test(response))
+  }
+  if (/relay(?:ing)? (?:access )?(?:denied|not permitted)|unable to relay/i.test(response)) {
     return `the server does not relay mail for this sender (${codes}); add a login to the URL, or allow the managers' addresses there`
+  }
   const part = code === 'EAUTH' ? 'the login' : (refusedParts[command] ?? 'the message')
   return `the server refused ${part} (${codes})`
 }

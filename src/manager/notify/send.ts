@@ -34,8 +34,9 @@ export async function sendMessage(
   using limit = deadline(clock, timeoutMs, signal)
   try {
     const { Format } = receiver
-    if (Format !== 'email')
+    if (Format !== 'email') {
       return await post(receiver, Format, message, { clock, signal: limit.signal })
+    }
     // Most daemons never need the SMTP library.
     return await (await import('./send-mail.ts')).sendMail(receiver, message, limit.signal)
   } catch (error) {

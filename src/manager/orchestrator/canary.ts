@@ -137,8 +137,9 @@ function reviewTrial(changeSet: ChangeSet, service: ServiceView, canary: CanaryS
       ? findTaskFailure(changeSet, service, canary)
       : { Reason: canary.Failure }
   if (failure !== null) {
-    if (canary.Failure === undefined)
+    if (canary.Failure === undefined) {
       changeSet.replaceTraffic(service.id, failCanary(state, canary, describeCause(failure), nowMs))
+    }
     return failUpdate(changeSet, service, { ...failure, Reason: `because ${failure.Reason}` })
   }
   if (stepOf(canary, service) !== undefined) return service
@@ -160,8 +161,9 @@ function findTaskFailure(
     if (!holdsSlot(task)) continue
     const Err = changeSet.recordOf(task)?.err || task.body.Status.Err || task.state
     const name = `task ${task.id} (${taskName(task)}) of the canary`
-    if (hasEndedByItself(task) && task.body.Status.Err !== interruptedErr)
+    if (hasEndedByItself(task) && task.body.Status.Err !== interruptedErr) {
       return { Reason: `${name} ended`, Err }
+    }
     if (!task.isRunnable || task.state === 'running') continue
     const dueAtMs = task.createdAtMs + deadlineMs(service)
     if (changeSet.nowMs >= dueAtMs) return { Reason: `${name} did not run in time`, Err }
@@ -172,8 +174,9 @@ function findTaskFailure(
 
 /** The share only rises while the other slots are updated, so no browser returns to the old version. */
 function followPromotion(changeSet: ChangeSet, service: ServiceView, canary: CanaryState): void {
-  if (canary.Version !== service.updateVersion || service.updateStatus?.State !== 'updating')
+  if (canary.Version !== service.updateVersion || service.updateStatus?.State !== 'updating') {
     return setCanary(changeSet, service, undefined)
+  }
   const running = tasksOfCanary(changeSet, service, canary).filter(isRunning).length
   const replicas = replicasOf(changeSet.trafficOf(service.id), service)
   const Percent = Math.min(100, Math.ceil((100 * running) / Math.max(1, replicas)))

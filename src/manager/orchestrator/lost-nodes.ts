@@ -77,8 +77,9 @@ export function findLostTasks(changeSet: ChangeSet, check: NodeCheck): LostTasks
       evicted.add(node)
       recent.push(nowMs)
     }
-    if (isDue && !evicted.has(node))
+    if (isDue && !evicted.has(node)) {
       changeSet.requeueAt(null, (recent[0] ?? nowMs) + budgetPeriodMs)
+    }
     requeueAt(statusDueAtMs(observed, timers, node))
     for (const { task, atMs } of own) {
       if (isLostAt(task, atMs)) tasks.push(task)
@@ -135,8 +136,9 @@ function deadlineOf(
     sinceMs + Math.max(minMs, waitMs ?? defaultMs)
   const absentSinceMs = timers.absentSinceMs.get(node)
   const silentSinceMs = timers.silentSinceMs.get(node)
-  if (absentSinceMs === undefined)
+  if (absentSinceMs === undefined) {
     return atLeast(timers.unhealthySinceMs.get(node) ?? nowMs, unhealthyTimeoutMs)
+  }
   if (silentSinceMs === undefined) {
     // Under autolock, a manager's daemon cannot return before an operator has unlocked it.
     const isLocked = clusterOf(catalog)?.isAutolocked && changeSet.node(node)?.role === 'manager'
@@ -152,8 +154,9 @@ function deadlineOf(
 /** When a node that is unseen or unhealthy is shown as Down. A dead one is at once. */
 function statusDueAtMs(observed: Observed, timers: NodeTimers, node: NodeId): number {
   const absentSinceMs = timers.absentSinceMs.get(node)
-  if (absentSinceMs === undefined)
+  if (absentSinceMs === undefined) {
     return (timers.unhealthySinceMs.get(node) ?? 0) + unhealthyTimeoutMs
+  }
   return presenceOf(observed, node) === 'unseen' ? absentSinceMs + unseenTimeoutMs : 0
 }
 
@@ -190,8 +193,9 @@ export function settleLostTasks(
 function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskView[]): void {
   const node = changeSet.nodeOf(task)
   const isReplaced = successors.some(({ state }) => state === 'running')
-  if (node === undefined || node.availability === 'drain' || isReplaced)
+  if (node === undefined || node.availability === 'drain' || isReplaced) {
     return stopTask(changeSet, task, 'node-lost')
+  }
   const hasReturned = isPresent(presenceOf(changeSet.observed, node.id)) && node.state !== 'down'
   // A reboot has ended the task, so a successor is given up only after the node has reported on it.
   const record = changeSet.recordOf(task)
@@ -200,8 +204,9 @@ function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskV
   if (!isKept && rescheduleAfterMs(changeSet, task) !== Infinity) return
   changeSet.unmarkLost(task)
   // A successor that has found no node is dropped, so that an update replaces the task in its turn.
-  for (const other of changeSet.tasksOf(task.serviceId))
+  for (const other of changeSet.tasksOf(task.serviceId)) {
     if (other.slot === task.slot && other.node === null) stopTask(changeSet, other, 'superseded')
+  }
 }
 
 /**

@@ -39,9 +39,9 @@ export function findNodeFaults(view: ClusterView): NodeFaults {
   for (const [node, record] of observed.nodes) {
     if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
     if (!record.engineReady) faults.set(node, engineFaultOf(record))
-    else if (!record.ingressReady)
+    else if (!record.ingressReady) {
       faults.set(node, 'its ingress process is not running; see its log')
-    else if (unreachable.has(node)) faults.set(node, describeUnreachable(view, node, []))
+    } else if (unreachable.has(node)) faults.set(node, describeUnreachable(view, node, []))
   }
   return faults
 }
@@ -120,8 +120,9 @@ function describeUnreachable(view: ClusterView, node: NodeId, from: readonly str
   const more = from.length > maxNames ? ` and ${from.length - maxNames} more` : ''
   const others = from.length === 0 ? 'the other nodes' : from.slice(0, maxNames).join(', ') + more
   const conflict = bindError(observed.nodes.get(node), address)
-  if (conflict === undefined && isOutboundOnly(view, node))
+  if (conflict === undefined && isOutboundOnly(view, node)) {
     return `${others} cannot reach it by a detour: run meshctl doctor`
+  }
   const hint = conflict ?? 'check firewall and --advertise-addr'
   return `${others} cannot reach its data path ${address}/tcp: ${hint}`
 }

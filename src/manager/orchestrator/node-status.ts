@@ -71,8 +71,9 @@ function statusOf(
     case 'suspect':
       if (isOverdue && fault !== undefined) return { State: 'down', Message: fault, Addr }
       // The API names the disk, from the node's record.
-      if (!isFollowing && record?.diskFault === undefined)
+      if (!isFollowing && record?.diskFault === undefined) {
         return { State: 'ready', Message: disconnectedMessage, Addr }
+      }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':

@@ -86,8 +86,9 @@ export class Reconciler {
    * but if they are, the view of the next pass must include them.
    */
   pass({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
-    if (!this.#follow(view, nowMs))
+    if (!this.#follow(view, nowMs)) {
       return { changes: [], requeueAtMs: null, state, hasMoreWork: true }
+    }
     const { addressCursors } = state
     const changeSet = new ChangeSet(view, { nowMs, random, load: this.#load, addressCursors })
     const scheduler = new Scheduler(changeSet)
@@ -229,8 +230,9 @@ const servicesOfEditedVolumes = ({ volumes, catalog }: ChangeSet): string[] =>
 /** Any change of a node can alter an explanation, but a change of the load only some. */
 function waitForCauses(changeSet: ChangeSet, serviceId: string, { lines }: Explanation): void {
   changeSet.waitFor(serviceId, 'nodes')
-  if (changeSet.service(serviceId)?.template.settings.Mounts?.length)
+  if (changeSet.service(serviceId)?.template.settings.Mounts?.length) {
     changeSet.waitFor(serviceId, 'volumes')
+  }
   for (const { filter } of lines) {
     if (filter === 'addresses') changeSet.waitFor(serviceId, 'addresses')
     else if (loadFilters.has(filter)) changeSet.waitFor(serviceId, 'resources')

@@ -172,8 +172,9 @@ type Slots = ReadonlyMap<number, readonly TaskView[]>
 
 function lowestFreeSlots(occupied: Slots, count: number): number[] {
   const free: number[] = []
-  for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++)
+  for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++) {
     if (!occupied.has(slot)) free.push(slot)
+  }
   return free
 }
 

@@ -65,8 +65,9 @@ export function reconcileSlot(
   const outgoing = outgoingOf(slot)
   if (slot.successor !== null) {
     for (const task of outgoing) {
-      if (mustStop || mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs }))
+      if (mustStop || mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })) {
         stopOutgoing(changeSet, slot, task)
+      }
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)

@@ -68,8 +68,9 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
   const failed = created.find((task) => isFailedAttempt(task, service))
   let failure: UpdateFailure | null = failed ? { kind: 'ended-early', task: failed } : null
-  if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity))
+  if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity)) {
     failure ??= { kind: 'no-progress', task: pending.task }
+  }
   const isRetrying = isChanging && failure?.kind === 'ended-early'
   const { delayMs, monitorMs } = service.rollout
   // When a wait ends that begins with the slot's outcome. Null until there is an outcome.
@@ -111,8 +112,9 @@ export const isFailedAttempt = (task: TaskView, service: ServiceView): boolean =
 export function awaitsFirstAttempt(tasks: readonly TaskView[], service: ServiceView): boolean {
   const [newest] = newestFirst(tasks)
   if (newest === undefined) return false
-  if (isUpdating(service) && isCreatedByUpdate(newest, service) && wasInterrupted(newest))
+  if (isUpdating(service) && isCreatedByUpdate(newest, service) && wasInterrupted(newest)) {
     return true
+  }
   return newest.stopCause === 'updated' || isTaskDirty(newest, service, undefined)
 }
 

@@ -18,8 +18,9 @@ export function advanceUpdate(
   all: readonly SlotInProgress[],
 ): ServiceView {
   const slots = all.map(({ progress }) => progress)
-  if (!isUpdating(service))
+  if (!isUpdating(service)) {
     return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
+  }
   if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
   if (failed !== null) return failUpdate(changeSet, service, causeOf(changeSet, failed))
@@ -95,8 +96,9 @@ export function failUpdate(
 ): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
   // A failed rollback pauses. It is never rolled back again.
-  if (isRollback || service.rollout.failureAction !== 'rollback')
+  if (isRollback || service.rollout.failureAction !== 'rollback') {
     return pauseUpdate(changeSet, service, Cause)
+  }
   const Message = `${rolledBackPrefix} ${describeCause(Cause)}`
   const rolledBack = rollBack(service.body, {
     id: service.id,
@@ -113,8 +115,9 @@ export function failUpdate(
 
 /** Uses Swarm's wording for an early termination. Swarm has no deadline. */
 function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCause {
-  if (kind === 'ended-early')
+  if (kind === 'ended-early') {
     return { Reason: `due to failure or early termination of task ${task.id}` }
+  }
   const { Message = '' } = task.body.Status
   const err = changeSet.recordOf(task)?.err || task.body.Status.Err
   return {

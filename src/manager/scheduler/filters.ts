@@ -138,8 +138,9 @@ function checkReadiness({ node, presence, record, isFollowing }: Candidate): Che
     case 'alive':
       if (!isFollowing) return notReady('not connected to the managers')
       if (record === undefined) return notReady('still starting')
-      if (record.engineReady)
+      if (record.engineReady) {
         return node.state === 'down' ? notReady('data path does not work') : null
+      }
       return record.message === nodeStoppingMessage
         ? notReady('being stopped')
         : notReady('container engine does not respond')
@@ -212,8 +213,9 @@ function checkNetworks(
   { node, record, allocator }: Candidate,
   { spec }: TaskRequirements,
 ): CheckResult {
-  if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
+  if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined) {
     return null
+  }
   const hint =
     'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
   const { networkError, usableNetworks = [] } = record

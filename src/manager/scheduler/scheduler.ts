@@ -85,8 +85,9 @@ export class Scheduler {
   selectNode(requirements: TaskRequirements): NodeSelection {
     const { wait, home, preferred = [] } = requirements.data ?? {}
     const { nodeCount } = this.#store.load
-    if (wait !== undefined)
+    if (wait !== undefined) {
       return { kind: 'none', explanation: explainVolume({ filter: 'volume', ...wait }, nodeCount) }
+    }
     if (home !== undefined) {
       const rejection = this.checkNode(home.node, requirements)
       if (rejection === null) return { kind: 'node', node: home.node }
@@ -168,8 +169,9 @@ export class Scheduler {
     const isWaiting = task.desired === 'ready'
     const replaces = isWaiting ? this.#store.task(task.body.StartsAfter ?? '') : undefined
     const selection = this.selectNode({ serviceId, spec, slot, replaces, data })
-    if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
+    if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true) {
       return selection
+    }
     // A canary never takes the place of a stable task.
     if (task.body.Canary !== undefined) return selection
     const live = this.#store.tasksOf(serviceId).filter((other) => this.#isLive(other))
@@ -301,8 +303,9 @@ export function scheduleTasks(
   const tasksInSlot = ({ serviceId, slot }: TaskView): TaskView[] =>
     slotsByService.getOrInsertComputed(serviceId, () => new Map()).getOrInsert(slot, [])
   for (const task of tasks) tasksInSlot(task).push(task)
-  for (const slots of slotsByService.values())
+  for (const slots of slotsByService.values()) {
     for (const [slot, inSlot] of slots) if (slot > 0) scheduler.discountOutgoing(inSlot)
+  }
   const select = seriesSelector(store, scheduler, tasksInSlot)
   for (const task of unassigned.sort((left, right) => left.createdAtMs - right.createdAtMs)) {
     if (scheduler.isExhausted) return

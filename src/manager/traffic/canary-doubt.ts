@@ -57,10 +57,12 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
   if (
     Requests > 0 &&
     applies(({ canary }) => canary.responses === 0 && countSent(canary) >= minSent)
-  )
+  ) {
     return doubt('the new version has served none of its requests', false)
-  if (Connections >= minSent && Refused === Connections)
+  }
+  if (Connections >= minSent && Refused === Connections) {
     return doubt('the new version has accepted none of its connections', false)
+  }
   if (scope.checks === 'none') return null
   if (applies(isMostly(rejectedOf))) {
     // If they are those of one client, others may still come.
@@ -70,8 +72,9 @@ export function findDoubt(counts: VersionPair, scope: DoubtScope): CanaryDoubt |
       isLasting,
     )
   }
-  if (applies(isMostly(failedOf)))
+  if (applies(isMostly(failedOf))) {
     return doubt('nearly all requests to the new version failed or got no response', false)
+  }
   return null
 }
 

@@ -71,8 +71,9 @@ export class CanaryJudge {
   judge(round: CanaryRound): CanaryResult {
     // A subtraction from the total would lose the others' counts beside a very large one.
     const sumsFromEnd = [noFigures]
-    for (const node of round.nodes.toReversed())
+    for (const node of round.nodes.toReversed()) {
       sumsFromEnd.push(addFigures(sumsFromEnd.at(-1) ?? noFigures, node))
+    }
     const totals = sumsFromEnd.at(-1)?.totals ?? noCounts
     if (round.percent < 100) this.#wasCompared = countResponses(totals.canary) > 0
     // At 100 %, the only client may just have begun to request what fails in any version. It decides
@@ -111,8 +112,9 @@ export class CanaryJudge {
     singleClients: readonly ClientRows[],
   ): string | null {
     if (checks === 'none') return null
-    if (lacksListener === true && totals.canary.requests === 0)
+    if (lacksListener === true && totals.canary.requests === 0) {
       return 'the new version listens on no port, and the old one does'
+    }
     const { counts, isInherited, watchedMs } = this.#step
     const judgesLatency = checks !== 'errors' && watchedMs >= minLatencyWatchMs
     const ofStep = percent === 100 ? { ...counts, stable: totals.stable } : counts

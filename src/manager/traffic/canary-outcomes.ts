@@ -52,8 +52,9 @@ export function outcomesOf(
   // A node may report more in a row than in the total.
   const without = (total: number, from: number, to = from + 1): number => {
     let rest = total
-    for (const row of leftOut)
+    for (const row of leftOut) {
       for (let at = from; at < to; at++) rest -= count.clients[row * clientRowLength + at] ?? 0
+    }
     return Math.max(0, rest)
   }
   const responsesFrom = (bucket: number): number =>

@@ -198,12 +198,12 @@ export class CanaryTest {
     const { durationMs, requests } = this.#cold
     // All tasks share the requests, so each new one has had its part when all have.
     if (added > 0) this.#cold = { ...warmUp, requests: warmUp.requests * tasks.length }
-    else if (durationMs > 0 || requests > 0)
+    else if (durationMs > 0 || requests > 0) {
       this.#cold = {
         durationMs: durationMs - elapsedMs,
         requests: requests - counts.canary.requests,
       }
-    else return true
+    } else return true
     return false
   }
 
@@ -222,8 +222,9 @@ export class CanaryTest {
     if (this.#isPart && !lacksSuccesses) return []
     const rules = [{ text: 'nearly all requests to the canary failed', badOf: errorsOf }]
     // Without a response of the stable version, it is not known how long one should take.
-    if (durationMs >= outright.silentAfterMs && all.stable.responses > 0)
+    if (durationMs >= outright.silentAfterMs && all.stable.responses > 0) {
       rules.push({ text: 'nearly all requests to the canary got no response', badOf: failuresOf })
+    }
     return rules.flatMap(({ text, badOf }) => {
       if (!failsNearlyAll(all, badOf, minRequests)) return []
       const suspects = round.singleClients.filter(
@@ -253,8 +254,9 @@ export class CanaryTest {
     score(comparisons.errors, tolerances.errors)
     // More clients give up on a task that is still slow.
     score(comparisons.noResponse, isWarm ? tolerances.errors : tolerances.latency)
-    if (round.checks !== 'errors' && isWarm && firstSlow < latencyBuckets)
+    if (round.checks !== 'errors' && isWarm && firstSlow < latencyBuckets) {
       score(comparisons.latency, tolerances.latency)
+    }
   }
 
   /** Returns what a window adds to a score. */

@@ -73,8 +73,9 @@ export class ClusterFigures {
       if (report === undefined) missedRounds.set(node.id, rounds)
       const increase = before && report && increaseOf(before, report)
       hasBaseline ||= report !== undefined && !increase
-      if ((report?.isComplete !== true || increase === null) && !isLost(view, node))
+      if ((report?.isComplete !== true || increase === null) && !isLost(view, node)) {
         missing.push(node.name)
+      }
       nodes.push({
         id: node.id,
         name: node.name,
@@ -85,8 +86,9 @@ export class ClusterFigures {
       for (const task of report?.tasks ?? []) {
         if (taskById(view.catalog, task.id)?.node === node.id) tasks.set(task.id, task)
       }
-      for (const { id, idleMs } of report?.virtualIps ?? [])
+      for (const { id, idleMs } of report?.virtualIps ?? []) {
         virtualIpIdleMs.set(id, Math.min(idleMs, virtualIpIdleMs.get(id) ?? idleMs))
+      }
     }
     this.#last = latest
     this.#missedRounds = missedRounds

@@ -79,8 +79,9 @@ export class Rebalancer {
     const { view, nowMs, monotonicMs } = round
     const { Move, IsRequested, NotBefore = '' } = state.Rebalance ?? {}
     if (Move !== undefined) return followMove(round, service, state, Move)
-    if (IsRequested)
+    if (IsRequested) {
       return this.#freeMoves > 0 ? this.#continueRequest(round, service, state) : state
+    }
     if (!this.#searched.has(service.id) || !this.#mayStart(monotonicMs)) return state
     if (nowMs < (parseRfc3339(NotBefore) ?? 0) || hasStickySessions(service)) return state
     const tasks = movableTasksOf(view, service)
@@ -98,13 +99,14 @@ export class Rebalancer {
     const { view, nowMs } = round
     const tasks = movableTasksOf(view, service)
     const done = { ...state, Rebalance: undefined }
-    if (tasks === null)
+    if (tasks === null) {
       return withDecision(
         done,
         'move-failed',
         'rebalancing ended: the service is being changed, or lacks a task',
         nowMs,
       )
+    }
     const proposal = proposeMove(view, tasks, () => true)
     if (proposal !== null) return this.#start(round, state, proposal)
     const counts = [...Map.groupBy(tasks, ({ node }) => node)]
@@ -159,14 +161,17 @@ function followMove(
     return hasMoved ? withDecision(ended, 'move', `moved ${move.Text}`, nowMs) : ended
   }
   const ageMs = Math.abs(nowMs - (parseRfc3339(move.At) ?? 0))
-  if (successor === undefined || successor.node === null)
+  if (successor === undefined || successor.node === null) {
     return ageMs < maxPendingMs ? state : giveUp('the node no longer takes it')
+  }
   if (successor.node !== nodeId(move.To)) return giveUp('the node no longer takes it')
-  if (!successor.isRunnable || successor.body.IsLost)
+  if (!successor.isRunnable || successor.body.IsLost) {
     return giveUp(`the new task ended: ${successor.body.Status.Err ?? successor.state}`)
+  }
   const sinceMs = runningAtMs(successor)
-  if (sinceMs === null)
+  if (sinceMs === null) {
     return ageMs < deadlineMs(service) ? state : giveUp('the new task did not run in time')
+  }
   if (move.Phase === 'starting') {
     if (Math.abs(nowMs - sinceMs) < service.rollout.monitorMs) return state
     return enter(rest.IsRequested ? 'stopping' : 'withdrawn')

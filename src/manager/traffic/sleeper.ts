@@ -72,17 +72,19 @@ export class Sleeper {
     const { nowMs, isFresh, figures } = round
     const { sleep, scale } = service.mesh.traffic
     const { Sleep } = state
-    if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0))
+    if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0)) {
       return Sleep === undefined ? state : { ...state, Sleep: undefined }
+    }
     if (Sleep?.IsAsleep) {
       // The new spec may have other ports.
-      if (!isAsleep(state, service))
+      if (!isAsleep(state, service)) {
         return wakeUp(
           state,
           { IsAsleep: true, At: Sleep.At, Nodes: Sleep.Nodes },
           'for an update',
           nowMs,
         )
+      }
       const by = this.#needed.get(service.id)?.by
       return by === undefined ? state : wakeUp(state, Sleep, `for ${by.name}`, nowMs)
     }

@@ -129,8 +129,9 @@ export class TrafficController {
     const { figures, elapsedMs, nowMs } = round
     const canary = canaryOnTrial(state, service)
     const settings = service.mesh.traffic.canary
-    if (canary === null || this.#judges.get(service.id)?.version !== canary.Version)
+    if (canary === null || this.#judges.get(service.id)?.version !== canary.Version) {
       this.#judges.delete(service.id)
+    }
     if (canary === null || settings === null || canary.Failure !== undefined) return state
     const { judge } = this.#judges.getOrInsertComputed(service.id, () => ({
       version: canary.Version,

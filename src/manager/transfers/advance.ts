@@ -78,8 +78,9 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const isInterrupted = record?.stage === 'failed' && record.isInterrupted === true
   if (record?.stage === 'failed' && !isInterrupted) return fail(record.error, record.isSourceFault)
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
-  if (isInstalled && Phase === 'installing' && volumes.some(({ home }) => home === To))
+  if (isInstalled && Phase === 'installing' && volumes.some(({ home }) => home === To)) {
     return { kind: 'complete' }
+  }
   const home = volumes[0]?.home ?? null
   const isDrained = home === null || store.node(home)?.availability === 'drain'
   if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')
@@ -87,14 +88,17 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
   if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
   if (isInstalled) return { kind: 'complete' }
-  if (Cause !== 'failover' && home !== null && isGone(store, home))
+  if (Cause !== 'failover' && home !== null && isGone(store, home)) {
     return waitFor(pass, running, home, 'is down')
+  }
   if (isInterrupted) return resume(store, running, fail(record.error))
   // A destination that has just restarted has no record either.
-  if (Phase === 'copying' && record === undefined && isIgnored(store, transfer))
+  if (Phase === 'copying' && record === undefined && isIgnored(store, transfer)) {
     return waitFor(pass, running, To, 'has not begun it')
-  if (transfer.WaitingAt !== undefined)
+  }
+  if (transfer.WaitingAt !== undefined) {
     return { kind: 'update', change: ({ WaitingAt: _ended, ...own }) => own }
+  }
   if (Phase === 'copying') {
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
   } else if (hasHeldTooLong(store, transfer)) {
@@ -113,12 +117,14 @@ function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state
   const failure = fail(`${nameOf(store, id)} ${state}`, id !== To)
   if (store.node(id) === undefined) return failure
   if (Phase !== 'copying') return resume(store, running, failure)
-  if (WaitingAt === undefined)
+  if (WaitingAt === undefined) {
     return { kind: 'update', change: (own) => ({ ...own, WaitingAt: store.timestamp }) }
+  }
   if (hasPassed(store, WaitingAt, maxWaitMs)) return failure
   const [first] = running.volumes
-  if (Cause !== 'drain' || id !== To || !first || !hasPassed(store, WaitingAt, maxDrainWaitMs))
+  if (Cause !== 'drain' || id !== To || !first || !hasPassed(store, WaitingAt, maxDrainWaitMs)) {
     return { kind: 'wait' }
+  }
   const tried = [To, ...(first.body.Drain?.Tried ?? [])]
   const other = pickDestination(pass, groupOf(store.catalog, first), tried)
   return 'reason' in other ? { kind: 'wait' } : failure
@@ -134,8 +140,9 @@ function resume(store: HomeStore, { transfer, volumes }: RunningTransfer, failur
   const CopiedBytes = Math.max(before, transferRecordOf(store.observed, transfer)?.copiedBytes ?? 0)
   const Failures = CopiedBytes > before ? 0 : (earlier?.Failures ?? 0) + 1
   const Holds = (earlier?.Holds ?? 0) + Number(isHeld)
-  if (Failures >= maxFailures || Holds >= maxHolds || (isForced && Phase === 'installing'))
+  if (Failures >= maxFailures || Holds >= maxHolds || (isForced && Phase === 'installing')) {
     return failure
+  }
   const delayMs = backoffMs(Failures, firstResumeMs, maxResumeMs)
   if (!isHeld && earlier && !hasPassed(store, earlier.StartedAt, delayMs)) return { kind: 'wait' }
   const Id = generateId(store.random)
@@ -168,8 +175,9 @@ function findMisfit(
   if (first === undefined) return null
   const group = groupOf(store.catalog, first)
   const added = group.volumes.find(({ id }) => !volumes.some((volume) => volume.id === id))
-  if (added !== undefined)
+  if (added !== undefined) {
     return { error: `its task has begun to use volume ${added.name} too`, isTransient: false }
+  }
   const rejection = checkDestination(pass, To, group)
   if (rejection === null) return null
   const error = withRemedy(

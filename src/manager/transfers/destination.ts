@@ -59,8 +59,9 @@ export function pickDestination(
   const ranked = store.nodes().flatMap((node) => {
     const isHome = ({ name }: VolumeView): boolean =>
       store.volumes.named(name).some(({ home }) => home === node.id)
-    if (node.runtime !== 'docker' || excluded.includes(node.id) || group.volumes.some(isHome))
+    if (node.runtime !== 'docker' || excluded.includes(node.id) || group.volumes.some(isHome)) {
       return []
+    }
     const others = arriving.get(node.id) ?? []
     const rejection = checkDestination(pass, node.id, group, others)
     if (rejection !== null) reasons.add(rejection.reason)

@@ -50,8 +50,9 @@ export function drainVolumes(pass: TransferPass): void {
     const { volumes, users } = groupOf(catalog, volume)
     const current = volumes.flatMap((member) => store.volumes.get(member.id) ?? [])
     for (const member of current) seen.add(member.id)
-    if (current.every(({ body }) => body.Transfer === undefined))
+    if (current.every(({ body }) => body.Transfer === undefined)) {
       drainGroup(pass, { volumes: current, users })
+    }
   }
 }
 
@@ -70,8 +71,9 @@ function drainGroup(pass: TransferPass, group: VolumeGroup): void {
   const node = pickDestination(pass, group, Tried)
   if ('reason' in node) return stay(isWaiting ? earlier : { Reason: node.reason })
   const fields = { Id: generateId(store.random), To: node.id, StartedAt: store.timestamp, MaxBytes }
-  for (const [volume, body] of startTransfer(group, { ...fields, Cause: 'drain' }))
+  for (const [volume, body] of startTransfer(group, { ...fields, Cause: 'drain' })) {
     store.volumes.replace(volume, withDrain(body, earlier && { ...earlier, Tried }))
+  }
 }
 
 function findObstacle(store: HomeStore, { volumes, users }: VolumeGroup): string | null {

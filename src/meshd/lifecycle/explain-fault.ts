@@ -21,10 +21,12 @@ type FieldReader = (name: string) => string
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
 
 function joinRemedyOf(field: FieldReader): string {
-  if (field('isStalled') === 'true')
+  if (field('isStalled') === 'true') {
     return 'the port is open, but no handshake completes: check the load of the manager, and that the path has an MTU of at least 1280'
-  if (isIP(field('host')) !== 0 && /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason')))
+  }
+  if (isIP(field('host')) !== 0 && /ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(field('reason'))) {
     return `this machine has no IPv${isIP(field('host'))} route to the manager; add one, or join at the manager's address in the other family, which --listen-addr must cover`
+  }
   return `check that meshd is running there, that its --port (default 2377, or 2378 beside a Swarm) is ${field('port')}, and that no firewall blocks it`
 }
 

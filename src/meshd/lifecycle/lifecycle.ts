@@ -387,8 +387,9 @@ export class Lifecycle implements AsyncDisposable {
     const { disk, config } = this.#deps
     await clearNodeState(disk)
     await disk.erase()
-    for (const folder of ['events', 'images'])
+    for (const folder of ['events', 'images']) {
       await rm(join(config.dataDir, folder), { recursive: true, force: true })
+    }
     this.#wasLocked = false
   }
 }

@@ -170,8 +170,9 @@ function explainVacancy({ holders, candidates }: Election, exclusions: readonly 
 /** Names the machine that the holder has found on the segment. The record of a live node is more recent. */
 function findRival({ nodes, holders }: Election, holder: Contender): string | null {
   const cutOff = holders.find((it) => it !== holder && it.record?.isCutOff)
-  if (cutOff !== undefined)
+  if (cutOff !== undefined) {
     return `${holder.name} holds it, but so does ${cutOff.name}, which is cut off from the segment and its router`
+  }
   const mac = holder.record?.responder
   if (mac === undefined) return null
   const owner = nodes.find((it) => it.exclusion !== 'constraint' && it.record?.macs.includes(mac))

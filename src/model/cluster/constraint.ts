@@ -82,8 +82,9 @@ function valueOf(node: NodeView, key: string): string | null | undefined {
 export function labelOf(node: NodeView, key: string): string | null | undefined {
   const lower = key.toLowerCase()
   if (lower.startsWith(nodeLabel)) return labelValue(node.labels, key.slice(nodeLabel.length))
-  if (lower.startsWith(engineLabel))
+  if (lower.startsWith(engineLabel)) {
     return labelValue(node.engineLabels, key.slice(engineLabel.length))
+  }
   return undefined
 }
 

@@ -67,8 +67,9 @@ export function explainCutOff(
   const managers = isOutboundOnly(view, id) ? findUnreachableManagers(view, id) : []
   if (managers.length === 0) return null
   const gaps = managers.flatMap((manager) => describeFamilyGap(view, id, manager.id) ?? [])
-  if (gaps.length === managers.length)
+  if (gaps.length === managers.length) {
     return { problem: `cannot dial a manager, because ${gaps[0]}`, remedy: familyRemedy }
+  }
   const ports = listOf(managers.map(({ name, mesh }) => `${name} at ${mesh.DataPathAddress}/tcp`))
   const names = listOf(managers.map(({ name }) => name))
   const isStopped = managers.every((it) => view.observed.nodes.get(it.id)?.ingressReady === false)

@@ -67,8 +67,9 @@ export function redactValue(value: unknown, depth = 0): unknown {
 
 function redactField(name: string, value: unknown, depth: number): unknown {
   if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) return value
-  if (/^(?:Service)?Labels$/i.test(name) && isJsonObject(value))
+  if (/^(?:Service)?Labels$/i.test(name) && isJsonObject(value)) {
     return mapValues(value, redactLabel)
+  }
   if (name === 'middlewares' && Array.isArray(value)) {
     return value.map((each) => (isJsonObject(each) ? each['kind'] : withheld))
   }

@@ -57,12 +57,14 @@ export function describeCleanReport({
   Nodes,
 }: Pick<DoctorReport, 'Checks' | 'Nodes'>): string {
   const checked = Nodes.flatMap(({ IsChecked, Name }) => (IsChecked ? printable(Name) : []))
-  if (checked.length < Nodes.length)
+  if (checked.length < Nodes.length) {
     return `No problems found on ${listOf(checked)}. The other nodes were not checked.`
+  }
   const partial = Checks.flatMap(({ IsPartial, Name }) => (IsPartial ? Name : []))
   const gaps = partial.length > 0 ? ` Only partly checked: ${listOf(partial)}.` : ''
-  if (Nodes.length === 0)
+  if (Nodes.length === 0) {
     return `No problems found on this machine.${gaps} It is in no cluster yet.`
+  }
   return `No problems found on ${countOf(Nodes.length, 'node')}.${gaps}`
 }
 

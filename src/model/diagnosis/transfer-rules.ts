@@ -32,8 +32,9 @@ export function checkTransfers(volumes: readonly MovedVolume[], nowMs: number): 
       return [{ severity: isHeld ? 'error' : 'warning', nodes: [To], what, hint }]
     }
     // The task of a drain that has failed waits, which is an error of its own.
-    if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain')
+    if (last?.Error === undefined || last.Error === cancelledError || last.Cause === 'drain') {
       return []
+    }
     if (Math.abs(ageOf(last.EndedAt)) > failureShownMs) return []
     const { why, hint: remedy } = readVolumeError(last.Error, [Name], 'remove the cause')
     const what = `the ${last.Cause} of volume ${Name} to ${last.To} failed`

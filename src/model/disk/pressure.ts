@@ -34,8 +34,9 @@ export function pressureOf(
       const { used, free } = usage[resource]
       // A file system without a limit of inodes reports 0 of 0.
       const total = used + free
-      if (free < factor * Math.min(criticalFreeShare * total, criticalFree[resource]))
+      if (free < factor * Math.min(criticalFreeShare * total, criticalFree[resource])) {
         return { level: 'critical', resource, path }
+      }
       return used > maxShare * total ? { level: 'high', resource, path } : null
     }),
   )

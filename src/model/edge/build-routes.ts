@@ -96,8 +96,9 @@ const lastBuilt = new WeakMap<RouterDeclaration, BuiltRouter>()
 function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter | null {
   const { router, name, entryPoints, target, isDuplicate } = linked
   const { matcher, protocol, priority, domains } = router
-  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate)
+  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
     return null
+  }
   const last = lastBuilt.get(router)
   if (last?.settings === settings && isSameLink(last.linked, linked)) return last
   const hosts = hostsOf(matcher)

@@ -31,8 +31,9 @@ export function findCertificateGaps(
     const [guard] = targetsOf(linked).flatMap((target) => guards.get(target) ?? [])
     if (guard === undefined || linked.requiredCertificate !== undefined) return linked
     const isChosen = linked.tlsOptions !== undefined && isSameStack(linked.service, guard.service)
-    if (isChosen || alwaysRedirects(linked, settings) || hosts.hasOnlyProtectedHosts(linked))
+    if (isChosen || alwaysRedirects(linked, settings) || hosts.hasOnlyProtectedHosts(linked)) {
       return linked
+    }
     const problem = `it reaches the tasks of router ${guard.name} without the client certificate that this one requires; remove it, or make it a router that names its TLS options`
     return warn(linked, problem, true)
   }

@@ -85,8 +85,9 @@ export function compileEdge(
   const declared: OwnedRouter[] = []
   const declare = (service: EdgeService, from: Pick<Declarations, 'routers' | 'ruleFields'>) => {
     for (const router of from.routers) {
-      for (const one of withDefaults(router, settings, from.ruleFields))
+      for (const one of withDefaults(router, settings, from.ruleFields)) {
         declared.push([service, one])
+      }
     }
   }
   const imported = importedDeclarationsOf(settings)

@@ -117,8 +117,9 @@ export class MiddlewareRegistry {
         (isSameStack(loser, user) &&
           !isSameStack(owner ?? fileOwner, user) &&
           !isKept(user, router))
-      if (this.#losers.get(key)?.some(isMeant))
+      if (this.#losers.get(key)?.some(isMeant)) {
         return `middleware ${text} belongs to ${owner?.name}`
+      }
       if (definition.kind === 'invalid') return `middleware ${text}: ${definition.problem}`
       if (definition.kind === 'steps') found.push({ text, key, steps: definition.steps, owner })
       else {

@@ -16,8 +16,9 @@ class HostRoutes {
   collect(start: string, found: RouteReach[]): void {
     if (this.routes.length < minIndexedRoutes) {
       for (const route of this.routes) {
-        if (route.pathStart.startsWith(start) || start.startsWith(route.pathStart))
+        if (route.pathStart.startsWith(start) || start.startsWith(route.pathStart)) {
           found.push(route)
+        }
       }
       return
     }

@@ -36,8 +36,9 @@ const secureInput = `${httpsEntryPoint} tls`
 export function reachOf(linked: LinkedRouter, settings: EdgeSettings): RouteReach | null {
   const { router, target, entryPoints, middlewares, isDuplicate } = linked
   const { matcher, priority } = router
-  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate)
+  if (matcher === null || target.kind === 'none' || entryPoints.length === 0 || isDuplicate) {
     return null
+  }
   const { sites, hasExactHosts, pathStart, hasWildcard } = shapes.getOrInsertComputed(router, () =>
     shapeOf(matcher),
   )

@@ -48,8 +48,9 @@ function outranks(linked: LinkedRouter, hostless: LinkedRouter, settings: EdgeSe
   const theirs = reachOf(hostless, settings)
   if (ours === null || theirs === null) return false
   const { priority, rule, tls } = hostless.router
-  if (linked.router.protocol !== 'http' && linked.router.tls === 'none')
+  if (linked.router.protocol !== 'http' && linked.router.tls === 'none') {
     return competes(linked, hostless)
+  }
   const isRedirect = tls === 'none' && hostless.middlewares[0]?.kind === 'redirect-scheme'
   const isFallback = priority !== rule.length || isRedirect
   return !(isFallback && ours.hasExactHosts) && takenBy(ours, theirs, true) !== 'none'

@@ -41,8 +41,9 @@ export class BackendSharing {
     if (oldest === service) return shared
     const isOneStack = isSameStack(oldest, service)
     // Names such as `app` are common, so two nodes share one only for the same site.
-    if (service.container && !isOneStack)
+    if (service.container && !isOneStack) {
       return { isSeparate: !isSameDeclaration(oldest.traefik.routers, service.traefik.routers) }
+    }
     const routersOf = (owner: EdgeService): OwnedRouter[] =>
       this.#routersTo(key).filter(([one]) => {
         if (one === fileOwner) return owner === oldest

@@ -167,8 +167,9 @@ class TakeoverCheck {
       const { target } = route.linked
       if (target.kind !== 'forward' || !this.#ownsTarget(route)) continue
       const { linked } = guards.getOrInsert(target.upstream.key, route)
-      if (!linked.requiredCertificate && route.linked.requiredCertificate)
+      if (!linked.requiredCertificate && route.linked.requiredCertificate) {
         guards.set(target.upstream.key, route)
+      }
     }
     for (const rival of guards.size === 0 ? [] : this.#routes) {
       const { target, service } = rival.linked
@@ -206,8 +207,9 @@ class TakeoverCheck {
         !reachesSameTasks(closed, route) &&
         takenBy(closed, route) === 'all',
     )
-    if (victim !== undefined)
+    if (victim !== undefined) {
       this.#deactivate(closed, `it would close the route ${describe(victim)}`)
+    }
   }
 
   /** The requests of a guarded route must not fall to an unguarded one for the same tasks. */
@@ -217,8 +219,9 @@ class TakeoverCheck {
     this.#change(route, problem, { middlewares: [], target: { kind: 'none' }, isInactive: true })
     if (!route.isGuarded) return
     for (const lower of this.#index.rivalsOf(route)) {
-      if (lower.isGuarded || !reachesSameTasks(route, lower) || takenBy(route, lower) === 'none')
+      if (lower.isGuarded || !reachesSameTasks(route, lower) || takenBy(route, lower) === 'none') {
         continue
+      }
       this.#deactivate(
         lower,
         `it could get the requests of the guarded route ${describe(route)}, which is inactive`,

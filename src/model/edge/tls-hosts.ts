@@ -33,8 +33,9 @@ export function requiredCertificateOf(
   settings: EdgeSettings,
 ): ClientAuth | undefined {
   const options = file.tlsOptions.get(router.tlsOptions ?? 'default')
-  if (options === undefined)
+  if (options === undefined) {
     return router.tlsOptions === undefined ? undefined : closedHandshake.clientAuth
+  }
   const { clientAuth } = options
   return clientAuth?.isRequired && terminatesTls(router, settings) ? clientAuth : undefined
 }

@@ -136,8 +136,9 @@ export class UpstreamRegistry {
     const key = keys.find((one) => this.#backends.has(one)) ?? ''
     const known = this.#backends.get(key)
     if (known === undefined) return `its service ${reference} does not exist`
-    if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`))
+    if (this.#rejected.size > 0 && this.#rejected.has(`${user.id} ${key}`)) {
       return `its service ${name} belongs to ${known.members[0]?.serviceName}`
+    }
     const transport = this.#transportOf(known.backend)
     if (transport === undefined) {
       return `the servers transport ${known.backend.transport} does not exist; define it with \`meshctl edge apply\``

@@ -161,8 +161,9 @@ class TreeBuilder {
       this.#add(newAction(keyword, source, nil))
     } else this.#named(keyword, parser)
     if (!parser.isAtEnd) parser.fail()
-    if (this.#open.length > maxTemplateDepth)
+    if (this.#open.length > maxTemplateDepth) {
       throw new TemplateError(source, 'is nested too deeply')
+    }
   }
 
   #named(keyword: 'define' | 'block' | 'template', parser: ActionParser): void {

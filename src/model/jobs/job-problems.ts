@@ -39,8 +39,9 @@ export function problemsOfJob(
 
 function describeFailedRun(status: JobStatus): Problem | null {
   const [last, before] = runsOf(status).filter((run) => !isRunning(run))
-  if (last?.State === 'failed')
+  if (last?.State === 'failed') {
     return { what: `failed in run ${last.JobIteration.Index}`, why: last.Message ?? '' }
+  }
   const isNeverDone =
     status.NextExecution !== undefined &&
     last?.State === 'replaced' &&

@@ -151,8 +151,9 @@ function compileTimes(pattern: string, timezone: string): NextRun | string {
  */
 function compileInterval(text: string): NextRun | string {
   const durationMs = parseGoDuration(text, { allowDays: true }) ?? 0
-  if (durationMs < 1000 || durationMs > maxIntervalMs)
+  if (durationMs < 1000 || durationMs > maxIntervalMs) {
     return '@every needs a duration from 1s to 3650d, such as 1h30m'
+  }
   const intervalMs = Math.floor(durationMs / 1000) * 1000
   return (afterMs) => (Math.floor(afterMs / intervalMs) + 1) * intervalMs
 }

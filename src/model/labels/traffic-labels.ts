@@ -203,8 +203,9 @@ function scaleTargetsOf(labels: LabelValues): Pick<ScaleSettings, 'targets' | 'i
     const target = read(labels, scaleTargetLabel(metric))
     if (target !== null) targets[metric] = target
   }
-  if (Object.keys(targets).length === 0)
+  if (Object.keys(targets).length === 0) {
     return { targets: { cpu: defaultCpuShare }, isCpuRelative: true }
+  }
   return { targets, isCpuRelative: labels[scaleTargetLabel('cpu')]?.endsWith('%') === true }
 }
 

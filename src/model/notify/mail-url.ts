@@ -52,16 +52,19 @@ export function parseMailUrl(url: UrlParts): MailTarget | Required<Cause> {
     const hint = 'add a receiver for each address, so that a failure of one affects no other'
     return { why: 'it has more than one recipient', hint }
   }
-  if (!address.test(to) || !address.test(from))
+  if (!address.test(to) || !address.test(from)) {
     return {
       why: `its parameter ${address.test(to) ? 'from' : 'to'} is not an address`,
       hint: form,
     }
-  if ((user === '') !== (url.password === ''))
+  }
+  if ((user === '') !== (url.password === '')) {
     return { why: 'it needs both a user and a password, or neither', hint: form }
+  }
   const helo = valueOf('helo')
-  if (!/^(?:[a-z\d.-]{0,253}|\[[\w.:]+\])$/i.test(helo))
+  if (!/^(?:[a-z\d.-]{0,253}|\[[\w.:]+\])$/i.test(helo)) {
     return { why: 'its parameter helo is not a host name', hint: 'write it as helo=n1.example.com' }
+  }
   const isImplicitTls = url.protocol === 'smtps:'
   return {
     host: withoutBrackets(url.hostname),

@@ -63,8 +63,9 @@ export function findMoveObstacle(service: ServiceView): Required<Cause> | null {
     const why = `its tasks have ${mount.source} of their node mounted`
     return { why, hint: 'a volume moves with `meshctl volume move`' }
   }
-  if (Spec.UpdateConfig?.Order === 'stop-first' && service.rollout.order === 'stop-first')
+  if (Spec.UpdateConfig?.Order === 'stop-first' && service.rollout.order === 'stop-first') {
     return { why: 'its update order is stop-first', hint: 'set the order start-first' }
+  }
   return needsReplicas(service) ?? needsIngress(service)
 }
 
@@ -125,11 +126,12 @@ const needsNoWrittenVolume: Rule = (service) => {
 }
 
 const needsWayIn: Rule = ({ body, ports, labels, template }) => {
-  if (body.Spec.EndpointSpec?.Mode === 'dnsrr')
+  if (body.Spec.EndpointSpec?.Mode === 'dnsrr') {
     return {
       why: 'with dnsrr, it has no address while it sleeps',
       hint: 'use the endpoint mode vip',
     }
+  }
   if (ports.length > 0 || template.overlayIds.length > 0 || declaresRoutes(labels)) return null
   return {
     why: 'no traffic could wake it',

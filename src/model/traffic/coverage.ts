@@ -50,8 +50,9 @@ export function coverageWarnings(
     describeCoverage(catalog, before) === coverage &&
     jsonEqual(before.body.Spec.TaskTemplate, service.body.Spec.TaskTemplate)
   if (coverage === null || isKnown) return []
-  if (isAllHttp(servingOf(service)))
+  if (isAllHttp(servingOf(service))) {
     return [`${canaryLabel} does not see the requests of other services (${coverage})`]
+  }
   const hint = isAllHttp(service)
     ? 'its new ports and routes apply only from the promotion'
     : 'for HTTP, add mesh.route or mesh.ingress.PORT.protocol=http'

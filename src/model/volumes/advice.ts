@@ -75,8 +75,9 @@ function stepToBackup(
   const { volumes } = groupOf(view.catalog, volume)
   const [own = [], ...partners] = volumes.map((it) => readableBackups(view, it))
   const common = findCommonRun(own, partners)
-  if (own.length === 0 || (common !== undefined && isOfRun(common, timeOf(copy))))
+  if (own.length === 0 || (common !== undefined && isOfRun(common, timeOf(copy)))) {
     return `${from} takes ${describeCopy(copy)}`
+  }
   const alone = `${from} --only takes ${describeCopy(copy)}`
   const together = listCopies(view, volume).find(({ ID }) => ID === common?.ID)
   if (together === undefined) return alone
@@ -93,14 +94,17 @@ function stepTo(
   const command = restoreCommand(view, volume)
   const { ID, Node, Unavailable, Proof, Epoch = 0 } = copy
   const from = isDefault ? command : `${command} --from ${ID}`
-  if (Unavailable !== '')
+  if (Unavailable !== '') {
     return `the newest is ${describeCopy(copy)}, but ${Unavailable}: bring that back first`
-  if (copy.IsDump)
+  }
+  if (copy.IsDump) {
     return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${adviseEmptyStart(view, volume)}`
+  }
   if (copy.Kind === 'backup') return stepToBackup(view, volume, copy, from)
   if (Proof === 'valid') return `${Node} has its data, which ${from} takes`
-  if (Proof === 'excluded')
+  if (Proof === 'excluded') {
     return `${Node} has its data, but the constraints exclude it: give it its labels again, or run ${from}`
+  }
   if (Proof === undefined) return `${from} takes ${describeCopy(copy)}`
   const home = Epoch > volume.epoch ? 'a later home' : 'the home'
   return `${Node} reports a copy, but cannot prove that it was ${home}: run ${from} only if it was`

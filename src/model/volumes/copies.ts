@@ -211,10 +211,12 @@ function classify(
 ): Pick<VolumeCopy, 'Kind'> & Partial<VolumeCopy> {
   const { id, home, epoch, body } = volume
   const isHome = node.id === home
-  if (isHome && (!record || body.Setup !== undefined || findDataFault(volume, record) === null))
+  if (isHome && (!record || body.Setup !== undefined || findDataFault(volume, record) === null)) {
     return { Kind: 'live', Epoch: epoch }
-  if (isHome && record?.isOtherFolder && record.marker?.id === id)
+  }
+  if (isHome && record?.isOtherFolder && record.marker?.id === id) {
     return { Kind: 'live', Epoch: epoch, HasData: true, Unavailable: 'its disk is not mounted' }
+  }
   if (record?.marker?.id !== id) return { Kind: 'stray' }
   const Epoch = record.marker.epoch
   if (isHome || Epoch < epoch) return { Kind: 'former', Epoch }

@@ -16,8 +16,9 @@ export function findLaterHome(
   const { name, epoch, body } = volume
   if (body.ForcedRecovery?.Epoch !== epoch || body.Transfer !== undefined) return null
   const [first] = listCopies(view, volume)
-  if (first?.Kind === 'current' && (first.Epoch ?? 0) > epoch)
+  if (first?.Kind === 'current' && (first.Epoch ?? 0) > epoch) {
     return { node: first.Node, hasReported: true }
+  }
   const destination = nodeById(view.catalog, body.ForcedRecovery.Destination ?? '')
   if (destination === undefined || view.observed.volumes.get(destination.id)?.has(name)) return null
   return { node: destination.name, hasReported: false }

@@ -87,8 +87,9 @@ function progressOf(view: ClusterView, transfer: Transfer, home: NodeId | null):
 
 function stepOf({ Phase, Source }: Transfer, record: TransferRecord | undefined): string {
   if (Phase === 'installing') return 'replacing the data'
-  if (Phase === 'stopping')
+  if (Phase === 'stopping') {
     return Source.Kind === 'node' ? 'stopping the tasks and copying the rest' : 'stopping the tasks'
+  }
   if (record === undefined) return waitingStep
   if (record.isInterrupted === true) return 'waiting to try again'
   return record.stage === 'preparing' ? 'preparing' : 'copying'

@@ -137,8 +137,9 @@ export function findWriterConflict(
     const isFirst = service.version === 0 || byCreation(other, service) < 0
     const isLasting = !other.mode.kind.endsWith('job') && wantsTasks(writer)
     const isHolder = isLasting && (isFirst || hasUsed(other, mount.source))
-    if (isHolder || tasksOn(other, mount.source, isLive))
+    if (isHolder || tasksOn(other, mount.source, isLive)) {
       return { volume: mount.source, isTransient: !isHolder, ...describeDuplicate(writer) }
+    }
   }
   return null
 }

@@ -223,8 +223,9 @@ export class AddressKeeper {
     if (hadAddress && leasedOn === null) this.#drop('it has expired, or another program removed it')
     if (!hadAddress && leasedOn !== null) this.#enter('resuming')
     if (link !== null && problem === null) this.#segment.open(link)
-    if (fitness === 'starting' && this.#claim.state === 'resuming')
+    if (fitness === 'starting' && this.#claim.state === 'resuming') {
       this.#claim.enteredAtMs = this.#nowMs
+    }
     this.#problem = this.#afterGrace(problem ?? this.#problemOf(fitness))
     const isMisplaced = problem !== null && this.#problem !== null
     const hasMoved = leasedOn !== null && leasedOn !== link?.index
@@ -253,8 +254,9 @@ export class AddressKeeper {
   #fail(error: KernelError): void {
     const last = this.#failure
     const isRepeated = last !== null && this.#nowMs - last.atMs < 2 * maxFailureRetryMs
-    if (!isRepeated)
+    if (!isRepeated) {
       this.#deps.log.warn({ address: this.#address, err: error }, 'cannot manage the address')
+    }
     const count = isRepeated ? last.count + 1 : 0
     this.#failure = { errno: error.code, count, atMs: this.#nowMs }
     this.#problem = 'failed'
@@ -305,17 +307,18 @@ export class AddressKeeper {
     this.#segment.defend(intent === 'keep' && this.#isContested ? link : null)
     if (intent === 'keep') this.#keep(election, link)
     else if (intent === 'concede') this.#concede(election, link)
-    else if (intent === 'verify')
+    else if (intent === 'verify') {
       this.#probe(link, this.#probing.rounds === 0 ? overlapMs : laterMs)
-    else if (intent === 'contend') this.#contend(election, link)
+    } else if (intent === 'contend') this.#contend(election, link)
     else if (intent === 'release') this.#release(election)
     else if (this.#problem === 'taken') this.#searchRival(election, link)
     if (this.#claim.state === 'none') return
     this.#seen.checkRouter(link, () => routerOn(link, this.#deps.readLinks()))
     if (this.#isDue(this.#renewedAtMs + periodMs)) this.#renew(link)
     // A node that is cut off may still be able to send, and would take the clients from its rival.
-    if (this.#claim.state === 'holding' && !this.#seen.isCutOff)
+    if (this.#claim.state === 'holding' && !this.#seen.isCutOff) {
       this.#announce(election, link, intent)
+    }
   }
 
   /**
@@ -325,8 +328,9 @@ export class AddressKeeper {
    */
   #probe(link: SegmentLink, pauseMs: number, isBrief = false): string[] | null {
     const { round } = this.#segment
-    if (round === null && this.#isDue(this.#probing.endedAtMs + pauseMs))
+    if (round === null && this.#isDue(this.#probing.endedAtMs + pauseMs)) {
       this.#segment.start(link, isBrief)
+    }
     if (round === null || round.state === 'running') return null
     this.#segment.clear()
     this.#probing.rounds += 1
@@ -369,8 +373,9 @@ export class AddressKeeper {
   #setRival(mac: string | undefined): void {
     if (mac === this.#rival?.mac) return
     this.#rival = mac === undefined ? null : { mac, sinceMs: this.#nowMs }
-    if (mac !== undefined)
+    if (mac !== undefined) {
       this.#deps.log.warn({ address: this.#address, mac }, 'another machine has the address')
+    }
   }
 
   #outageMs({ id, liveness }: Contender): number {
@@ -410,8 +415,9 @@ export class AddressKeeper {
     if (!isFree || endedAtMs - (freeSinceMs ?? endedAtMs) < waitMs) return
     const predecessor = others.find((other) => !isGone(other))
     const next = predecessor?.record?.linkAddress ?? ''
-    if (predecessor === undefined || !isInSubnet(next, link.subnet))
+    if (predecessor === undefined || !isInSubnet(next, link.subnet)) {
       return this.#take(link, responders.length > 0)
+    }
     const handover = { id: predecessor.id, isReady: false }
     this.#predecessor = handover
     void this.#forward(next).then(() => {
@@ -429,8 +435,9 @@ export class AddressKeeper {
   }
 
   #keep(election: Election, link: SegmentLink): void {
-    if (this.#seen.liveRival !== null)
+    if (this.#seen.liveRival !== null) {
       return this.#drop('it reaches no other node, and another one holds the address')
+    }
     if (this.#claim.state === 'resuming') {
       if (this.#isDue(this.#claim.enteredAtMs + resumeMs)) this.#enter('holding')
       return
@@ -458,16 +465,17 @@ export class AddressKeeper {
     const [winner] = holders
     const own = holders.find(({ id }) => id === this.#deps.node.self)
     const responders = [...(this.#segment.round?.responders ?? [])]
-    if (!winner || !own || !responders.some((mac) => hasMac(winner, mac)))
+    if (!winner || !own || !responders.some((mac) => hasMac(winner, mac))) {
       this.#probe(link, this.#retryMs)
-    else if (winner.id === moveTarget || servesMore(winner, own)) this.#enter('releasing')
+    } else if (winner.id === moveTarget || servesMore(winner, own)) this.#enter('releasing')
     else this.#drop(`${winner.name} also holds it`)
   }
 
   #searchRival(election: Election, link: SegmentLink): void {
     const responders = this.#probe(link, this.#retryMs)
-    if (responders !== null)
+    if (responders !== null) {
       this.#setRival(responders.find((mac) => this.#isForeign(election, mac)))
+    }
   }
 
   #release({ holders, candidates }: Election): void {
@@ -486,8 +494,9 @@ export class AddressKeeper {
       (max, { mesh }) => Math.max(max, mesh.drainMs ?? 0),
       defaultDrainMs,
     )
-    if (this.#isDue((successorAtMs ?? enteredAtMs) + drainMs))
+    if (this.#isDue((successorAtMs ?? enteredAtMs) + drainMs)) {
       return this.#drop('the drain deadline has passed')
+    }
     if (!this.#isDue(claim.checkAtMs)) return
     claim.checkAtMs = Infinity
     void host.hasConnections(this.#address).then((hasConnections) => {

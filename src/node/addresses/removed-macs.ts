@@ -27,8 +27,9 @@ export class RemovedMacs {
 
   /** Notes the nodes that have left the election. One that does not meet the constraints is not trusted. */
   follow({ nodes }: Election, nowMs: number): void {
-    for (const [mac, atMs] of this.#seenAtMs)
+    for (const [mac, atMs] of this.#seenAtMs) {
       if (nowMs - atMs >= this.#keepMs) this.#seenAtMs.delete(mac)
+    }
     const current = new Set(nodes.map(({ id }) => id))
     for (const [id, macs] of this.#known) {
       if (current.has(id)) continue

@@ -42,8 +42,9 @@ export class SegmentView {
   /** @param claims - Those of the other nodes that count by gossip alone. */
   follow(claims: readonly Contender[], isStranded: boolean): void {
     this.#claims = claims
-    for (const known of [this.silent, this.#announcedAtMs])
+    for (const known of [this.silent, this.#announcedAtMs]) {
       for (const node of known.keys()) if (!claims.some(({ id }) => id === node)) known.delete(node)
+    }
     this.isStranded = isStranded
     if (!isStranded) this.#announcement = null
     if (claims.length === 0) this.forgetRouter()

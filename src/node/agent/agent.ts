@@ -328,8 +328,9 @@ export class Agent {
   #onTaskStep(controller: TaskController): void {
     const { id, isRemoved } = controller
     if (isRemoved && this.#controllers.get(id) === controller) this.#controllers.delete(id)
-    if (controller.hasEnded && controller.mounts.length > 0)
+    if (controller.hasEnded && controller.mounts.length > 0) {
       this.#checkData(({ isWaiting }) => isWaiting)
+    }
     this.#checkWaiter()
   }
 

@@ -81,12 +81,14 @@ export class DataGate {
 
   #stopping(): StoppingContainer[] {
     const stopping: StoppingContainer[] = []
-    for (const [taskId, sources] of this.#orphans)
+    for (const [taskId, sources] of this.#orphans) {
       stopping.push({ taskId, task: this.#assigned.get(taskId), sources })
+    }
     for (const { id: taskId, mayRun, mounts } of this.#controllers.values()) {
       const task = this.#assigned.get(taskId)
-      if (mayRun && task?.isRunnable !== true)
+      if (mayRun && task?.isRunnable !== true) {
         stopping.push({ taskId, task, sources: writtenSourcesOf(mounts) })
+      }
     }
     return stopping
   }

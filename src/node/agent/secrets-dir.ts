@@ -127,8 +127,9 @@ export class SecretsDir {
           if (!(await isPrivateFolder(path))) continue
           for (const name of await readdir(path)) {
             // A name with a dot was left by an interrupted operation.
-            if (name.includes('.') || isUnused(name))
+            if (name.includes('.') || isUnused(name)) {
               await rm(join(path, name), { recursive: true })
+            }
           }
           await removeIfEmpty(path)
         }

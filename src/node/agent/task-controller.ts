@@ -372,8 +372,9 @@ export class TaskController {
   async #create(): Promise<void> {
     this.#creation = new AbortController()
     const { signal } = this.#creation
-    if (this.#latest.body.KeptVolumes?.length && !(await this.#waitForData(signal)))
+    if (this.#latest.body.KeptVolumes?.length && !(await this.#waitForData(signal))) {
       return this.#onCreateFailed('the task was stopped', false)
+    }
     const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
     if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
     const built = this.#deps.request(prepared.overlays)

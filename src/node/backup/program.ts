@@ -29,7 +29,8 @@ export async function requireProgram(
  */
 export async function requireOpenSsh(name: 'ssh' | 'ssh-keyscan'): Promise<string> {
   const path = await findProgram(name)
-  if (path === null)
+  if (path === null) {
     throw unusable(`${name} is not installed`, localHint('apt-get install openssh-client'))
+  }
   return path
 }

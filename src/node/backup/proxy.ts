@@ -194,8 +194,9 @@ class ProxySession {
     const wanted = classifyRequest(method, path, head['content-length'])
     // restic first asks for a file that does not exist.
     if (wanted === null) return respondEmpty(request, method === 'GET' ? 404 : 403)
-    if (!(await this.#permits(wanted)) || !this.#permit.isAllowed())
+    if (!(await this.#permits(wanted)) || !this.#permit.isAllowed()) {
       return respondEmpty(request, 403)
+    }
     if (request.destroyed) return
     if (wanted.kind === 'add' && wanted.type === 'locks') this.#locks.add(wanted.name)
     const status = await relayRequest(request, head, this.#upstream)
@@ -222,8 +223,9 @@ class ProxySession {
     using _ = this.#permit.lease
     await withDeadline(this.#deps.clock, unlockTimeoutMs, async (signal) => {
       for (const name of this.#locks) {
-        if ((await this.#upstream.statusOf('DELETE', `/locks/${name}`)) !== 0)
+        if ((await this.#upstream.statusOf('DELETE', `/locks/${name}`)) !== 0) {
           this.#locks.delete(name)
+        }
       }
       if (this.#locks.size === 0) return
       // A store ends the session when its disk is full, which is when the pruning matters most.

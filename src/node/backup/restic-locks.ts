@@ -92,8 +92,9 @@ export class RepositoryLocks implements Disposable {
     const name = `${clusterTagOf(deps.node.clusterId)}${nodeTagOf(deps.node.self)}-${hostname()}`
     this.hostname = name.slice(0, maxHostnameBytes)
     this.#service = deps.streams.serve(idleService, async ({ peer, params }) => {
-      if (nodeById(deps.catalog(), peer)?.role !== 'manager')
+      if (nodeById(deps.catalog(), peer)?.role !== 'manager') {
         throw new Error('the calling node is not a manager')
+      }
       if (this.#hasWriter(params['repository'])) throw new Error('it uses the repository')
       return (stream) => void stream.resume().end(() => stream.destroy())
     })
@@ -170,8 +171,9 @@ export class RepositoryLocks implements Disposable {
       other.id !== node.self &&
       (other.role === 'manager' || locks.some((it) => it.isExclusive && isOwner(other, it)))
     const others = nodes.filter(mayWrite)
-    if (others.some(({ body }) => isOlderRelease(meshVersionOf(body), leaseRelease)))
+    if (others.some(({ body }) => isOlderRelease(meshVersionOf(body), leaseRelease))) {
       return void (await files.unlock())
+    }
     const answers = others.map((other) => this.#isIdle(other, keyOf(repository), readAtMs))
     const isFenced = (await Promise.all(answers)).every(Boolean)
     const isCovered = (lock: ResticLock): boolean => {

@@ -359,8 +359,9 @@ export class Restic {
     await using scope = new AsyncDisposableStack()
     using limit = deadline(systemClock, flushTimeoutMs, this.#options.signal)
     const folder = await openSftpFolder(address, this.#repository, scope)
-    for (const file of [...keys.map((key) => `keys/${key}`), 'config'])
+    for (const file of [...keys.map((key) => `keys/${key}`), 'config']) {
       await untilAborted(limit.signal, () => commitFile(folder, file, file, async () => {}))
+    }
   }
 
   async #clearLocks(): Promise<void> {

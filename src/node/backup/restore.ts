@@ -38,8 +38,9 @@ export const restoreInto = (restic: Restic, request: RestoreRequest): Promise<vo
 async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   const { folder, idRange, signal, onProgress } = request
   const snapshot = (await restic.snapshots({ id: request.snapshot }))[0]
-  if (snapshot === undefined)
+  if (snapshot === undefined) {
     throw backupFault(`the target no longer has backup ${request.snapshot}`)
+  }
   const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
   if (!snapshot.tags.includes('dump') && range !== `userns=${idRange}`) {
     throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
@@ -72,8 +73,9 @@ async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
     stopWatching()
   }
   onProgress(bytes, bytes)
-  if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump')
+  if ((await restoredEntryOf(folder, request.snapshot, request.isOfMount)) === 'dump') {
     return chmod(folder, 0o755)
+  }
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
   await removeTree(outer, signal)

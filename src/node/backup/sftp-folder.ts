@@ -30,8 +30,9 @@ const idOf = (packet: Buffer): number => packet.readUInt32BE(5)
 
 /** Reads the fields after the id, as far as they are strings. */
 function* stringsOf(packet: Buffer): Generator<Buffer, undefined> {
-  for (let at = 9; at + 4 <= packet.length;)
+  for (let at = 9; at + 4 <= packet.length;) {
     yield packet.subarray(at + 4, (at += 4 + packet.readUInt32BE(at)))
+  }
 }
 
 /** @throws Unless the response is one of these statuses. */
@@ -79,8 +80,9 @@ export class SftpFolder implements DurableFolder {
     server
       .once('end', () => server.destroy())
       .once('close', () => {
-        for (const { reject } of [this.#version, ...this.#pending.values()])
+        for (const { reject } of [this.#version, ...this.#pending.values()]) {
           reject(connectionEnded())
+        }
         this.#client?.end().resume()
       })
     server.write(encode(requests.init, 3))
@@ -94,8 +96,9 @@ export class SftpFolder implements DurableFolder {
     if (kind === 'file' && opened[4] !== responses.handle) opened = await open(openModes.read)
     const [handle] = opened[4] === responses.handle ? stringsOf(opened) : []
     // Not every server can open or flush a folder.
-    if (handle === undefined)
+    if (handle === undefined) {
       return kind === 'file' ? requireStatus(opened, `open ${path}`, []) : undefined
+    }
     const flushed = await this.#call(requests.extended, fsyncExtension, handle)
     await this.#call(requests.close, handle)
     const { ok, denied, unsupported } = statuses
@@ -125,8 +128,9 @@ export class SftpFolder implements DurableFolder {
         ![requests.init, requests.remove, requests.rename, requests.extended].includes(
           packet[4] ?? 0,
         )
-      )
+      ) {
         return forward(packet, client, this.#server)
+      }
       void this.#intercept(packet)
         .catch((error: unknown) =>
           encode(responses.status, idOf(packet), statuses.failure, describeFault(error), ''),

@@ -73,8 +73,9 @@ async function admit(
   }
   if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
   const { path: rclone } = await requireProgram('rclone')
-  if (await mkdir(root, { recursive: true, mode: 0o700 }))
+  if (await mkdir(root, { recursive: true, mode: 0o700 })) {
     await localFolder(root).flush('..', 'folder')
+  }
   // A full disk still allows restores, the removal of old backups, and the small backups of the state.
   const isLimited = adds !== undefined && repository !== stateRepositoryName
   const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0

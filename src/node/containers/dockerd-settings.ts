@@ -135,8 +135,9 @@ async function findDockerds(): Promise<DockerdProcess[]> {
   const search = async (): Promise<void> => {
     for (const pid of remaining) {
       const startTime = await startTimeOf(pid)
-      if (startTime !== null && (await isHostProcess(pid)))
+      if (startTime !== null && (await isHostProcess(pid))) {
         found.push({ pid, startTime, settings: await settingsOf(pid) })
+      }
     }
   }
   await Promise.all(Array.from({ length: maxConcurrentReads }, search))

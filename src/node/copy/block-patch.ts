@@ -51,8 +51,9 @@ export async function receivePatch(stream: Duplex, root: string, path: string): 
   for await (const chunk of stream as AsyncIterable<Buffer>) {
     const writes = []
     rest = Buffer.concat([rest, chunk])
-    for (; rest.length >= recordBytes; rest = rest.subarray(recordBytes))
+    for (; rest.length >= recordBytes; rest = rest.subarray(recordBytes)) {
       writes.push(file.write(rest, 4, blockBytes, rest.readUInt32BE() * blockBytes))
+    }
     await Promise.all(writes)
   }
 }
@@ -62,8 +63,9 @@ async function openBelow(root: string, path: string, flags: 'r' | 'r+'): Promise
   const name = Buffer.from(`${await realpath(root, 'latin1')}/${path}`, 'latin1')
   await using found = await open(name, O_PATH | constants.O_NOFOLLOW)
   const link = `/proc/self/fd/${found.fd}`
-  if (!name.equals(await readlink(link, 'buffer')) || !(await found.stat()).isFile())
+  if (!name.equals(await readlink(link, 'buffer')) || !(await found.stat()).isFile()) {
     throw copyFault('the path is not that of a regular file of the volume')
+  }
   return await open(link, flags)
 }
 
@@ -96,8 +98,9 @@ async function* changedBlocks(
   for (let at = 0; at < own.length;) {
     const blocks = []
     for (; at < own.length && blocks.length < blocksPerRead; at += 4) {
-      if (at + 4 > theirs.length || own.readUInt32BE(at) !== theirs.readUInt32BE(at))
+      if (at + 4 > theirs.length || own.readUInt32BE(at) !== theirs.readUInt32BE(at)) {
         blocks.push(at / 4)
+      }
     }
     const records = Buffer.alloc(blocks.length * recordBytes)
     await Promise.all(

@@ -32,8 +32,9 @@ export async function preCopy(
   return {
     async finish(finalSignal) {
       await using final = await planFinalCopy(from, baseline, clock, { signal: finalSignal })
-      for (const [pass, listPath] of final.passes)
+      for (const [pass, listPath] of final.passes) {
         await runPass(pass, { folder: from, listPath }, to, { signal: finalSignal })
+      }
     },
   }
 }

@@ -17,10 +17,11 @@ const maxDetailLength = 200
 
 async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramFinding> {
   const path = await findProgram(name)
-  if (path === null)
+  if (path === null) {
     return {
       problem: { what: `${name} is not installed`, hint: localHint(`apt-get install ${name}`) },
     }
+  }
   // rclone 1.53 creates its home folder, so this is a path that cannot be one.
   const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/dev/null' } }
   const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)

@@ -163,8 +163,9 @@ export class DiskKeeper implements Disposable {
   }
 
   #setError(reason: string | null): void {
-    if (reason !== null && reason !== this.#error)
+    if (reason !== null && reason !== this.#error) {
       this.#deps.log.warn({ reason }, 'the cleanup of unused images failed')
+    }
     this.#error = reason
   }
 

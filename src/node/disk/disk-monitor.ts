@@ -47,9 +47,9 @@ export class DiskMonitor implements AsyncDisposable {
     this.#deps = deps
     this.#stopChecks = deps.clock.every(checkPeriodMs, () => {
       this.#report()
-      if (this.#isAmple && this.#measured === null && this.#checks % checksPerProbe !== 0)
+      if (this.#isAmple && this.#measured === null && this.#checks % checksPerProbe !== 0) {
         this.#checks++
-      else this.#startCheck()
+      } else this.#startCheck()
     })
     this.#startCheck()
   }

@@ -99,9 +99,9 @@ export class EngineCleaner {
     for (const entry of entries) {
       const image = images.get(entry.id)
       if (image === undefined) pulled.update(entry, null)
-      else if (running.has(image.id) || isNeeded(image, needed) || !isOwnImage(image, entry))
+      else if (running.has(image.id) || isNeeded(image, needed) || !isOwnImage(image, entry)) {
         pulled.update(entry, { ...entry, unusedSinceMs: null })
-      else {
+      } else {
         // The clock may have been set back.
         const unusedSinceMs = Math.min(entry.unusedSinceMs ?? nowMs, nowMs)
         pulled.update(entry, { ...entry, unusedSinceMs })

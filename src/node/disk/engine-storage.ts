@@ -96,8 +96,9 @@ function imageOf({ Id, RepoTags, RepoDigests, Size }: ImageFields): EngineImage 
 
 /** The engine does not report it. The system's containerd has a root of its own (containerd-config(5)). */
 async function containerdRoot(info: StorageInfo): Promise<string> {
-  if (info.Containerd?.Address?.replace(/^\/var/, '') !== '/run/containerd/containerd.sock')
+  if (info.Containerd?.Address?.replace(/^\/var/, '') !== '/run/containerd/containerd.sock') {
     return join(dataRootOf(info), 'containerd')
+  }
   const config = await readFile('/etc/containerd/config.toml', 'utf8').catch(() => '')
   const [topLevel = ''] = config.split(/^\s*\[/m)
   return /^\s*root\s*=\s*["'](.+?)["']/m.exec(topLevel)?.[1] ?? '/var/lib/containerd'

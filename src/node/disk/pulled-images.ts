@@ -45,11 +45,12 @@ export class PulledImages implements PullTracker {
   static async open(deps: PulledImagesDeps): Promise<PulledImages> {
     const bytes = await deps.disk.read(path)
     const entries = fileSchema.safeParse(bytes ? tryParseJson(Buffer.from(bytes).toString()) : [])
-    if (!entries.success)
+    if (!entries.success) {
       deps.log.warn(
         { path },
         'the list of pulled images is damaged; its images will not be removed',
       )
+    }
     return new PulledImages(deps, entries.data ?? [])
   }
 

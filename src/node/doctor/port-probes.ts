@@ -137,8 +137,9 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
 /** A socket stays bound when its address leaves the host, so the state of a port does not show that. */
 async function findMissingAddresses(listeners: readonly ListenerConfig[]): Promise<Set<string>> {
   const missing = new Set<string>()
-  for (const host of new Set(listeners.flatMap(({ options }) => options.listen)))
+  for (const host of new Set(listeners.flatMap(({ options }) => options.listen))) {
     if (!isWildcard(host) && !(await isLocalAddress(host))) missing.add(host)
+  }
   return missing
 }
 

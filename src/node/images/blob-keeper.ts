@@ -64,8 +64,9 @@ export class BlobKeeper implements AsyncDisposable {
     this.#passCount++
     await store.removePartials()
     const sizes = await store.list()
-    for (const times of [usedAtMs, this.#releasedAtMs])
+    for (const times of [usedAtMs, this.#releasedAtMs]) {
       for (const digest of times.keys()) if (!sizes.has(digest)) times.delete(digest)
+    }
     const stored = Array.from(sizes, ([Digest, Size]) => ({ Digest, Size }))
     if (this.#deps.node.role !== 'manager') return this.#handOver(stored)
     if (stored.length === 0 && this.#wanted().length === 0) return
@@ -93,8 +94,9 @@ export class BlobKeeper implements AsyncDisposable {
       const changes = planImageCollection(view().catalog, state)
       if (changes.length > 0) await node.propose(changes)
     }
-    for (const [digest, atMs] of this.#releasedAtMs)
+    for (const [digest, atMs] of this.#releasedAtMs) {
       this.#releasedAtMs.set(digest, Math.min(atMs, state.nowMs))
+    }
     for (const digest of wanted) this.#releasedAtMs.set(digest, Infinity)
     for (const blob of stored.filter(({ Digest }) => !wanted.has(Digest))) {
       const writtenAtMs = (await store.checkedAtMs(blob)) ?? 0
@@ -134,8 +136,9 @@ export class BlobKeeper implements AsyncDisposable {
   async #verify(blob: ImageBlob | undefined): Promise<void> {
     const { store, signal } = this.#blobs
     const checkedAtMs = blob && (await store.checkedAtMs(blob))
-    if (blob && checkedAtMs && this.#deps.clock.nowMs() - checkedAtMs >= verifyPeriodMs)
+    if (blob && checkedAtMs && this.#deps.clock.nowMs() - checkedAtMs >= verifyPeriodMs) {
       await store.verify(blob, signal)
+    }
   }
 
   async #handOver(stored: readonly ImageBlob[]): Promise<void> {

@@ -63,16 +63,19 @@ export class BlobServer implements Disposable {
     const { store, clock } = this.#deps
     const { peer, params, signal } = request
     const blob = parseBlobName(params['blobs'] ?? '')
-    if (blob === null || !(this.#isManager(peer) || this.#isGranted(peer, blob)))
+    if (blob === null || !(this.#isManager(peer) || this.#isGranted(peer, blob))) {
       throw new Error('no task of the calling node has this image')
+    }
     const { offset, size } = params
     const storedBytes = await store.storedBytes(blob)
     // A copy that was compressed in another way cannot continue a transfer.
-    if (storedBytes === null || storedBytes !== Number(size ?? storedBytes))
+    if (storedBytes === null || storedBytes !== Number(size ?? storedBytes)) {
       throw new Error(blobAbsent)
+    }
     const ownReads = [...this.#reads].filter((read) => read.peer === peer).length
-    if (this.#reads.size >= maxReads || ownReads >= maxReadsPerPeer)
+    if (this.#reads.size >= maxReads || ownReads >= maxReadsPerPeer) {
       throw new Error('it is sending too many blobs')
+    }
     signal.throwIfAborted()
     this.#reads.add(request)
     signal.addEventListener('abort', () => this.#reads.delete(request), { once: true })
@@ -115,8 +118,9 @@ export class BlobServer implements Disposable {
   async #complete(): Promise<Receiver> {
     await this.#deps.barrier()
     const stored = await this.#deps.store.list()
-    if (blobsOf(imagesOf(this.#deps.catalog())).every(({ Digest }) => stored.has(Digest)))
+    if (blobsOf(imagesOf(this.#deps.catalog())).every(({ Digest }) => stored.has(Digest))) {
       return finish
+    }
     throw new Error('it lacks some blobs')
   }
 

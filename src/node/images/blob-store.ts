@@ -129,13 +129,15 @@ export class BlobStore {
       }
     }
     try {
-      if (offset > (earlier?.bytes ?? 0))
+      if (offset > (earlier?.bytes ?? 0)) {
         throw imageFault('image/damaged', `the first ${offset} bytes of ${Digest} are missing`)
+      }
       const name = `${Digest.slice('sha256:'.length)}.${randomUUID()}${partialSuffix}`
       await this.#write(name, { Digest }, whole(), () => isInterrupted)
     } finally {
-      for (const { name } of (await list()).slice(0, isInterrupted ? -1 : Infinity))
+      for (const { name } of (await list()).slice(0, isInterrupted ? -1 : Infinity)) {
         await this.#removePartial(name)
+      }
     }
   }
 
@@ -145,8 +147,9 @@ export class BlobStore {
     for (const name of await this.#fileNames()) {
       const hex = uploadPattern.exec(name)?.[1]
       const file = hex && (await ifExists(stat(join(this.#directory, name))))
-      if (file)
+      if (file) {
         uploads.push({ name, Digest: `sha256:${hex}`, bytes: file.size, writtenAtMs: file.mtimeMs })
+      }
     }
     return uploads.toSorted((left, right) => left.bytes - right.bytes)
   }
@@ -161,8 +164,9 @@ export class BlobStore {
     this.#partials.add(partial)
     try {
       await this.#requireSpace()
-      if (await mkdir(this.#directory, { recursive: true, mode: 0o700 }))
+      if (await mkdir(this.#directory, { recursive: true, mode: 0o700 })) {
         await this.#syncDirectory(dirname(this.#directory))
+      }
       const blob = { Digest: expected.Digest, Size: await this.#fill(path, expected, stored) }
       await rename(path, this.#pathOf(blob))
       await this.#syncDirectory(this.#directory)
@@ -214,10 +218,12 @@ export class BlobStore {
 
   /** Removes the files that an earlier daemon was writing when it ended, and the uploads that were given up. */
   async removePartials(): Promise<void> {
-    for (const name of await this.#fileNames())
+    for (const name of await this.#fileNames()) {
       if (name.endsWith(partialSuffix) && !uploadPattern.test(name)) await this.#removePartial(name)
-    for (const { name, writtenAtMs } of await this.listUploads())
+    }
+    for (const { name, writtenAtMs } of await this.listUploads()) {
       if (this.#deps.clock.nowMs() - writtenAtMs > keepUploadMs) await this.#removePartial(name)
+    }
   }
 
   async #removePartial(name: string): Promise<void> {
@@ -256,8 +262,9 @@ export class BlobStore {
     const { freeBytes, totalBytes } = await this.space()
     const spareBytes = Math.max(minSpareBytes, Math.min(maxSpareBytes, totalBytes / 20))
     // Each other write may add one step before it checks.
-    if (freeBytes < spareBytes + (this.writeCount - 1) * syncStepBytes)
+    if (freeBytes < spareBytes + (this.writeCount - 1) * syncStepBytes) {
       throw this.#noSpace(`${humanBytes(spareBytes)} must stay free`)
+    }
   }
 
   #noSpace(reason: string): MeshError {

@@ -116,8 +116,9 @@ export class ClusterBlobs implements Disposable {
     let copies = 0
     const count = (): void => {
       if (copies >= needed) resolve()
-      else if (others.length - failures.length < needed)
+      else if (others.length - failures.length < needed) {
         reject(imageFault('image/no-majority', failures.join('; ')))
+      }
     }
     for (const { id, name } of others) {
       const request = this.#isDown(id)

@@ -97,8 +97,9 @@ export class LoopbackRegistry implements PushedImages, Disposable {
         continue
       }
       // Under another port, the engine only reads the manifest again.
-      if (!saved.includes(port))
+      if (!saved.includes(port)) {
         await disk.replace(portFile, Buffer.from(`${port}\n`)).catch(() => {})
+      }
       log.info({ address: `${host}:${port}` }, 'serving pushed images to the engine')
       return port
     }
@@ -110,8 +111,9 @@ export class LoopbackRegistry implements PushedImages, Disposable {
   #admit(socket: Socket): void {
     this.#anonymous.add(socket.once('close', () => this.#anonymous.delete(socket)))
     const [oldest] = this.#anonymous
-    if (oldest !== undefined && this.#anonymous.size > maxAnonymous)
+    if (oldest !== undefined && this.#anonymous.size > maxAnonymous) {
       this.#anonymous.delete(oldest.destroy())
+    }
   }
 
   #serve(req: IncomingMessage, res: ServerResponse): void {
@@ -121,8 +123,9 @@ export class LoopbackRegistry implements PushedImages, Disposable {
       return sendFailure(res, 401, 'UNAUTHORIZED', 'only meshd may pull from this address')
     }
     this.#anonymous.delete(req.socket)
-    if (req.method !== 'GET' && req.method !== 'HEAD')
+    if (req.method !== 'GET' && req.method !== 'HEAD') {
       return sendFailure(res, 405, 'UNSUPPORTED', 'use `meshctl image push`')
+    }
     if (req.url === '/v2/') return void res.end()
     const [, kind, digest = ''] = pathPattern.exec(req.url ?? '') ?? []
     if (kind === 'blobs') return this.#serveBlob(req, res, digest)

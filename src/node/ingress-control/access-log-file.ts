@@ -122,8 +122,9 @@ export class AccessLogFile {
    */
   async write(lines: Buffer, dropped: number): Promise<boolean> {
     if (this.#isClosed) return false
-    if (dropped > 0)
+    if (dropped > 0) {
       this.#recordLoss(dropped, 'the disk was too slow, or the daemon was not running')
+    }
     this.#written = this.#written.then(async () => {
       const marked = markNodes(lines, this.#deps.nodeHosts?.() ?? new Set())
       this.#error = await this.#append(marked).then(() => null, errorMessage)
@@ -168,8 +169,9 @@ export class AccessLogFile {
       )
       return await this.#append(lines, false)
     }
-    if (disk.bavail * disk.bsize < minFreeBytes && disk.bavail < disk.blocks * minFreeShare)
+    if (disk.bavail * disk.bsize < minFreeBytes && disk.bavail < disk.blocks * minFreeShare) {
       throw new Error('its disk is nearly full')
+    }
     if (this.#isTorn && stats.size > 0) await file.write('\n')
     this.#isTorn = true
     await file.writeFile(lines)

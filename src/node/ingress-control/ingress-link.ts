@@ -286,9 +286,9 @@ export class IngressLink {
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
       else if (message.kind === 'resolver-query') void this.#resolve(message.id, message.query)
-      else if (message.kind === 'access-text')
+      else if (message.kind === 'access-text') {
         void this.#writeAccess(message.encoded, message.dropped)
-      else if (this.#handler === null) this.#pendingMessages.push(message)
+      } else if (this.#handler === null) this.#pendingMessages.push(message)
       else this.#handler.onMessage(message)
     }
   }
@@ -315,8 +315,9 @@ export class IngressLink {
   async #writeAccess(encoded: string, dropped: number): Promise<void> {
     if (this.#isWritingAccess) return
     this.#isWritingAccess = true
-    if ((await this.#options.writeAccess?.(Buffer.from(encoded, 'base64'), dropped)) !== true)
+    if ((await this.#options.writeAccess?.(Buffer.from(encoded, 'base64'), dropped)) !== true) {
       return
+    }
     // An ingress that does not read would otherwise collect replies without end.
     this.#isWritingAccess = this.#socket.writableLength >= 4 * maxIngressMessageBytes
     this.send({ kind: 'access-text-taken' })

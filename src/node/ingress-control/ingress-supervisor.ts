@@ -295,8 +295,9 @@ export class IngressSupervisor {
     const tunnelIdentity = { nodeId, clusterId, role, peerId, caCertificatesPem, ...keyPair }
     this.#identity = tunnelIdentity
     this.#sendReach()
-    for (const link of this.#configuredLinks)
+    for (const link of this.#configuredLinks) {
       link.send({ kind: 'identity', identity: tunnelIdentity })
+    }
   }
 
   setRoutes(table: RouteTable): void {
@@ -538,8 +539,9 @@ export class IngressSupervisor {
 
   #inheritNetworks(link: IngressLink): void {
     const { signingKey } = this.#options
-    if (signingKey !== undefined)
+    if (signingKey !== undefined) {
       this.#networks ??= verifyTable(link.ready.networks ?? null, signingKey)
+    }
   }
 
   #addDrainSource(link: IngressLink): void {
@@ -618,8 +620,9 @@ export class IngressSupervisor {
   }: Extract<LinkMessage, { kind: 'peer-status' }>): void {
     if (!this.#peerStatus.has(node) && !this.#isPeer(node)) return
     this.#options.detours?.setWay(node, isReachable, relay)
-    if (hasSmallSegments === true || (isReachable && relay === undefined))
+    if (hasSmallSegments === true || (isReachable && relay === undefined)) {
       this.#options.detours?.setSmallSegments(node, hasSmallSegments === true)
+    }
     this.#peerStatus.set(node, isReachable)
     this.#reportPeer(node)
   }

@@ -224,8 +224,9 @@ export class FirewalldBridges {
   }
 
   async #removeForwardChain(): Promise<void> {
-    for (const flags of ['-D FORWARD -j', '-F', '-X'])
+    for (const flags of ['-D FORWARD -j', '-F', '-X']) {
       await this.#iptables(`${flags} ${forwardChain}`)
+    }
   }
 
   #iptables(command: string): Promise<CommandResult> {

@@ -30,8 +30,9 @@ export async function findMissingSupport(): Promise<string | null> {
     await (await open('/dev/net/tun', 'r+')).close()
   } catch (error) {
     // A container may have the file without the right to use the device.
-    if (/^E(?:NOENT|NODEV|PERM|ACCES)/.test(errorMessage(error)))
+    if (/^E(?:NOENT|NODEV|PERM|ACCES)/.test(errorMessage(error))) {
       return withRemedy('/dev/net/tun is missing or not usable', localHint(hostRemedies.loadTun))
+    }
   }
   const missing: [program: string, debianPackage: string][] = []
   for (const entry of Object.entries(hostPrograms)) {

@@ -63,8 +63,9 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
     const wanted = new Set(elements)
     const removed = [...old.difference(wanted)].map((element) => element.replace(/ : .*/, ''))
     const added = [...wanted.difference(old)]
-    if (removed.length > 0)
+    if (removed.length > 0) {
       contents.push(`delete element ${table} ${name} { ${removed.join(', ')} }`)
+    }
     if (added.length > 0) contents.push(`add element ${table} ${name} { ${added.join(', ')} }`)
   }
   for (const [name, { hook, rules }] of Object.entries(next.chains)) {

@@ -45,8 +45,9 @@ export class LocalContainers {
     const node = providerOf(view.catalog, self) && nodeById(view.catalog, self)
     if (node === undefined) return tasks
     const inputs = [tasks, servedEdgeOf(view), view.observed.listings?.get(self)]
-    if (hasAttachments || !hasSameItems(inputs, this.#inputs))
+    if (hasAttachments || !hasSameItems(inputs, this.#inputs)) {
       this.#all = reuse(this.#all, [...tasks, ...localContainersOf(view, node)])
+    }
     this.#inputs = inputs
     return this.#all
   }

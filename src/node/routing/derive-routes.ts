@@ -188,10 +188,12 @@ export class RouteDeriver {
       )
       if (after.length === 0) this.#listenersOf.delete(id)
       else this.#listenersOf.set(id, after)
-      for (const [at, listener] of before.entries())
+      for (const [at, listener] of before.entries()) {
         if (listener !== after[at]) removed.push(listener)
-      for (const [at, listener] of after.entries())
+      }
+      for (const [at, listener] of after.entries()) {
         if (listener !== before[at]) added.push(listener)
+      }
     }
     this.#listeners = updateSorted(this.#listeners, { removed, added }, byPort)
   }

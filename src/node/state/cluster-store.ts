@@ -192,8 +192,9 @@ export class ClusterStore implements Disposable {
   #applyListing(record: DiscoveryRecord): void {
     const { node, key, value } = record
     const isCount = key === listedRecordKey
-    if (!isCount)
+    if (!isCount) {
       applyKeyed(this.#edgeContainers, record, edgeContainerPrefix, decodeEdgeContainerRecord)
+    }
     const omitted = isCount ? value : this.#listings.get(node)?.omitted
     const records = this.#edgeContainers.get(node) ?? new Map()
     if (typeof omitted === 'number') this.#listings.set(node, { records, omitted })

@@ -91,8 +91,9 @@ export class TableFeed implements Disposable {
     }
     this.#unsubscribe = store.onChange(this.#scheduleUpdate)
     this.#cancelResync = clock.every(resyncPeriodMs, () => this.#resync())
-    for (const delayMs of [initialDelayMs, managerTimeoutMs])
+    for (const delayMs of [initialDelayMs, managerTimeoutMs]) {
       clock.after(delayMs, this.#scheduleUpdate)
+    }
   }
 
   /** Ends the wait for records. Call it when no ingress has the routes of the previous daemon. */
@@ -186,8 +187,9 @@ export class TableFeed implements Disposable {
     const previous = this.#networks ?? (inherited?.self === self ? inherited : null)
     const derive = (): NetworkTable =>
       (this.#networkDeriver ??= new NetworkDeriver(previous)).derive(input)
-    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0))
+    if (previous === null || input.view.catalog.index >= (previous.catalogIndex ?? 0)) {
       return derive()
+    }
     if (this.#catchUpDeadlineMs === null && isConfirmed()) {
       this.#catchUpDeadlineMs = clock.monotonicMs() + catchUpTimeoutMs
       clock.after(catchUpTimeoutMs, this.#scheduleUpdate)

@@ -104,11 +104,12 @@ export class TaskConfirmation implements Disposable {
     if (cancel === undefined) return
     const announced = this.#announced.get(node)?.incarnation ?? -1
     if (isAlive && announced >= (observed.members.get(node)?.incarnation ?? 0)) this.#trust(node)
-    else if (cancel === null)
+    else if (cancel === null) {
       this.#distrusted.set(
         node,
         clock.after(confirmTimeoutMs, () => this.#trust(node)),
       )
+    }
   }
 
   #trust(node: NodeId): void {

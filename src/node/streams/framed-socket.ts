@@ -118,8 +118,9 @@ export class FramedSocket extends Duplex {
       this.#socket.cork()
       this.#transmit(header)
       // The writer may reuse its buffer after `done`. A failure closes the socket.
-      if (data !== null)
+      if (data !== null) {
         this.#socket.write(data.subarray(0, bytes), isLast ? () => done() : undefined)
+      }
       this.#socket.uncork()
     }
   }
@@ -152,15 +153,17 @@ export class FramedSocket extends Duplex {
     if (header[0] === ackType) return this.#onAck(header.readUInt16BE(1), header.readUInt16BE(3))
     const bytes = header.readUInt32BE(1)
     const fits = bytes <= maxFrameBytes && this.#unreadBytes + bytes <= maxUnreadBytes
-    if (header[0] !== dataType || this.#hasPeerEnded || !fits)
+    if (header[0] !== dataType || this.#hasPeerEnded || !fits) {
       return this.#interrupt('the peer has sent an invalid frame')
+    }
     this.#missingBytes = bytes
     if (bytes === 0) this.#onData(Buffer.alloc(0))
   }
 
   #onData(data: Buffer): void {
-    if (this.#unread.length >= maxUnreadPieces)
+    if (this.#unread.length >= maxUnreadPieces) {
       return this.#interrupt('the peer sends too many pieces')
+    }
     const isLast = this.#missingBytes === 0
     this.#idle.feed()
     this.#unread.push({ data, isLast })
@@ -200,10 +203,12 @@ export class FramedSocket extends Duplex {
   }
 
   #onAck(arrived: number, taken: number): void {
-    if (arrived > this.#inFlight.length || taken > this.#untaken.length)
+    if (arrived > this.#inFlight.length || taken > this.#untaken.length) {
       return this.#interrupt('the peer has sent an invalid frame')
-    for (let count = 0; count < arrived; count++)
+    }
+    for (let count = 0; count < arrived; count++) {
       this.#window.onAcknowledged(this.#inFlight.shift(), this.#clock.monotonicMs())
+    }
     for (let count = 0; count < taken; count++) this.#untakenBytes -= this.#untaken.shift()
     if (this.#inFlight.length === 0) this.#finish()
     this.#send()
@@ -218,8 +223,9 @@ export class FramedSocket extends Duplex {
   /** After the peer's end, the reader still gets all data. */
   #onClose(): void {
     this.#idle[Symbol.dispose]()
-    if (!this.#hasPeerEnded)
+    if (!this.#hasPeerEnded) {
       return this.#interrupt(this.#socket.errored?.message ?? 'the connection has closed')
+    }
     this.#finish()
     this.#send()
   }

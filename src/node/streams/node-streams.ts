@@ -162,11 +162,13 @@ export class NodeStreams implements Disposable {
       const url = new URL(req.url ?? '', 'https://node')
       const handler = this.#handlers.get(url.pathname.slice(pathPrefix.length))
       // With a request body, Node passes a wrapper and not the socket.
-      if (req.headers.upgrade !== protocol || !(socket instanceof Socket))
+      if (req.headers.upgrade !== protocol || !(socket instanceof Socket)) {
         throw new Error(`the request needs an upgrade to ${protocol}, without a body`)
+      }
       this.#requireShare(peer)
-      if (handler === undefined)
+      if (handler === undefined) {
         throw new StreamInterruptedError('the node does not serve this kind of stream')
+      }
       this.#accepted.set(configure(socket), peer)
       const isFramed = framingHeader in req.headers
       const params = Object.fromEntries(url.searchParams)
@@ -244,10 +246,11 @@ export class NodeStreams implements Disposable {
       else free--
       if (owner === peer) held++
     }
-    if (held >= Math.min(maxStreamsByRole[role], free))
+    if (held >= Math.min(maxStreamsByRole[role], free)) {
       throw new StreamInterruptedError(
         `the node serves too many streams, ${held} of them to the caller`,
       )
+    }
   }
 
   [Symbol.dispose](): void {

@@ -24,8 +24,9 @@ export async function requireEmptyFolder(folder: string, node: string): Promise<
  * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
  */
 export async function fillFolder(from: string, folder: string, signal: AbortSignal): Promise<void> {
-  if ((await diskUsage(from, signal)) > Math.max(0, await usableBytes(folder)))
+  if ((await diskUsage(from, signal)) > Math.max(0, await usableBytes(folder))) {
     throw copyFault(`the disk of ${folder} has too little space`)
+  }
   try {
     await copyContent(from, folder, signal)
   } catch (error) {

@@ -105,8 +105,9 @@ const maxCatchUps = 3
 
 /** Refuses a link or a file that another node or a backup has put in the place of `incoming`. */
 async function requireRealFolder({ volume, paths }: Part): Promise<void> {
-  if (!(await isRealFolder(paths.incoming)))
+  if (!(await isRealFolder(paths.incoming))) {
     throw copyFault(`what has arrived for volume ${volume.name} is not a folder`)
+  }
 }
 
 /** It touches only `incoming` until the catalog holds the volumes, and deletes no other data. */
@@ -159,8 +160,9 @@ export class IncomingTransfer {
       throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
     })
     const sources = []
-    for (const part of parts)
+    for (const part of parts) {
       sources.push({ part, ...(await this.#call(part, 'describe', descriptionSchema)) })
+    }
     const totalBytes = sources.reduce((sum, { bytes }) => sum + bytes, 0)
     // Until the home has responded, the copy that an earlier attempt has installed may be the only one.
     await this.#takeOver(parts)
@@ -255,8 +257,9 @@ export class IncomingTransfer {
       if (firstId !== firstIdOf(this.#transfer) || transferId === this.#transfer.Id) continue
       if (undo !== undefined) {
         await this.#save(part, 'installing', undo)
-        if (!(await undoInstall(part.paths, undo, signal)))
+        if (!(await undoInstall(part.paths, undo, signal))) {
           throw copyFault(`the disk of volume ${part.volume.name} is not mounted`)
+        }
         onChanged(part.volume.name)
       }
       // The tasks of a move have run since, and the undo of a fixed folder uses `incoming`.
@@ -280,8 +283,9 @@ export class IncomingTransfer {
   async #fill(all: readonly Part[], steps: readonly (string | null)[]): Promise<void> {
     const { report, fillFromBackup } = this.#deps
     const parts = all.filter((_, at) => steps[at] !== 'copied')
-    for (const part of parts)
+    for (const part of parts) {
       await this.#prepare(part, {}, part.source.Kind !== 'empty' && (await this.#hasCopies([part])))
+    }
     await this.#pullImages()
     using scope = new DisposableStack()
     scope.defer(this.#watchSpace())
@@ -358,8 +362,9 @@ export class IncomingTransfer {
       const limit = `a drain moves less than ${humanBytes(MaxBytes)}`
       throw new SourceFault(`it holds ${humanBytes(bytes)}, and ${limit}`)
     }
-    if (idRange !== idRangeOf(this.#dataRoot))
+    if (idRange !== idRangeOf(this.#dataRoot)) {
       throw copyFault(`the engine of ${node} maps other user ids (userns-remap) than the home's`)
+    }
     const usable = (await usableBytes(this.#volumesFolder)) - this.#deps.promisedBytes()
     const missing = bytes - arrivedBytes
     if (missing <= usable) return
@@ -406,15 +411,19 @@ export class IncomingTransfer {
   async #requireUnused({ id, name, home }: VolumeView): Promise<void> {
     const { engine, self, view } = this.#deps
     const node = this.#nameOf(self)
-    if (volumesNamed(view().catalog, name).some((other) => other.id !== id && other.home === self))
+    if (
+      volumesNamed(view().catalog, name).some((other) => other.id !== id && other.home === self)
+    ) {
       throw copyFault(`${node} is the home of another volume named ${name}`)
+    }
     const users = await engine.usersOf([name])
     const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
-    if (user !== undefined)
+    if (user !== undefined) {
       throw copyFault(
         `container ${user.name} on ${node} uses volume ${name}`,
         dataRemedies.stopContainer,
       )
+    }
   }
 
   /** A task that could not start at its new home would otherwise be found only after the switch. */
@@ -475,15 +484,17 @@ export class IncomingTransfer {
     return streams.open(home, transferService, all, this.#signal).catch((error: unknown) => {
       const node = this.#nameOf(home)
       const reason = describeFault(error)
-      if (error instanceof StreamRefusedError)
+      if (error instanceof StreamRefusedError) {
         throw new (error.isTemporary ? Interruption : SourceFault)(`on ${node}, ${reason}`)
+      }
       throw new Interruption(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })
   }
 
   async #requireInstallable(parts: readonly Part[]): Promise<void> {
-    for (const part of parts)
+    for (const part of parts) {
       await requireInstallable({ ...part, device: await this.#deviceOf(part) }, this.#signal)
+    }
   }
 
   /** Replaces the data of all volumes, or of none. After an abort or a crash, the sweep undoes it. */
@@ -494,8 +505,9 @@ export class IncomingTransfer {
     for (const [at, part] of parts.entries()) {
       const { volume, paths } = part
       const hasCopy = (await lstat(paths.incoming).catch(unlessMissing(null))) !== null
-      if (steps[at] === null || !hasCopy)
+      if (steps[at] === null || !hasCopy) {
         throw copyFault(`the copy of volume ${volume.name} has disappeared`)
+      }
       await requireRealFolder(part)
       await this.#requireUnused(volume)
       const device = await this.#deviceOf(part)
@@ -533,16 +545,18 @@ export class IncomingTransfer {
   /** Data that never was a copy of this volume does not expire, and neither does what an empty start replaces. */
   async #asidePathOf({ volume, paths, source }: Part): Promise<string> {
     const { clock, self } = this.#deps
-    if (source.Kind === 'empty' && this.#volumes.length === 1)
+    if (source.Kind === 'empty' && this.#volumes.length === 1) {
       return copyPath(paths, 'kept', clock.nowMs())
+    }
     const marker = await readMarker(paths)
     const isOld = marker?.id === volume.id && marker.epoch === volume.body.OldCopies?.[self]
     return copyPath(paths, isOld || volume.home === self ? 'old' : 'kept', clock.nowMs())
   }
 
   async #saveInstalled(parts: readonly Part[]): Promise<void> {
-    for (const part of parts)
+    for (const part of parts) {
       await this.#save(part, 'installed', (await readState(part.paths))?.undo)
+    }
   }
 
   /** What fails here is left to the sweep. Until that succeeds, the marker keeps the tasks waiting. */

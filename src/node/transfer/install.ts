@@ -56,8 +56,9 @@ export async function requireInstallable(
   })
   const freedBytes = await requireSpaceForCopy(target.paths, folder, signal)
   const missingBytes = (await diskUsage(target.paths.incoming, signal)) - freedBytes
-  if (missingBytes > Math.max(0, await usableBytes(folder)))
+  if (missingBytes > Math.max(0, await usableBytes(folder))) {
     throw copyFault(`the disk of ${folder} has too little space`)
+  }
 }
 
 /**

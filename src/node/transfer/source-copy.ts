@@ -21,14 +21,16 @@ export async function findSourceCopy(
 ): Promise<string> {
   if (Folder === dataFolder) {
     const found = await engine.inspect(Name)
-    if (found !== null && !isPlainVolume(found))
+    if (found !== null && !isPlainVolume(found)) {
       throw copyFault(`volume ${Name} has a driver or mount options, and cannot be copied`)
+    }
     const writer = (await engine.usersOf([Name])).find(({ isWriter }) => isWriter)
-    if (writer !== undefined)
+    if (writer !== undefined) {
       throw copyFault(
         `container ${writer.name} writes to volume ${Name}`,
         dataRemedies.stopContainer,
       )
+    }
   } else if (setAsideAtMs(Folder) === null) {
     throw copyFault(`${Folder} is not the name of a copy`)
   }

@@ -58,8 +58,9 @@ async function endTransfer(
   const volume = volumeById(view().catalog, state.volumeId)
   const running = volume?.body.Transfer
   // A later attempt takes over what an earlier one has left.
-  if (running && (running.Id === state.transferId || firstIdOf(running) === state.firstId))
+  if (running && (running.Id === state.transferId || firstIdOf(running) === state.firstId)) {
     return 'running'
+  }
   const last = volume?.body.LastTransfer
   const isEarlier = (volume?.epoch ?? Infinity) < state.epoch
   const hasFailed =
@@ -77,8 +78,9 @@ async function endTransfer(
     } else return 'undecided'
   }
   if (state.undo !== undefined) await rm(statePath(paths))
-  for (const path of [paths.incoming, outgoingPath(paths), partialCopyPath(paths)])
+  for (const path of [paths.incoming, outgoingPath(paths), partialCopyPath(paths)]) {
     await removeTree(path, signal)
+  }
   await rm(statePath(paths), { force: true })
   return 'ended'
 }
@@ -106,8 +108,9 @@ async function retireMovedCopy(
     !record.isOtherFolder &&
     hasMovedWithOthers(view().catalog, marker.id) &&
     (await stat(paths.data).catch(() => null))
-  )
+  ) {
     await copyAside(paths, { folder: paths.data, path }, signal)
+  }
   const hadData = await setAside(paths, path, signal)
   await rm(paths.marker, { force: true })
   if (hadData) log.info({ volume: name, path }, 'the old copy is kept for seven days')

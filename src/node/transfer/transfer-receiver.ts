@@ -210,9 +210,11 @@ export class TransferReceiver implements AsyncDisposable {
     else if (clock.monotonicMs() >= this.#listingDueMs) {
       this.#listingDueMs = clock.monotonicMs() + sweepPeriodMs
       const entries = await readdir(`${dataRoot}/volumes`, { withFileTypes: true }).catch(() => [])
-      for (const entry of entries)
-        if ((entry.isDirectory() || entry.isSymbolicLink()) && !anonymousName.test(entry.name))
+      for (const entry of entries) {
+        if ((entry.isDirectory() || entry.isSymbolicLink()) && !anonymousName.test(entry.name)) {
           this.#unswept.add(entry.name)
+        }
+      }
     }
     for (const name of this.#unswept) {
       this.#unswept.delete(name)

@@ -73,8 +73,9 @@ export class TransferSender implements Disposable {
 
   [Symbol.dispose](): void {
     this.#scope.dispose()
-    for (const { ended } of this.#sessions.values())
+    for (const { ended } of this.#sessions.values()) {
       ended.abort(new StreamInterruptedError('meshd is stopping'))
+    }
   }
 
   async #handle(request: StreamRequest): Promise<(stream: Duplex) => void> {
@@ -89,8 +90,9 @@ export class TransferSender implements Disposable {
     if (source?.Kind === 'copy') return this.#handleRestore(request, source, session, signal)
     if (step === 'describe') return respondWith(await this.#describe(volume, session, signal))
     const { folder } = session
-    if (folder === undefined)
+    if (folder === undefined) {
       throw new StreamInterruptedError('its meshd has restarted during the move')
+    }
     if (step === 'catch-up') return respondWith(await this.#catchUp(session, folder, signal))
     if (step === 'stop') return respondWith(await this.#stop(volume, session, folder, signal))
     const serve = await this.#serverOf(request.params, session, folder, signal)
@@ -152,11 +154,12 @@ export class TransferSender implements Disposable {
     signal: AbortSignal,
   ): Promise<(stream: Duplex) => Promise<string | null>> {
     const path = step === 'patch' ? session.final?.largeFiles[Number(file)] : undefined
-    if (path !== undefined)
+    if (path !== undefined) {
       return (stream) => sendPatch(stream, folder, path).then(() => null, describeFault)
-    if (step === 'pre-copy')
+    }
+    if (step === 'pre-copy') {
       session.baseline = await takeBaseline(folder, this.#context.clock, signal)
-    else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
+    } else if (session.final?.passes.has(step as CopyPass) !== true) throw copyFault('no such step')
     const pass = step as CopyPass
     const listPath = session.final?.passes.get(pass) ?? ''
     const args = senderArguments(pass, features, listPath)
@@ -188,8 +191,9 @@ export class TransferSender implements Disposable {
     const { engine, view } = this.#context
     await requireRsync()
     const found = await engine.inspect(volume.name)
-    if (found !== null && !isPlainVolume(found))
+    if (found !== null && !isPlainVolume(found)) {
       throw copyFault(`volume ${volume.name} has a driver or mount options, and cannot move`)
+    }
     const writer = (await engine.usersOf([volume.name])).find(
       ({ taskId, isWriter }) =>
         isWriter && !taskById(view().catalog, taskId)?.body.KeptVolumes?.includes(volume.id),

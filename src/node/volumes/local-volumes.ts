@@ -75,8 +75,9 @@ export class DiskVolumes implements LocalVolumes {
     const device = exists ? volume.options['device'] : expectedDevice
     if (await isShared(device?.startsWith('/') ? device : paths.data, root)) return shared
     const opaque = (await isWritable(dirname(paths.directory))) ? null : { isOpaque: true as const }
-    if (!exists)
+    if (!exists) {
       return { exists, hasData: device !== undefined && (await hasData(device)), ...opaque }
+    }
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
     const { record, file } = await readFolder(paths, device)
@@ -106,8 +107,9 @@ export class DiskVolumes implements LocalVolumes {
   }
 
   async setAside(name: string, suffix: string, signal: AbortSignal): Promise<void> {
-    if ((await this.#engine.usersOf([name])).length > 0)
+    if ((await this.#engine.usersOf([name])).length > 0) {
       throw engineFault('engine/refused', 'a running container still uses it')
+    }
     const paths = volumePaths(await this.#engine.dataRoot(), name)
     await setAside(paths, join(paths.directory, suffix), signal)
   }

@@ -21,8 +21,9 @@ export function isOnSharedFileSystem(mountInfo: string, path: string): boolean {
   for (const mount of parseMountInfo(mountInfo)) {
     const point = mount.point.replace(/\/$/, '')
     // Of two mounts on one point, the later hides the earlier.
-    if (`${path}/`.startsWith(`${point}/`) && point.length >= best.length)
+    if (`${path}/`.startsWith(`${point}/`) && point.length >= best.length) {
       best = { length: point.length, type: mount.type }
+    }
   }
   return networkTypes.test(best.type) && !localFuseTypes.has(best.type)
 }

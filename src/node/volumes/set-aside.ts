@@ -23,8 +23,9 @@ export async function classifyFolder({
 }: VolumePaths): Promise<'plain' | 'mount-point' | 'link' | 'broken'> {
   const stats = await lstat(data).catch(() => null)
   if (stats === null) return 'plain'
-  if (!stats.isDirectory())
+  if (!stats.isDirectory()) {
     return (await stat(data).catch(() => null))?.isDirectory() === true ? 'link' : 'broken'
+  }
   return isMountPoint(await readMountTable(), await realpath(data)) ? 'mount-point' : 'plain'
 }
 

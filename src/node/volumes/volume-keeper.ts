@@ -108,8 +108,9 @@ export class VolumeKeeper implements TaskVolumes {
     for (const volume of this.#volumesOf(task)) {
       const mount = mounts.find(({ Type, Source }) => Type === 'volume' && Source === volume.name)
       const result = await this.#enqueue(volume.name, mount)
-      if ('error' in result)
+      if ('error' in result) {
         return { kind: 'wait', reason: `cannot prepare volume ${volume.name}: ${result.error}` }
+      }
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
       if (fault !== null) return { kind: 'wait', reason: withRemedy(fault.text, fault.hint) }
@@ -228,8 +229,9 @@ export class VolumeKeeper implements TaskVolumes {
       return { record }
     } catch (cause) {
       const error = describeFault(cause)
-      if (this.#errors.get(name) !== error)
+      if (this.#errors.get(name) !== error) {
         log.warn({ volume: name, reason: error }, 'cannot inspect or set up a volume')
+      }
       this.#errors.set(name, error)
       return { error }
     }
@@ -257,10 +259,12 @@ export class VolumeKeeper implements TaskVolumes {
     if (body.Setup === 'empty' && record.device === undefined) {
       const directory = `replaced-${clock.nowMs()}`
       // Without data, this only replaces a link whose disk is gone.
-      if (record.hasData || record.isOtherFolder)
+      if (record.hasData || record.isOtherFolder) {
         await volumes.setAside(name, directory, this.#closed.signal)
-      if (record.hasData)
+      }
+      if (record.hasData) {
         log.warn({ volume: name, directory }, 'set the data of a volume aside, to start empty')
+      }
     }
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')

@@ -115,8 +115,9 @@ export class VolumeSizes {
   /** Returns the volume that is due first. */
   #first(): [RecordKey, Measured] | undefined {
     let first: [RecordKey, Measured] | undefined
-    for (const entry of this.#volumes)
+    for (const entry of this.#volumes) {
       if (entry[1].dueMs < (first?.[1].dueMs ?? Infinity)) first = entry
+    }
     return first
   }
 

@@ -34,9 +34,11 @@ export function copyBytes(
   targetStart: number,
 ): void {
   if (end - start >= minNativeCopyBytes) copy.call(source, target, targetStart, start, end)
-  else
-    for (let next = start; next < end; next++)
+  else {
+    for (let next = start; next < end; next++) {
       target[targetStart + next - start] = source[next] ?? 0
+    }
+  }
 }
 
 /** Reads a big-endian number of 32 bits. */

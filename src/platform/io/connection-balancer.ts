@@ -75,8 +75,9 @@ export class ConnectionBalancer {
   pickThread(port: number): number | null {
     const first = port * this.#threads
     const ownCount = this.#clients[first + this.#thread] ?? 0
-    if (this.#countRecentCloses(port, this.#clock.monotonicMs()) > Math.max(ownCount, minChurn))
+    if (this.#countRecentCloses(port, this.#clock.monotonicMs()) > Math.max(ownCount, minChurn)) {
       return null
+    }
     let minCount = ownCount - (ownCount >> 3)
     let target = null
     for (let thread = 0; thread < this.#threads; thread++) {

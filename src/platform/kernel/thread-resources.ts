@@ -143,8 +143,9 @@ export class ThreadResources implements ResourceTracker {
   reclaim(calls: Syscalls, sockets: Sockets): OrphanedClient[] {
     this.#recoverTransferred()
     const clients = [...this.#drainCompletions(calls), ...this.#finishUnsubmitted(calls)]
-    for (const client of this.#untrackAll(this.#ownerId | inTransitFlag))
+    for (const client of this.#untrackAll(this.#ownerId | inTransitFlag)) {
       clients.push({ client, ring: 0 })
+    }
     for (const fd of this.#untrackAll(this.#ownerId)) {
       // Reset the connection. A FIN would make a truncated response look complete.
       if (sockets.remoteAddress(fd) !== null) sockets.disconnect(fd)

@@ -195,8 +195,9 @@ async function awaitExit(
     if (!isBrief) scope.use(setTimeout(() => killGroup(child.pid), killDelayMs))
   }
   if (signal !== undefined) scope.use(addAbortListener(signal, () => stop('aborted')))
-  if (timeoutMs !== undefined)
+  if (timeoutMs !== undefined) {
     scope.defer(afterRunning(systemClock, timeoutMs, () => stop('timeout')))
+  }
 
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (text: string) => {

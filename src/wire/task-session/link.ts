@@ -16,8 +16,9 @@ export function destroyWhenSilent(socket: Socket, clock: Clock): void {
   let { bytesRead } = socket
   const watchdog = new Watchdog(clock, pingPeriodMs, (silentMs) => {
     if (socket.bytesRead !== bytesRead) watchdog.feed()
-    else if (silentMs >= maxSilenceMs)
+    else if (silentMs >= maxSilenceMs) {
       socket.destroy(new Error(`no response within ${maxSilenceMs / 1000} s`))
+    }
     bytesRead = socket.bytesRead
   })
   socket.once('close', () => watchdog[Symbol.dispose]())

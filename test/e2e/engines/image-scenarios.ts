@@ -116,8 +116,9 @@ export const imageScenarios: readonly Scenario[] = [
     longReason: 'real-timeout',
     async run(fixture) {
       const image = `${fixture.registries.silent.host}/cached:1`
-      for (const { engine } of fixture.machines)
+      for (const { engine } of fixture.machines) {
         await engine?.docker('tag', 'busybox:latest', image)
+      }
       await createService(fixture, 'cached', ['--replicas', '3'], [image, ...sleeping])
       await waitForSpread(fixture, 'cached', [1, 1, 1])
       for (const { daemon } of fixture.machines) {
@@ -161,8 +162,9 @@ export const imageScenarios: readonly Scenario[] = [
       await assertPinned(fixture, 'login', image)
       await waitForSpread(fixture, 'login', [1, 1, 1])
       const local = `${closed.host}/local:1`
-      for (const { engine } of fixture.machines)
+      for (const { engine } of fixture.machines) {
         await engine?.docker('tag', 'busybox:latest', local)
+      }
       const update = (...more: string[]): ReturnType<typeof daemon.meshctl> =>
         daemon.meshctl('service', 'update', '-d', ...more, 'login')
       const faster = ['--update-parallelism', '0', '--update-order', 'start-first']

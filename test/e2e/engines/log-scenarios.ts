@@ -104,13 +104,14 @@ export const logScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [first] = fixture.machines
       const names = ['talk_a', 'talk_b']
-      for (const name of names)
+      for (const name of names) {
         await createService(
           fixture,
           name,
           ['--label', 'com.docker.stack.namespace=talk'],
           chattyTask,
         )
+      }
       {
         using follower = new LogFollower(first, 'talk', 'stack')
         await follower.waitForOutput(/talk_a[^]*talk_b[^]*talk_a/)
@@ -162,8 +163,9 @@ export const logScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [first, second] = fixture.machines
       using follower = new LogFollower(first, 'chat')
-      for (const { name } of fixture.machines)
+      for (const { name } of fixture.machines) {
         await follower.waitForOutput(new RegExp(`@${name} .*tick`))
+      }
       await ok(second, 'service', 'scale', '--detach', 'chat=4')
       await follower.waitForOutput(/start 4$/m)
       follower.assertNoDuplicates()

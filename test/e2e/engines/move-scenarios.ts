@@ -84,7 +84,8 @@ export const moveOutageScenario: Scenario = {
     assert.equal(await execInTask(after, 'sh', '-c', 'sha256sum </data/file'), sum)
     await removeAndWait(fixture, 'slow')
     await ok(observer, 'volume', 'rm', 'slow')
-    for (const { name } of [observer, home])
+    for (const { name } of [observer, home]) {
       await ok(observer, 'node', 'update', '--label-rm', 'slow', name)
+    }
   },
 }

@@ -212,8 +212,9 @@ export const nodeScenarios: readonly Scenario[] = [
       assert.equal(await nodeStateOf(fixture, 'n3'), 'down')
       await follower.waitForWarning(/meshd: node n3 cannot be reached: its log lines are missing$/m)
       await follower.waitForMore()
-      for (const slot of [1, 2, 3])
+      for (const slot of [1, 2, 3]) {
         await follower.waitForOutput(new RegExp(`chat\\.${slot}\\.\\w+@n[12] `))
+      }
       follower.assertNoDuplicates()
       const logs = await second.daemon.meshctl('service', 'logs', '--raw', 'chat')
       assert.equal(logs.code, 0, logs.stderr)

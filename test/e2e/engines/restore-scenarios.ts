@@ -45,8 +45,9 @@ export const restoreScenario: Scenario = {
     for (const name of ['n1', 'n2']) await ok(first, 'node', 'update', '--availability=pause', name)
     const database = await Database.start(fixture, 'rows', 15_432)
     saved = { database, content: await database.addRows(first) }
-    for (const name of ['n1', 'n2'])
+    for (const name of ['n1', 'n2']) {
       await ok(first, 'node', 'update', '--availability=active', name)
+    }
     // A schedule that is far away leaves every backup to the test.
     await ok(first, 'backup', 'target', 'add', 'spare', 'node:n1', '--schedule', '0 0 29 2 *')
     await setRole(fixture, 'demote')

@@ -70,8 +70,9 @@ export function runSuite(
   }
   const serial = { concurrency: 1 }
   describe('concurrent scenarios', { concurrency }, () => {
-    for (const [name, group] of Object.entries(suite.groups ?? {}))
+    for (const [name, group] of Object.entries(suite.groups ?? {})) {
       describe(name, serial, () => register(group))
+    }
     register(suite.concurrent)
   })
   describe('exclusive scenarios', serial, () => register(suite.exclusive))

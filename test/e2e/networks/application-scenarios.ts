@@ -125,8 +125,9 @@ export const applicationScenarios: readonly Scenario[] = [
       await inside.waitForPacket(marker)
       const packets = await wire.stop()
       assert.ok((await wire.count('tcp port 4789')) > served)
-      for (const text of [marker, 'insert into', 'cgi-bin'])
+      for (const text of [marker, 'insert into', 'cgi-bin']) {
         assert.ok(!packets.includes(text), text)
+      }
       await inside[Symbol.asyncDispose]()
 
       await waitForSpread(fixture, 'shop_app', [0, 1, 1])

@@ -43,8 +43,16 @@ export const doctorScenarios: readonly Scenario[] = [
       }
       const { Checks } = await expectFindings(daemon, [])
       const passed = Checks.filter(({ Status }) => Status === 'ok').map(({ Name }) => Name)
-      for (const name of ['nodes', 'engine', 'kernel', 'cluster-ports', 'raft', 'published-ports'])
+      for (const name of [
+        'nodes',
+        'engine',
+        'kernel',
+        'cluster-ports',
+        'raft',
+        'published-ports',
+      ]) {
         assert.ok(passed.includes(name), JSON.stringify(Checks))
+      }
       for (const name of ['images', 'backups', 'notifications']) assert.ok(!passed.includes(name))
       assert.match(
         Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '',

@@ -101,8 +101,9 @@ export const trafficScenarios: readonly Scenario[] = [
       assert.equal(ownAddresses?.length, 2)
       const unused = closed.address.replace(/\d+$/, (last) => (last === '200' ? '201' : '200'))
       for (const source of [...ownAddresses, unused]) {
-        for (const to of [outside, first.daemon.address])
+        for (const to of [outside, first.daemon.address]) {
           await sh(closed, `echo | socat -u - UDP:${to}:9,ip-transparent,bind=${source}:5398`)
+        }
       }
       assert.equal(await onHost(first, 'conntrack -L -p udp --orig-port-src 5398'), '')
       const probes = [2377, 4789, 7946].map(

@@ -72,8 +72,9 @@ async function responsesOf(fixture: EngineFixture, machine: Machine): Promise<ob
     return status === 200 ? body.trim() : String(status)
   }
   const responses: Record<string, string> = {}
-  for (const site of Object.keys(expected))
+  for (const site of Object.keys(expected)) {
     responses[site] = `${await get(site, {})} ${await get(site, { authorization })}`
+  }
   return responses
 }
 

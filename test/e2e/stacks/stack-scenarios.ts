@@ -81,8 +81,9 @@ const example: Scenario = {
     await waitFor(
       'every node serves the notes',
       async () => {
-        for (const machine of fixture.machines)
+        for (const machine of fixture.machines) {
           assert.equal(await pageOf(fixture, machine), 'Notes\nThe first note\n')
+        }
         return true
       },
       2 * timeoutMs,

@@ -265,8 +265,9 @@ describe(
       assertSameSpec(spec, ['service', 'update', ...commonFlags, ...flags, 'web'])
     for (const flags of updates) test(`update ${flags}`, () => change(full, flags.split(' ')))
     for (const flags of quotedUpdates) test(`update ${flags.join(' ')}`, () => change(full, flags))
-    for (const flags of bareUpdates)
+    for (const flags of bareUpdates) {
       test(`update a minimal service ${flags}`, () => change(bare, flags.split(' ')))
+    }
     test('update a service whose health check is disabled', () =>
       change(healthDisabled, ['--health-interval', '5s']))
   },

@@ -45,8 +45,9 @@ test('the docker CLI lists the cluster and its nodes', { skip }, async () => {
     await outputOf(docker(server, 'swarm', 'join-token', 'worker')),
     /SWMTKN-1-[0-9a-z]{50}-/,
   )
-  for (const kind of ['network', 'secret', 'config', 'stack'])
+  for (const kind of ['network', 'secret', 'config', 'stack']) {
     await outputOf(docker(server, kind, 'ls'))
+  }
 })
 
 test('the docker CLI takes a service from creation to removal', { skip }, async () => {

@@ -60,8 +60,9 @@ const gateServer = createTcpServer((socket) => {
   for (const [from, to] of [
     [socket, upstream],
     [upstream, socket],
-  ] as const)
+  ] as const) {
     from.on('error', () => to.destroy()).pipe(to)
+  }
 })
   .listen(0, peer.host)
   .unref()

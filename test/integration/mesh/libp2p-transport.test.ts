@@ -535,8 +535,9 @@ test('a daemon dials directly if its ingress grants useless tickets', async (t) 
   detours.attach({
     table: () => table,
     send(message) {
-      if (message.kind === 'detour-request')
+      if (message.kind === 'detour-request') {
         queueMicrotask(() => detours.onGrant({ kind: 'detour-grant', id: message.id, grant }))
+      }
       return true
     },
   })

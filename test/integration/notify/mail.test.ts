@@ -79,8 +79,9 @@ test('a message arrives by STARTTLS with a login, and each refusal is named', as
     /^Subject: \[meshd\] Test message from meshd/m,
     /^Auto-Submitted: auto-generated/m,
     /^receiver email works; nothing needs to be done/m,
-  ])
+  ]) {
     assert.match(mail, line)
+  }
   assert.match(await send('me:MARKER', 'ops@example.com'), /refused the login \(535 5.7.8\)/)
   assert.match(await send('', 'ops@example.com'), /requires a login/)
   assert.match(
@@ -146,8 +147,9 @@ test('a relay that fails at STARTTLS gets the message, unless there is a login',
 })
 
 test('greets with a public name, its own address, or the parameter helo', async () => {
-  for (const name of ['n1', 'pi.local', 'localhost.localdomain', '10.0.0.1'])
+  for (const name of ['n1', 'pi.local', 'localhost.localdomain', '10.0.0.1']) {
     assert.equal(greetingName(name, '192.0.2.7'), '[192.0.2.7]')
+  }
   assert.equal(greetingName('n1', '2001:db8::7'), '[IPv6:2001:db8::7]')
   assert.equal(greetingName('n1.example.com', '192.0.2.7'), 'n1.example.com')
   const port = await freePort()

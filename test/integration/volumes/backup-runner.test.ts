@@ -46,8 +46,9 @@ class FakeRestic {
   snapshots = async () => this.stored
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
     // restic does not follow a link.
-    if (lstatSync(join(cwd, name)).isSymbolicLink())
+    if (lstatSync(join(cwd, name)).isSymbolicLink()) {
       return { id: this.add('a link', tags), bytes: 0 }
+    }
     const content = readFileSync(join(cwd, name, name === 'dump' ? '' : 'file'), 'utf8')
     return { id: this.add(content, tags), bytes: content.length }
   }
@@ -115,7 +116,7 @@ async function startHome(labels: Record<string, string> = {}) {
   const restic = new FakeRestic()
   const spare = new FakeRestic()
   // The leader prunes.
-  for (const self of [cluster.node(1), cluster.node(0)])
+  for (const self of [cluster.node(1), cluster.node(0)]) {
     scope.use(
       new BackupRunner({
         self,
@@ -146,6 +147,7 @@ async function startHome(labels: Record<string, string> = {}) {
         },
       }),
     )
+  }
   const run = async (action: BackupAction = 'backup'): Promise<BackupOutcome> => {
     cluster.request(action, 'data')
     await waitFor('the run ends', () => cluster.running.length === 0)

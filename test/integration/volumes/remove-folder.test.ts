@@ -15,8 +15,9 @@ test('one folder that was set aside is removed by its ID, also from the home', a
   const id = cluster.addHome(1, 'v1')
   cluster.addCopy(1, 'v1', { marker: { id, epoch: 1 }, folders: [old, kept] })
   const directory = join(cluster.engines[1]?.root ?? assert.fail(), 'volumes', 'v1')
-  for (const folder of ['_data', old, kept])
+  for (const folder of ['_data', old, kept]) {
     await mkdir(join(directory, folder, 'files'), { recursive: true })
+  }
   await succeeded(cluster.meshctl('volume', 'rm', `v1@n2/${kept}`))
   assert.deepEqual([(await readdir(directory)).sort(), cluster.bodies.length], [['_data', old], 1])
 })

@@ -330,8 +330,9 @@ test('the changed blocks of a large file arrive before rsync reads it, and never
   linkSync(join(b.incoming, 'linked'), join(outside, 'linked'))
   const changed = Buffer.concat([content, randomBytes(3 * 8192)])
   for (const offset of [0, 8191, 3 << 20]) changed.write('changed', offset)
-  for (const name of ['table', 'linked', 'folder/table', 'new'])
+  for (const name of ['table', 'linked', 'folder/table', 'new']) {
     writeFileSync(join(a.data, name), changed)
+  }
   let isPatched = false
   pair.onRequest = (step) => {
     if (step === 'changed') isPatched = readFileSync(join(b.incoming, 'table')).equals(changed)
@@ -340,8 +341,9 @@ test('the changed blocks of a large file arrive before rsync reads it, and never
   await pair.reach('installed')
   assert.ok(isPatched)
   assert.deepEqual(describeTree(b.data), describeTree(a.data))
-  for (const name of ['table', 'linked'])
+  for (const name of ['table', 'linked']) {
     assert.ok(readFileSync(join(outside, name)).equals(content))
+  }
 })
 
 test('an interrupted move keeps a part of a large file, and trusts nothing that a power cut may have dropped', async () => {

@@ -40,8 +40,9 @@ describe('recovery from backups', { concurrency: false }, () => {
     eventually(async () => {
       for (const machine of fixture.machines) {
         const [id] = machine.daemon.isRunning ? await fixture.containers(machine, service) : []
-        if (id && machine.engine)
+        if (id && machine.engine) {
           return (await machine.engine.docker('exec', id, 'sh', '-c', command)).trim()
+        }
       }
       throw new Error(`${service} has no container`)
     })

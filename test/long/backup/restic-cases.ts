@@ -417,8 +417,9 @@ export function testWorker({ servesSftp = true } = {}): void {
     await using server = await startSftpServer()
     await using other = await startSftpServer()
     await using setup = await startProxy(server)
-    if (!servesSftp)
+    if (!servesSftp) {
       return await assert.rejects(setup.worker.prepare(), /too old.*install rclone 1\.60/)
+    }
     await assertWorkerOnlyAdds(setup)
     setup.setTarget({ HostKeys: (await hostKeysOf(other)).join('\n') })
     await assert.rejects(setup.worker.prepare(), /key mismatch/)
@@ -456,8 +457,9 @@ export function testWorker({ servesSftp = true } = {}): void {
     const { signal } = new AbortController()
     const request = { snapshot, folder: out, idRange: '', signal, onProgress: () => {} }
     await restoreInto(worker, request)
-    for (const [at, bytes] of files.entries())
+    for (const [at, bytes] of files.entries()) {
       assert.deepEqual(await readFile(join(out, `${at}`)), bytes)
+    }
 
     await writeFile(pack, await damage())
     await assert.rejects(restoreInto(restic, request), /cannot restore the backup/)

@@ -221,8 +221,9 @@ test('a failure in a pipe fails a dump, and a shrunken one is no good one until 
   await label('mesh.backup.dump=cat /missing | gzip')
   assert.match(await failureOf('backup', 'run', 'db'), /exited with 1: cat/)
   await label('mesh.backup.dump=echo other')
-  for (const action of ['run', 'run', 'verify'])
+  for (const action of ['run', 'run', 'verify']) {
     assert.match(await failureOf('backup', action, 'db'), /has only 6B[^]*--accept-size/)
+  }
   const { stdout, stderr } = await manager.meshctl('backup', 'dump', 'data')
   assert.equal(stdout.length, 2_000_000)
   assert.match(stderr, /The dump of data is .* old[^]*is newer, but has only 6B/)

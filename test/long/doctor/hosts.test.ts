@@ -54,8 +54,9 @@ describe('hosts with settings and programs of their own', { skip: enginesUnavail
     ;[n1, n2, n3] = fixture.machines
     // On a busy machine, the cluster may still elect a leader after its last join.
     await eventually(async () => {
-      if (!/ net /.test(await ok(n1, 'network', 'ls')))
+      if (!/ net /.test(await ok(n1, 'network', 'ls'))) {
         await createOverlay(fixture, 'net', '--attachable')
+      }
     }, 90_000)
     await createService(fixture, 'app', ['--mode', 'global', '--network', 'net'])
     await waitForSpread(fixture, 'app', [1, 1, 1])

@@ -74,8 +74,9 @@ const untilServed = (): Promise<void> =>
 function start(t: TestContext, ...command: string[]): { output: string } {
   const child = spawn('env', command, { stdio: ['ignore', 'pipe', 'pipe'] })
   const seen = { output: '' }
-  for (const stream of [child.stdout, child.stderr])
+  for (const stream of [child.stdout, child.stderr]) {
     stream.on('data', (data) => (seen.output += String(data)))
+  }
   const exited = once(child, 'exit')
   t.after(async () => {
     child.kill()
@@ -245,17 +246,20 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
       .replace('daemonize: true', 'daemonize: false')
   const etc = join(home, 'etc/crowdsec')
   cpSync(join(debian, 'etc/crowdsec'), etc, { recursive: true })
-  for (const name of ['hub', 'data'])
+  for (const name of ['hub', 'data']) {
     cpSync(join(debian, 'usr/share/crowdsec', name), join(home, 'var/lib/crowdsec', name), {
       recursive: true,
     })
+  }
   const config = join(etc, 'config.yaml')
   write(config, relocate(readFileSync(config, 'utf8')))
   // With empty credentials, it does not contact its maker's service.
-  for (const name of ['online_api_credentials.yaml', 'local_api_credentials.yaml', 'acquis.yaml'])
+  for (const name of ['online_api_credentials.yaml', 'local_api_credentials.yaml', 'acquis.yaml']) {
     write(join(etc, name), '')
-  for (const name of ['acquis.d/meshd.yaml', 'parsers/s02-enrich/meshd.yaml'])
+  }
+  for (const name of ['acquis.d/meshd.yaml', 'parsers/s02-enrich/meshd.yaml']) {
     write(join(etc, name), documented(`/etc/crowdsec/${name}`))
+  }
   const cscli = (...args: string[]) =>
     run(...onEdge, join(debian, 'usr/bin/cscli'), '-c', config, ...args)
   await cscli('machines', 'add', 'test', '--password', 'test')
@@ -300,8 +304,9 @@ test('CrowdSec bans a scanner from either format, and no node that sends the sam
   /** The nodes' requests come first, so CrowdSec has read them when it bans the attacker. */
   const assertOnlyBan = (attacker: string, url: string, ...flags: string[]): Promise<void> =>
     assertBan(t, attacker, async () => {
-      for (const source of [edge, ...workerAddresses])
+      for (const source of [edge, ...workerAddresses]) {
         assert.ok(!(await curl(source, url, ...flags)).includes('000'), source)
+      }
       await curl(attacker, url, ...flags)
     })
   await assertOnlyBan(attackers[1], 'https://web.test/[1-5]', '-A', 'Nikto')

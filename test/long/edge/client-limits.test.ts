@@ -36,11 +36,12 @@ const task = createServer({ maxHeaderSize: 2 ** 21, requestTimeout: 0 }, (reques
   if (request.url === '/hold') {
     held += 1
     response.on('close', () => (held -= 1))
-  } else
+  } else {
     void text(request).then(
       (body) => response.end(String(body.length)),
       () => {},
     )
+  }
 })
 await once(task.listen(0, host), 'listening')
 

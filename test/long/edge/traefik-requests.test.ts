@@ -61,8 +61,9 @@ for (const [at, { middleware = {}, next, service = {} }] of requestCases.entries
     labels[`r.${router}.rule`] = `Host(\`${name}.test\`)`
     labels[`r.${router}.service`] = name
     if (router !== name) labels[`r.${router}.tls`] = 'true'
-    if (Object.keys(middleware).length > 0)
+    if (Object.keys(middleware).length > 0) {
       labels[`r.${router}.middlewares`] = next ? `${name},${name}-next` : name
+    }
   }
 }
 

@@ -60,8 +60,9 @@ function respond(
   deployed: ServiceLabels,
   addressOf: AddressOf,
 ): unknown {
-  if (pathname.endsWith('/networks'))
+  if (pathname.endsWith('/networks')) {
     return ['net', 'proxy'].map((Id) => ({ Id, Name: Id, Scope: 'swarm', Driver: 'overlay' }))
+  }
   if (pathname.endsWith('/services')) {
     return Object.entries(deployed).map(([Name, short]) => ({
       ID: Name,

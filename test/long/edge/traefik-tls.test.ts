@@ -56,8 +56,9 @@ test('both admit the same clients, tell the task the same, and answer 421 alike'
   const traefik = await startTraefik(t)
   const meshd = addressOf(await startEdge(t))
   for (const [mode, [, admitted]] of Object.entries(modes)) {
-    for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const)
+    for (const maxVersion of ['TLSv1.2', 'TLSv1.3'] as const) {
       assert.deepEqual(await admittedBy(traefik, `${mode}.test`, { maxVersion }), admitted, mode)
+    }
   }
   const names = ['open', 'request', 'optional', 'strict', 'modern'].map((name) => `${name}.test`)
   for (const client of [clients.none, clients.ann, clients.bob, clients.foreign]) {

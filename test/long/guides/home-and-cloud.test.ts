@@ -167,8 +167,9 @@ describe('a public manager with two workers at home', { skip: enginesUnavailable
     const report = await eventually(async () => {
       const { stdout } = await fixture.machines[0].daemon.meshctl('doctor', '--verbose')
       assert.match(stdout, /^nodes +ok +3 of 3 checked/m)
-      for (const check of ['cluster-ports', 'published-ports', 'networks', 'certificates'])
+      for (const check of ['cluster-ports', 'published-ports', 'networks', 'certificates']) {
         assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))
+      }
       return stdout
     })
     t.diagnostic(report)

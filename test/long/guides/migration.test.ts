@@ -122,8 +122,9 @@ test(
     await runOnAll(lan, 'apt install --yes rsync')
     mkdirSync(join(lan.share, 'observer'))
     const created = await h1.run(`docker swarm init --advertise-addr ${h1.address}`)
-    for (const host of [h2, h3])
+    for (const host of [h2, h3]) {
       await host.run(/docker swarm join --token .*/.exec(created)?.[0] ?? 'false')
+    }
     await h1.run(`touch observer/lock && mkfifo observer/events
       systemd-run sh -c 'cat <>/srv/share/observer/events >/srv/share/events'
       docker network create -d overlay proxy
@@ -159,8 +160,9 @@ test(
       unexpected.push(...(await underLoad(step)))
 
     const cluster = await h1.run(`meshctl swarm init --advertise-addr ${h1.address}`)
-    for (const host of [h2, h3])
+    for (const host of [h2, h3]) {
       await host.run(/meshctl swarm join --token .*/.exec(cluster)?.[0] ?? 'false')
+    }
     await documented('meshctl edge import proxy_traefik')
     const versions = 'docker service inspect -f {{.Version.Index}} $(docker service ls -q)'
     const before = await h1.run(versions)

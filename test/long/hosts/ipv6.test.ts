@@ -37,8 +37,9 @@ test('an overlay network with sites works between machines with only IPv6', { sk
     })
   await waitForResponders(['n1', 'n2', 'n3'])
   const { stdout } = await n1.daemon.meshctl('doctor', '--verbose')
-  for (const check of ['nodes', 'cluster-ports', 'networks'])
+  for (const check of ['nodes', 'cluster-ports', 'networks']) {
     assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))
+  }
 
   await ok(n1, 'service', 'update', '-d', '--label-add', 'mesh.prefer=node.labels.site', 'web')
   for (const name of ['n3', 'n2']) await ok(n1, 'node', 'update', '--label-add', 'site=home', name)

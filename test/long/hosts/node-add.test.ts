@@ -40,8 +40,9 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     await h(2).run(`useradd -m -G sudo ops; echo ops:${password} | chpasswd`)
     await h(3).run(`useradd -m ops; echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
       systemctl stop docker.socket docker; apt-get remove docker.io; rm -f /run/docker.sock`)
-    for (const version of [productVersion, nextVersion])
+    for (const version of [productVersion, nextVersion]) {
       await buildPackages(lan.share, '--no-compress', '--version', version)
+    }
   })
   after(() => lan[Symbol.asyncDispose]())
 

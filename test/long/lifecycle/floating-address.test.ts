@@ -199,8 +199,9 @@ describe('a floating address on two nodes', { skip: namespacesUnavailable('nft')
   test('after a split there is one holder within 5 s, and the client is served', async () => {
     const ownerCounts = () => floatingAddresses.map((it) => world.ownersOf(it).length).join()
     const setIsolated = (mode: 'on' | 'off'): void => {
-      for (const port of ['port2', 'port3'])
+      for (const port of ['port2', 'port3']) {
         ip(world.lan.wire.name, 'link', 'set', port, 'type', 'bridge_slave', 'isolated', mode)
+      }
     }
     setIsolated('on')
     await waitFor('both nodes hold the addresses', () => ownerCounts() === '2,2')
@@ -328,8 +329,9 @@ describe(
       await eventually(async () => {
         const reasons = await lines(world.node(1), 'address', 'ls', '--format', '{{.Reason}}')
         assert.equal(reasons.length, floatingAddresses.length)
-        for (const reason of reasons)
+        for (const reason of reasons) {
           assert.match(reason, /^n1 holds it, but so does n2, which is cut/)
+        }
       })
       const healed = await world.underLoad(async () => {
         world.lan.setSilent(2, false)

@@ -73,12 +73,13 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
     })
     scope.defer(() => daemon.stop())
     mesh = new SwarmApi(daemon.socketPath, apiVersion)
-    for (const api of [engine.api, mesh])
+    for (const api of [engine.api, mesh]) {
       await api.call('POST', '/networks/create', {
         Name: 'back',
         Driver: 'overlay',
         Attachable: true,
       })
+    }
   })
   after(() => scope.disposeAsync())
 
@@ -181,11 +182,12 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
   })
 
   test('a node that leaves names its volumes, and then takes the default ports', async () => {
-    for (const flags of [[], ['--force']])
+    for (const flags of [[], ['--force']]) {
       assert.match(
         (await daemon.meshctl('swarm', 'leave', ...flags)).stderr,
         /current data of volume .*rows/,
       )
+    }
     assert.match((await daemon.meshctl('node', 'ls')).stderr, /meshctl swarm init/)
     assert.match(await ok(daemon, 'swarm', 'init'), /:2377$/m)
   })

@@ -23,8 +23,9 @@ grep -H . core/somaxconn ipv4/ip_unprivileged_port_start ipv4/ping_group_range |
 
 /** Lists the leaves of a JSON value by their paths. Go does not tell an empty value from an absent one. */
 function leavesOf(value: unknown, path: string): [string, string][] {
-  if (typeof value !== 'object' || value === null)
+  if (typeof value !== 'object' || value === null) {
     return value ? [[path, JSON.stringify(value)]] : []
+  }
   return Object.entries(value).flatMap(([key, child]) => leavesOf(child, `${path}.${key}`))
 }
 

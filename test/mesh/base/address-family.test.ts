@@ -13,7 +13,8 @@ const dial = (self: NodeFamilies | undefined, peer: NodeFamilies): string =>
 test('a node dials the secondary address only if it lacks the advertised family', () => {
   assert.equal(dial(onlyIpv6, mostlyIpv4), '[fd00::3]:7946')
   assert.equal(dial(onlyIpv4, mostlyIpv6), '10.0.0.4:7946')
-  for (const self of [onlyIpv4, mostlyIpv6, undefined])
+  for (const self of [onlyIpv4, mostlyIpv6, undefined]) {
     assert.equal(dial(self, mostlyIpv4), '10.0.0.3:7946')
+  }
   assert.equal(dial(onlyIpv4, onlyIpv6), '[fd00::2]:7946')
 })

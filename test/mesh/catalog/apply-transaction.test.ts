@@ -137,11 +137,13 @@ test('retains a request for one window of entries, and evicts it within two', ()
     steps[after]?.catalog.parts.requests.resultOf(`r${request}`) !== undefined
   for (let request = 0; request < count; request += 997) {
     const retainedUntil = request + requestWindowEntries
-    if (retainedUntil < count)
+    if (retainedUntil < count) {
       assert.ok(isRecorded(retainedUntil, request), `${request} after one window`)
+    }
     const evictedBy = request + 2 * requestWindowEntries
-    if (evictedBy < count)
+    if (evictedBy < count) {
       assert.ok(!isRecorded(evictedBy, request), `${request} after two windows`)
+    }
   }
 })
 

@@ -208,8 +208,9 @@ test('a node whose clock went back bumps its epoch past the previous one', () =>
   pull(two, before)
   const after = setOf(a, 1000)
   after.publish('x', 'new', 0)
-  for (const range of two.deltaFor(after.digest(), { maxBytes: unlimitedBytes }).ranges)
+  for (const range of two.deltaFor(after.digest(), { maxBytes: unlimitedBytes }).ranges) {
     after.merge(range, 0)
+  }
   assert.equal(after.epoch, 9001)
   pull(two, after)
   assert.deepEqual(valuesOf(two, a), { x: 'new' })

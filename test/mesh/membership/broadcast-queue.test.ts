@@ -27,8 +27,9 @@ test('a newer update replaces older ones, but suspicions by different nodes are 
     suspectOf('b', 1, 'c'),
     suspectOf('b', 1, 'd'),
     suspectOf('b', 1, 'c'),
-  ])
+  ]) {
     queue.add(update)
+  }
   assert.equal(queue.length, 2)
   queue.add(aliveOf('b', 2))
   assert.equal(queue.length, 1)

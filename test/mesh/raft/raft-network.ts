@@ -221,8 +221,9 @@ export class RaftNetwork {
     }
     for (const [at, text] of applied.entries()) {
       const committed = (this.#committed[at] ??= text)
-      if (text !== committed)
+      if (text !== committed) {
         assert.fail(`node ${id} applied ${text}, not ${committed} (${this.#seed})`)
+      }
     }
   }
 

@@ -365,8 +365,9 @@ function lie(world: Segment, { daemon, linkAddress }: SegmentMachine, fixed = {}
       responder: pick(macs, world.random),
       ...fixed,
     }
-    for (const address of [floating, '192.0.2.254'])
+    for (const address of [floating, '192.0.2.254']) {
       daemon.discovery.publish(`address/${address}`, toJson(record))
+    }
   })
 }
 

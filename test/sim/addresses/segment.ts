@@ -151,8 +151,9 @@ export class SegmentMachine {
       addresses.follow(ingress)
     })
     clock.every(pingPeriodMs, () => {
-      for (const { id, hasIngress } of this.#world.machines)
+      for (const { id, hasIngress } of this.#world.machines) {
         if (id !== self) store.setDataPath(id, hasIngress && network.reaches(self, id))
+      }
     })
     const notify = (): void => listeners.forEach((listener) => listener())
     this.daemon = { clock, addresses, discovery, view, notify }
@@ -218,14 +219,16 @@ export class SegmentMachine {
           isOpen: true,
           probe: () => {
             if (address === floating) this.probes += 1
-            for (const mac of world.respondersTo(this, address))
+            for (const mac of world.respondersTo(this, address)) {
               clock.after(1, () => onResponse(mac, false))
+            }
             return this.isPlugged
           },
           announce: () => {
             if (this.isOnClientSwitch) world.clientMac = this.mac
-            for (const other of world.neighboursOf(this))
+            for (const other of world.neighboursOf(this)) {
               world.clock.after(1, () => other.onResponse?.(this.mac, true))
+            }
             return this.isPlugged
           },
           [Symbol.dispose]() {},
@@ -305,8 +308,9 @@ export class Segment {
   /** Creates the address or changes it. Null removes it. */
   setAddress(fields: Partial<FloatingAddress> | null): void {
     const ref = { kind: addressKind, id: floating }
-    if (this.cluster.catalog.get(ref.kind, ref.id))
+    if (this.cluster.catalog.get(ref.kind, ref.id)) {
       this.cluster.apply([{ kind: 'delete', ref, ifVersion: null }])
+    }
     const object = addressObject({ Address: floating, Constraints: [], ...fields })
     if (fields !== null) this.cluster.apply([{ kind: 'create', object }])
     this.notify()

@@ -24,8 +24,9 @@ export class BackupChecker {
       const id = repositoryId(former.Target, former.Name)
       const { Run, Backups = [] } = getBody(after, repositoryKind, id) ?? {}
       if (former.Run && former.Run.ID !== Run?.ID) this.#ended.add(`${id} ${former.Run.ID}`)
-      if (Run && this.#ended.has(`${id} ${Run.ID}`))
+      if (Run && this.#ended.has(`${id} ${Run.ID}`)) {
         this.#report('backups', `run ${Run.ID} of ${id} has returned after its end`)
+      }
       const lost = former.Backups.find(({ ID }) => !Backups.some((backup) => backup.ID === ID))
       if (lost) this.#report('backups', `backup ${lost.ID} of ${id} is no longer listed`)
       if (former.Volume) this.stored += Backups.length - former.Backups.length

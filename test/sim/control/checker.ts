@@ -161,8 +161,9 @@ export class ControlChecker {
         ownTasks
           .map((task) => findViolatedConstraint(task, node.body))
           .find((broken) => broken !== null)
-      if (reason)
+      if (reason) {
         this.#report('fits its node', `${ownTasks.map(describeTask).join('; ')}: ${reason}`)
+      }
     }
   }
 
@@ -195,8 +196,9 @@ export class ControlChecker {
         runner === undefined ||
         conflicting === undefined ||
         this.#isExemptFor(conflicting, leader)
-      )
+      ) {
         continue
+      }
       if (this.#isNewlyStarted(runner)) {
         this.#report(
           'one task per slot',
@@ -222,8 +224,9 @@ export class ControlChecker {
       compareTaskStates(current.state, previous.state) < 0 ||
       isOtherNode ||
       (current.isRunnable && !previous.isRunnable)
-    )
+    ) {
       this.#report('task lifecycle', `${describeTask(previous)} becomes ${describeTask(current)}`)
+    }
   }
 
   /** A task is stopped for its node's absence only if a successor runs, or the node is given up. */
@@ -233,8 +236,9 @@ export class ControlChecker {
     if (node === undefined || node.availability === 'drain') return
     const isSuccessor = (other: TaskView): boolean =>
       other.id !== task.id && sharesSlot(task, other) && other.state === 'running'
-    if (!tasksOf(catalog).some(isSuccessor))
+    if (!tasksOf(catalog).some(isSuccessor)) {
       this.#report('task lifecycle', `${describeTask(task)} is stopped without a successor`)
+    }
   }
 
   #checkDeletion(task: TaskView): void {
@@ -266,8 +270,9 @@ export class ControlChecker {
     else if (this.#abandoned.delete(task.id)) {
       // It is kept, and a successor that was meant to replace it may start before it is stopped.
       for (const other of this.#tasks.values()) {
-        if (other !== task && !other.hasEnded && sharesSlot(task, other))
+        if (other !== task && !other.hasEnded && sharesSlot(task, other)) {
           this.#abandoned.add(other.id)
+        }
       }
     }
     if ((!task.isRunnable || after === undefined) && !this.#stopRequestedAtMs.has(task.id)) {

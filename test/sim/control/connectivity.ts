@@ -83,8 +83,9 @@ export class Connectivity {
 
   mendLink(): void {
     if (this.#cut === null) return
-    for (const node of [this.#cut.from, this.#cut.to])
+    for (const node of [this.#cut.from, this.#cut.to]) {
       this.#disconnectedAtMs.set(node, this.#clock.monotonicMs())
+    }
     this.#cut = null
     this.#changed()
   }

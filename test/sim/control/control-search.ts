@@ -56,8 +56,9 @@ export class TrafficSearch extends ControlSearch {
 
   protected override count(outcome: ControlOutcome): void {
     super.count(outcome)
-    for (const [kind, count] of outcome.decisions)
+    for (const [kind, count] of outcome.decisions) {
       this.decisions.set(kind, (this.decisions.get(kind) ?? 0) + count)
+    }
   }
 
   protected override summaryLines(): readonly string[] {

@@ -178,8 +178,9 @@ export class ControlMachine {
       }),
     )
     scope.use(manageBackups({ ...shared, node, derivePassword: (_password, name) => name }))
-    if (this.#world.workload === 'traffic')
+    if (this.#world.workload === 'traffic') {
       scope.use(manageTraffic({ ...shared, node, collect: () => this.#collectTraffic(clock) }))
+    }
     return scope
   }
 

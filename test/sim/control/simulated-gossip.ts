@@ -65,8 +65,9 @@ export class SimulatedGossip {
   watch(node: NodeId, listener: (records: readonly DiscoveryRecord[]) => void): () => void {
     const receiver = this.#receiverOf(node)
     receiver.listeners.add(listener)
-    for (const [writer, records] of receiver.known)
+    for (const [writer, records] of receiver.known) {
       listener(changesBetween(writer, noRecords, records))
+    }
     return () => void receiver.listeners.delete(listener)
   }
 

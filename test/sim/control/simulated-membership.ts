@@ -25,8 +25,9 @@ export class SimulatedMembership {
   constructor(deps: SimulatedMembershipDeps) {
     this.#deps = deps
     deps.clock.every(tickMs, () => {
-      for (const node of deps.connectivity.nodes)
+      for (const node of deps.connectivity.nodes) {
         if (deps.connectivity.isUp(node)) this.#updateMembers(node)
+      }
     })
   }
 
@@ -40,8 +41,9 @@ export class SimulatedMembership {
   onCrash(node: NodeId): void {
     this.#listeners.delete(node)
     this.#members.delete(node)
-    for (const other of this.#deps.connectivity.nodes)
+    for (const other of this.#deps.connectivity.nodes) {
       this.#silentSinceMs.delete(`${node} ${other}`)
+    }
   }
 
   #membersOf(node: NodeId): Map<NodeId, Member> {

@@ -144,8 +144,9 @@ function findTaskDivergence(world: ControlWorld, tasks: readonly TaskView[]): st
   for (const task of tasks) {
     const isRunning = running.get(task.id) === task.node
     if (task.state === 'running' && !isRunning) return `${describeTask(task)} has no container`
-    if (task.isRunnable !== isRunning)
+    if (task.isRunnable !== isRunning) {
       return `${describeTask(task)} ${isRunning ? 'runs' : 'does not run'}`
+    }
     if (!task.isRunnable) continue
     const node = world.log.catalog.get('node', task.node ?? '')
     const reason =

@@ -75,8 +75,9 @@ export class TrafficChecker {
       const tried = endpoints.filter(({ isCanary }) => isCanary)
       const stable = endpoints.filter(({ isCanary }) => !isCanary)
       const isCurrent = serviceById(catalog, serviceId)?.updateStatus?.State !== 'rollback_started'
-      if (isCurrent && tried.some(isOwnPort) && stable.length > 0 && !stable.some(isOwnPort))
+      if (isCurrent && tried.some(isOwnPort) && stable.length > 0 && !stable.some(isOwnPort)) {
         this.#world.report('stable version', `${node} has opened port ${port} of a canary`)
+      }
     }
   }
 
@@ -89,16 +90,18 @@ export class TrafficChecker {
       const former = trafficStateOf(before, service.id)
       const state = trafficStateOf(after, service.id)
       const known = former.Decisions?.at(-1)?.Index ?? 0
-      for (const decision of state.Decisions?.filter(({ Index }) => Index > known) ?? [])
+      for (const decision of state.Decisions?.filter(({ Index }) => Index > known) ?? []) {
         this.#checkDecision(decision, serviceById(before, service.id) ?? service, former.Canary)
+      }
       const canary = canaryOnTrial(state, service)
       if (canary === null) continue
       this.#checkWayBack(service, after)
       this.#checkStableTasks(service, canary, { before, after })
       const { Version, Step = 0, IsPromoted, Failure } = former.Canary ?? {}
       const isUndone = canary.Step < Step || IsPromoted || (Failure && !canary.Failure)
-      if (Version === canary.Version && isUndone)
+      if (Version === canary.Version && isUndone) {
         this.#report('canary steps', service, `${JSON.stringify(former.Canary)} was undone`)
+      }
     }
   }
 
@@ -108,8 +111,9 @@ export class TrafficChecker {
     const result = rollBack(service.body, { ...request, isManual: false })
     if (result.kind === 'refused') return this.#report('way back', service, result.problem)
     for (const { PublishedPort = 0 } of result.body.Endpoint.Ports ?? []) {
-      if (catalog.holder(portClaim('tcp', PublishedPort))?.id !== service.id)
+      if (catalog.holder(portClaim('tcp', PublishedPort))?.id !== service.id) {
         this.#report('way back', service, `port ${PublishedPort} is not claimed`)
+      }
     }
   }
 
@@ -128,8 +132,9 @@ export class TrafficChecker {
         former === undefined
           ? task.spec.image !== stableImage
           : isReplaced && task.spec.image === stableImage
-      )
+      ) {
         this.#report('stable version', service, `task ${task.id} with ${task.spec.image}`)
+      }
     }
   }
 
@@ -143,14 +148,17 @@ export class TrafficChecker {
     this.decisions.set(Kind, (this.decisions.get(Kind) ?? 0) + 1)
     // The decision may be about a canary that a later deployment has replaced.
     const image = canary?.Version === service.updateVersion ? template.image : ''
-    if (Kind === 'canary-promoted' && image.startsWith('bad') && !Text.includes('saw no traffic'))
+    if (Kind === 'canary-promoted' && image.startsWith('bad') && !Text.includes('saw no traffic')) {
       this.#report('verdicts', service, `${image}: ${Text}`)
-    if (Kind === 'canary-failed' && image.startsWith('good') && !/\btask \w+ /.test(Text))
+    }
+    if (Kind === 'canary-failed' && image.startsWith('good') && !/\btask \w+ /.test(Text)) {
       this.#report('verdicts', service, `${image}: ${Text}`)
+    }
     if (Kind === 'scale-up') this.#scaledUpAtMs.set(name, nowMs)
     const sinceScaleUpMs = nowMs - (this.#scaledUpAtMs.get(name) ?? -Infinity)
-    if (Kind === 'scale-down' && sinceScaleUpMs < scaleDownDelayMs)
+    if (Kind === 'scale-down' && sinceScaleUpMs < scaleDownDelayMs) {
       this.#report('autoscaling', service, `${Text}, ${sinceScaleUpMs} ms after a scale-up`)
+    }
     if (Kind !== 'sleep') return
     const decidedAtMs = nowMs - (clock.nowMs() - Date.parse(At))
     const idleSinceMs = decidedAtMs - (mesh.traffic.sleep?.idleMs ?? 0) + clockSkewMs

@@ -96,8 +96,9 @@ export class TrafficOperator {
   stop(): void {
     const { nowMs, log, demand } = this.#world
     this.#stoppedAtMs = nowMs
-    for (const node of log.catalog.list('node'))
+    for (const node of log.catalog.list('node')) {
       this.#write(updateNode(node, { Availability: 'active' }))
+    }
     demand.set('shop', services.shop.rates[0]).set('nap', 2)
   }
 

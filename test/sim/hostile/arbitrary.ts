@@ -57,8 +57,9 @@ function generate(schema: Schema, random: Random, texts: readonly string[]): unk
     }
     case 'object': {
       const { properties, required = [], propertyNames, additionalProperties } = schema
-      if (properties === undefined)
+      if (properties === undefined) {
         return { [String(next(propertyNames))]: next(additionalProperties) }
+      }
       const present = Object.entries(properties).filter(
         ([name]) => required.includes(name) || random.below(2) === 0,
       )

@@ -67,8 +67,9 @@ test('a member that opens detours without end reaches its limit, and others are 
   const joins: number[] = []
   for (let second = 0; second < 30; second++) {
     const before = joins.length
-    for (let count = 0; count < 1000; count++)
+    for (let count = 0; count < 1000; count++) {
       joins.push(...request(hostile).flatMap((token) => arrive(token)?.id ?? []))
+    }
     assert.ok(joins.length - before <= (second === 0 ? detourLimits.burst : detourLimits.perSecond))
     assert.equal(request(honest).length, 2)
     await clock.run(1000)
@@ -89,8 +90,9 @@ test('guessed, repeated and late tokens join nothing, and no descriptor stays op
     const own = request(hostile)
     assert.deepEqual(request(hostile, idOf('stranger')), [])
     assert.equal(arrive(ofCallee), undefined)
-    for (const token of [ofCallee, own[1] ?? '', spent[random.below(spent.length)] ?? ''])
+    for (const token of [ofCallee, own[1] ?? '', spent[random.below(spent.length)] ?? '']) {
       assert.equal(arrive(token), undefined)
+    }
     const isLate = random.below(4) === 0
     await clock.run(isLate ? detourLimits.tokenLifetimeMs : 20)
     assert.equal(arrive(ofCaller)?.caller, isLate ? undefined : honest)

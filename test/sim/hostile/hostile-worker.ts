@@ -130,12 +130,13 @@ export class HostileWorker {
     if (this.#isCovering || this.#deps.random.below(2) === 0) return null
     this.sent++
     if (protocol === recordSumsProtocol) return differencesCodec.encode([0, 1])
-    if (protocol === memberSyncProtocol)
+    if (protocol === memberSyncProtocol) {
       return encodeMemberSyncResponse({
         isSame: false,
         updates: this.#someUpdates(),
         wanted: this.#others,
       })
+    }
     const range = this.#range()
     const digest = [{ node: range.node, epoch: range.epoch, through: range.through }]
     return encodeSyncResponse({ digest, ranges: [range], isComplete: true })
@@ -169,8 +170,9 @@ export class HostileWorker {
     const node = this.#pick(this.#others)
     const incarnation = this.#incarnation(node)
     const kind = this.#pick(['alive', 'suspect', 'dead', 'left'] as const)
-    if (kind === 'suspect' || kind === 'dead')
+    if (kind === 'suspect' || kind === 'dead') {
       return { kind, node, incarnation, by: this.#anyNode() }
+    }
     const { meta } = this.#deps.membership
     const stated = { kind, node, incarnation, meta }
     const signed = {

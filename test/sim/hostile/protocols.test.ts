@@ -52,8 +52,9 @@ function sendRaft({ transport, protocol, to }: Attacker): void {
   for (const from of [worker, ...managers.map(idOf)]) {
     for (const kind of ['append', 'heartbeat', 'vote', 'timeout-now'] as const) {
       const message: Message = { ...rest, kind, from: raftIdOf(from), to: raftIdOf(to) }
-      for (const part of splitRaftMessage(encodeRaftMessage(message), 1))
+      for (const part of splitRaftMessage(encodeRaftMessage(message), 1)) {
         transport.send(to, protocol, part)
+      }
     }
   }
 }
@@ -104,8 +105,9 @@ test('every protocol of the source has a hostile peer', () => {
       readFileSync(join(root, path), 'utf8').match(/(?<=')\/?mesh[/-][a-z/-]+\/\d+(?=')/g) ?? [],
   )
   assert.deepEqual(new Set(names), new Set(Object.keys(protocols)))
-  for (const row of Object.values(protocols))
+  for (const row of Object.values(protocols)) {
     assert.ok(typeof row !== 'string' || existsSync(join(root, row)), String(row))
+  }
 })
 
 test('a worker changes neither the leader nor the catalog, and reads only its projection', async () => {

@@ -79,8 +79,9 @@ export function startReaders(deps: ReaderDeps): RecordReaders {
   const awaitChallenge = async (): Promise<void> => {
     const startedMs = clock.monotonicMs()
     await waitForReceipts({ node: gossip, view, clock, log }, challengeToken, stopped.signal)
-    if (clock.monotonicMs() - startedMs < challengeMs)
+    if (clock.monotonicMs() - startedMs < challengeMs) {
       faults.push(['challenge', 'it was confirmed'])
+    }
   }
   // By then the manager knows all members.
   clock.after(2000, () => void awaitChallenge())

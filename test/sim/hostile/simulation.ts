@@ -189,8 +189,9 @@ class HostileWorld {
     for (const [task, { node, record }] of cluster.records) {
       if (node === id) discovery.publish(`task/${task}`, toJson(record))
     }
-    for (const [name, record] of cluster.volumes.get(id) ?? [])
+    for (const [name, record] of cluster.volumes.get(id) ?? []) {
       discovery.publish(`volume/${name}`, toJson(record))
+    }
     // A replay of the first broadcast must not bring this one back.
     discovery.publish('deleted', 1)
     clock.after(500, () => discovery.publish('deleted', null))
@@ -248,8 +249,9 @@ export async function simulateHostileWorker(
     await clock.run(checkPeriodMs)
     if (ms === 0) cluster.deployNewVolumes()
     world.reconcile()
-    for (const [rule, detail] of [...cluster.findFaults(), ...readers.findFaults()])
+    for (const [rule, detail] of [...cluster.findFaults(), ...readers.findFaults()]) {
       world.report(rule, detail)
+    }
     for (const [rule, found] of Object.entries(world.describe())) {
       if (found !== expected[rule]) world.report(rule, `${expected[rule]} became ${found}`)
     }
@@ -257,8 +259,9 @@ export async function simulateHostileWorker(
   stopWatching()
   readers.stop()
   if (violations.length === 0) {
-    if (cluster.isChosen && !world.hasSeenOwnRoute)
+    if (cluster.isChosen && !world.hasSeenOwnRoute) {
       world.report('setup', 'no container had a route')
+    }
     for (const detail of cluster.findBlockedTasks()) world.report('blocked', detail)
   }
   if (violations.length === 0) await checkDetection(world)

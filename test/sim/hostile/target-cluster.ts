@@ -102,8 +102,9 @@ export class TargetCluster extends FakeCluster {
 
   /** Deploys two volumes that the hostile worker may not have, and one that only it may. */
   deployNewVolumes(): void {
-    for (const name of Object.values(newVolumes))
+    for (const name of Object.values(newVolumes)) {
       this.#deploy(name, [`node.id${name === newVolumes.own ? '==' : '!='}${this.hostile}`])
+    }
   }
 
   /** The records with which an honest node answers the surveys. It has none of these volumes. */

@@ -238,8 +238,9 @@ export class BackupWorld {
     using lease = effect && (await this.#daemon(manager).locks.lease(repository))
     const name = `lock${++this.#count}`
     if (effect) {
-      if ([...this.locks.values()].some((it) => isExclusive || it.isExclusive))
+      if ([...this.locks.values()].some((it) => isExclusive || it.isExclusive)) {
         throw fault('locked')
+      }
       this.locks.set(name, {
         name,
         hostname: this.#daemon(at).locks.hostname,
@@ -252,8 +253,9 @@ export class BackupWorld {
       const isSilent = path.some((it) => this.#links[it] === 'silent')
       if (isBroken() || signal.aborted || lease?.signal.aborted) {
         // Only a proxy that has lost its worker still removes the lock.
-        if (at === worker && [manager, store].every((it) => this.#links[it] === 'up'))
+        if (at === worker && [manager, store].every((it) => this.#links[it] === 'up')) {
           this.locks.delete(name)
+        }
         throw fault('interrupted')
       }
       if (isSilent) continue

@@ -68,8 +68,9 @@ class FaultyLine {
     const { mesh } = this.#cluster
     const barrier = mesh.barrier.bind(mesh)
     this.isInjected = true
-    if (this.#fault.does === 'nothing')
+    if (this.#fault.does === 'nothing') {
       mesh.barrier = () => Promise.reject(new MeshError({ code: 'raft/no-leader' }))
+    }
     this.#outage = sleep(this.#fault.ms).then(() => {
       mesh.barrier = barrier
       this.#outage = null

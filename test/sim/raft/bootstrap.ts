@@ -26,8 +26,9 @@ export async function bootstrapSimple(
 ): Promise<void> {
   const [first = ''] = names
   // The log is not empty if the machine crashed after bootstrapping.
-  if (storage.isEmpty)
+  if (storage.isEmpty) {
     await bootstrapLog(storage, idOf(first), bootstrapTransaction(names, managers))
+  }
 }
 
 /**

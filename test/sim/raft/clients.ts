@@ -118,8 +118,9 @@ export class RaftClients {
 
   #readLocally(consensus: Consensus, operation: RegisterOperation): void {
     const object = consensus.catalog().get('service', operation.key)
-    if (object === undefined)
+    if (object === undefined) {
       return this.#world.report('linearizable reads', 'a register is missing')
+    }
     this.#world.trace.record(`read ${operation.key} ${object.version}`)
     this.checker.onRead(operation, object.version, (object.body as { value: string }).value)
   }

@@ -125,8 +125,9 @@ export class RaftWorld {
     let best: { readonly machine: RaftMachine; readonly term: number } | null = null
     for (const machine of this.machines) {
       const view = machine.consensus?.leader()
-      if (view?.isSelf === true && view.term > (best?.term ?? 0))
+      if (view?.isSelf === true && view.term > (best?.term ?? 0)) {
         best = { machine, term: view.term }
+      }
     }
     return best?.machine ?? null
   }

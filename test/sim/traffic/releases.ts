@@ -246,8 +246,9 @@ export function simulateRelease(
       })
       if (result?.kind === 'end-step') break
       if (result?.kind === 'hold') heldAtSeconds = second
-      if (heldAtSeconds !== null && second >= 240)
+      if (heldAtSeconds !== null && second >= 240) {
         return { rolledBackAtSeconds: null, heldAtSeconds, canaryErrors }
+      }
       if (result?.kind !== 'fail') continue
       for (const node of shares.keys()) canaryErrors += countOf(true, reactionSeconds, node).errors
       return { rolledBackAtSeconds: second, heldAtSeconds: null, canaryErrors }
@@ -263,8 +264,9 @@ function sample(counter: VersionCounter, chance: Chance, rate: number, behaviour
   const spread = (mean: number, add: (row: number, count: number) => void): void => {
     const requests = chance.poisson(mean)
     const samples = Math.min(requests, maxSamples)
-    for (let at = 0; at < samples; at++)
+    for (let at = 0; at < samples; at++) {
       add(onlyRow ?? Math.floor(chance.unit() * 2 * clientGroups), requests / samples)
+    }
   }
   const served = rate * (1 - errorRate) * (1 - silentRate)
   // A client that leaves within 50 ms is not counted.

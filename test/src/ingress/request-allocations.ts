@@ -49,7 +49,8 @@ function sendSequentially(socket: Socket, request: string, times: number): Promi
 function sumSourceBytes(allocations: ReadonlyMap<string, number>): number {
   const sources = import.meta.resolve('../../../src/')
   let bytes = 0
-  for (const [location, allocated] of allocations)
+  for (const [location, allocated] of allocations) {
     if (location.startsWith(sources)) bytes += allocated
+  }
   return bytes
 }

@@ -75,8 +75,9 @@ test('tries another task after a peer responds with GONE', async () => {
     peers: [second.peer],
     localTasks: [taskAt('a', here)],
   })
-  for (let at = 0; at < 10; at++)
+  for (let at = 0; at < 10; at++) {
     assert.equal(await roundTrip(tasks.client(entry, port), ''), 'here')
+  }
 })
 
 test('dials a task again if its node did not know it yet', async () => {

@@ -101,14 +101,16 @@ test('reserves the ports that the nodes are configured with, not the default one
 test('reserves only the gossip port for UDP', () => {
   const { catalog } = createCluster()
   assert.match(validatePublishedPort(catalog, 7946, 'udp') ?? '', /gossip port/)
-  for (const port of [2377, 4789, 53])
+  for (const port of [2377, 4789, 53]) {
     assert.equal(validatePublishedPort(catalog, port, 'udp'), null)
+  }
 })
 
 test("reserves the DNS server's own port for both protocols", () => {
   const { catalog } = createCluster()
-  for (const protocol of ['tcp', 'udp'])
+  for (const protocol of ['tcp', 'udp']) {
     assert.match(validatePublishedPort(catalog, 7953, protocol) ?? '', /DNS server/)
+  }
 })
 
 test('rejects a port in both ingress and host mode', () => {

@@ -18,8 +18,9 @@ test('a scanner displaces no other reason, and no count is lost between two tabl
   const daemon = new ErrorTable()
   for (const round of [1, 2]) {
     worker.add({ ...error, LastAtMs: round })
-    for (let at = 0; at < 100; at++)
+    for (let at = 0; at < 100; at++) {
       worker.add({ ...error, Status: '404', Target: `${round}-${at}` })
+    }
     for (const row of worker.take().errors ?? []) daemon.add(row)
   }
   assert.deepEqual(worker.take(), {})
@@ -35,7 +36,8 @@ test('a scanner displaces no other reason, and no count is lost between two tabl
 test('a full table passes the schema, which shortens texts and removes controls and advice', () => {
   const table = new ErrorTable()
   const Detail = 'a\n(try: b)'.padEnd(300, 'x')
-  for (let at = 0; at < 3000; at++)
+  for (let at = 0; at < 3000; at++) {
     table.add({ ...error, Reason: `${at % 200}`, Target: `${at}`, Detail })
+  }
   assert.equal(ingressErrorsSchema.parse(table.rows)[0]?.Detail, 'a (quoted: b)'.padEnd(256, 'x'))
 })

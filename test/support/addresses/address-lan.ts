@@ -57,8 +57,9 @@ export class AddressLan implements AsyncDisposable {
   static async start(count: number, placement = ['--mode', 'global']): Promise<AddressLan> {
     await using scope = new AsyncDisposableStack()
     const self = scope.use(new AddressLan(count))
-    for (const [at, { prefix }] of self.lan.hosts.slice(0, count).entries())
+    for (const [at, { prefix }] of self.lan.hosts.slice(0, count).entries()) {
       await self.#cluster.startNode(at === 0 ? 'manager' : 'worker', { prefix })
+    }
     const flags = ['--name', 'web', '--publish', `${webPort}:80`, ...placement]
     const label = `mesh.ingress.${webPort}.proxy-protocol=v2`
     await ok(self.node(1), 'service', 'create', ...flags, '--label', label, 'meshd/whoami')

@@ -47,8 +47,9 @@ export async function startS3Server(options: TargetServerOptions = {}): Promise<
     '--dir-cache-time=1ms',
   ]
   const ca = options.hasTls ? await createCertificate(root, host) : ''
-  if (options.hasTls)
+  if (options.hasTls) {
     flags.push('--cert', join(root, 'server.pem'), '--key', join(root, 'server.key'))
+  }
   const command = [...prefix, await condaProgram('rclone'), 'serve', 's3', root, ...flags]
   const { match: url, stop } = await serve(command, /https?:\/\/[\d.]+:\d+/, root)
   const secret = `AWS_ACCESS_KEY_ID=test-id\nAWS_SECRET_ACCESS_KEY=test-secret\n${ca}`

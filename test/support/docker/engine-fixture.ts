@@ -158,8 +158,9 @@ export class EngineFixture implements AsyncDisposable {
       const env = programDir ? ['env', `PATH=${programDir}:${process.env['PATH']}`] : []
       const disk = disks.get(engine.name)
       if (disk !== undefined && !hasImagesOnDisk) {
-        for (const name of ['data', 'data-backups'])
+        for (const name of ['data', 'data-backups']) {
           linkTo(disk, join(cluster.dir, engine.name, name))
+        }
       }
       const { role = 'manager', address } = places[engines.indexOf(engine)] ?? {}
       const daemon = await cluster.startNode(role, {

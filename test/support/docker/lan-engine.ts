@@ -175,8 +175,9 @@ export class LanEngine {
   async #run(): Promise<void> {
     const { dir, flags } = this.#options
     const env = { ...process.env }
-    if (this.#kind !== 'system')
+    if (this.#kind !== 'system') {
       env['PATH'] = [await findCurrentEngine(), env['PATH']].join(delimiter)
+    }
     const features = { 'containerd-snapshotter': this.#kind === 'current-containerd' }
     writeFileSync(join(dir, 'daemon.json'), JSON.stringify({ features }))
     const log = openSync(join(dir, 'dockerd.log'), 'a')

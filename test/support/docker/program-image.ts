@@ -60,8 +60,9 @@ async function fillRoot(root: string, contents: ImageContents): Promise<void> {
   await mkdir(join(root, 'tmp'))
   await chmod(join(root, 'tmp'), 0o1777)
   await copy(await which('busybox'), '/bin/busybox')
-  for (const applet of (await outputOf('busybox', '--list')).trim().split('\n'))
+  for (const applet of (await outputOf('busybox', '--list')).trim().split('\n')) {
     if (applet !== 'busybox') await symlink('busybox', join(root, 'bin', applet))
+  }
   const executables = await Promise.all(programs.map((program) => which(program)))
   for (const path of executables) await copy(path, `/usr/bin/${basename(path)}`)
   // ldd exits with 1 for a static program, which needs no libraries.

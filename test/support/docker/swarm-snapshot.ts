@@ -93,8 +93,9 @@ function placement(
   if (placed === 'in total') return String(running.length)
   const counts = new Map<string, number>()
   for (const { NodeID = '' } of running) counts.set(NodeID, (counts.get(NodeID) ?? 0) + 1)
-  if (placed === 'by name')
+  if (placed === 'by name') {
     return formatList([...counts].map(([id, count]) => `${names.get(id)}=${count}`))
+  }
   return [...counts.values()].sort((left, right) => right - left).join(' ')
 }
 

@@ -64,8 +64,9 @@ export class FakeEngine implements ContainerEngine {
     if (existing !== null) return { id: existing }
     const id = `c${++this.#nextId}`
     this.calls.push(`create ${request.taskId}`)
-    for (const { Type, Source } of request.settings.Mounts ?? [])
+    for (const { Type, Source } of request.settings.Mounts ?? []) {
       if (Type === 'volume' && Source) this.disk.ensure(Source)
+    }
     this.containers.set(id, { request, state: { ...initialState, id, taskId: request.taskId } })
     return { id }
   }

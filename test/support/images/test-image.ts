@@ -34,8 +34,9 @@ export async function pushTestImage(
   name: string,
   { config, layers }: TestImage,
 ): Promise<string> {
-  for (const blob of [config, ...layers])
+  for (const blob of [config, ...layers]) {
     await client.uploadBlob(blobOf(blob).Digest, compressed(blob))
+  }
   return (
     await client.call('POST /mesh/images/{*}/push', name, {
       body: { Config: blobOf(config).Digest },

@@ -31,8 +31,9 @@ export async function interrupt(site: Site, interruption: Interruption): Promise
   const [operation, phase, role, fault] = interruption
   const { fixture, managers } = site
   await using scope = new AsyncDisposableStack()
-  if ((await site.settle()) === site.store && operation !== 'move')
+  if ((await site.settle()) === site.store && operation !== 'move') {
     await ok(managers[0], 'volume', 'move', site.database.volume, site.worker.name)
+  }
   const home = await site.settle()
   // The first manager leads the new cluster of a recovery.
   const leader = operation === 'recovery' ? managers[0] : await site.findLeader()

@@ -62,8 +62,9 @@ export class Site implements AsyncDisposable {
       }),
     )
     const [first] = fixture.machines
-    for (const { name } of fixture.machines.toSpliced(-2, 1))
+    for (const { name } of fixture.machines.toSpliced(-2, 1)) {
       await ok(first, 'node', 'update', '--availability=pause', name)
+    }
     const site = new Site(fixture, scope.use(await Database.start(fixture, 'db', 15_432)))
     await site.change()
     await ok(first, 'node', 'update', '--availability=active', site.store.name)
@@ -141,8 +142,9 @@ export class Site implements AsyncDisposable {
   filesOn(machine: Machine, volume?: string): string {
     const folder = join(this.volumeDir(machine, volume), '_data/files')
     const hash = createHash('sha256')
-    for (const name of readdirSync(folder).toSorted())
+    for (const name of readdirSync(folder).toSorted()) {
       hash.update(name).update(readFileSync(join(folder, name)))
+    }
     return hash.digest('hex')
   }
 
@@ -225,8 +227,9 @@ export class Site implements AsyncDisposable {
     const [{ daemon: first }, ...others] = fixture.machines
     first.start()
     await waitUntilUp(first)
-    for (const machine of others)
+    for (const machine of others) {
       machine.daemon.start(await joinLine(first, managers.includes(machine) ? 'manager' : 'worker'))
+    }
     await eventually(() => this.#assertAllReady(), settleTimeoutMs, 500)
     // A node is listed as ready before its own API listens.
     for (const { daemon } of others) await waitUntilUp(daemon)

@@ -76,6 +76,7 @@ async function verifyEcho(
     received.equals(sent.subarray(0, received.length)),
     `${sent.length} bytes were sent, and the echo differs`,
   )
-  if (received.length < sent.length)
+  if (received.length < sent.length) {
     throw new TruncatedError(`${received.length} of ${sent.length} bytes`)
+  }
 }

@@ -106,8 +106,9 @@ export class WebSocketEchoClients {
         Promise.race([received, closed.then(() => null)]),
       )
       if (message === null) break
-      if (message !== `message ${sequence}`)
+      if (message !== `message ${sequence}`) {
         throw new Error(`received ${message} for message ${sequence}`)
+      }
       this.done++
       await sleep(echoPeriodMs)
     }

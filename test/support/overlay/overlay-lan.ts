@@ -226,8 +226,9 @@ export class OverlayLan implements AsyncDisposable {
   shape(rate: string): Disposable {
     const tc = (action: string, qdisc = ''): void => {
       const ports = this.nodes.map((_, at) => `port${at + 2}`)
-      for (const port of ports)
+      for (const port of ports) {
         shellIn(this.lan.wire, `tc qdisc ${action} dev ${port} root ${qdisc}`)
+      }
     }
     tc('add', `tbf rate ${rate} burst 32kb latency 20ms`)
     return { [Symbol.dispose]: () => tc('del') }

@@ -13,8 +13,9 @@ import { dictionary, keepingZero, listOf, type FullShape, type Shape } from './s
  * @throws InvalidValueError that names what was `expected` if it is not.
  */
 export function scalarOf(value: YamlValue, expected: string): YamlScalar {
-  if (value.kind === 'list' || value.kind === 'mapping' || value.kind === 'null')
+  if (value.kind === 'list' || value.kind === 'mapping' || value.kind === 'null') {
     reject(value.at, `must be ${expected}`)
+  }
   return value
 }
 
@@ -36,8 +37,9 @@ export const scalarText: Shape<string> = keepingZero({
   read(value, { diagnostics }) {
     if (value.kind === 'null') return ''
     const { kind, text: result, source } = scalarOf(value, 'a string or a number')
-    if ((kind === 'integer' || kind === 'float') && result !== source)
+    if ((kind === 'integer' || kind === 'float') && result !== source) {
       diagnostics.warn(value.at, 'this is read as a number, which changes its text; add quotes')
+    }
     return result
   },
 })
@@ -100,11 +102,12 @@ export const fileMode: Shape<number> = {
     const isNumber = kind === 'integer'
     const mode = isNumber ? Number(word) : Number(word.replace(/^(?:0o)?/, '0o'))
     if (!(mode >= 0 && mode <= 0o7777)) reject(value.at, 'must be a mode such as 0440')
-    if (isNumber && /^[4-7][0-7]{2}$/.test(source))
+    if (isNumber && /^[4-7][0-7]{2}$/.test(source)) {
       diagnostics.warn(
         value.at,
         `${source} is decimal and means 0${mode.toString(8)}; write 0${source}`,
       )
+    }
     if (isNumber || source === word || !/^\d+$/.test(word)) return mode
     if (isSwarmCompatible) return Number(word)
     diagnostics.warnOfDifference(value.at, 'docker stack reads a mode from a variable as decimal')
@@ -124,8 +127,9 @@ export const anything: Shape<Json> = { read: toJson }
 
 function toJson(value: YamlValue): Json {
   if (value.kind === 'list') return value.items.map(toJson)
-  if (value.kind === 'mapping')
+  if (value.kind === 'mapping') {
     return Object.fromEntries([...value.entries].map(([key, entry]) => [key, toJson(entry)]))
+  }
   if (value.kind === 'string') return value.text
   if (value.kind === 'null') return null
   return value.kind === 'boolean' ? value.text === 'true' : Number(value.text)

@@ -118,8 +118,9 @@ function readShortPort(short: string, at: SourcePosition): ComposePort[] {
     pattern.exec(short.toLowerCase()) ?? []
   const targets = portsInRange(targetRange, at)
   const sources = published === '' ? [] : portsInRange(published, at)
-  if (targets.length > 1 && sources.length > 0 && sources.length !== targets.length)
+  if (targets.length > 1 && sources.length > 0 && sources.length !== targets.length) {
     reject(at, 'the two port ranges differ in length')
+  }
   return targets.map((target, index) => ({
     target,
     protocol: protocol as 'tcp',
@@ -138,8 +139,9 @@ export const ports = listOf<ComposePort>(
       return entries.map((port) => {
         if (port.target === 0 || (port.target ?? 0) > 65_535) reject(value.at, portSyntax)
         if (port.published) portsInRange(port.published, value.at)
-        if (port.host_ip && canonicalIp(port.host_ip) === null)
+        if (port.host_ip && canonicalIp(port.host_ip) === null) {
           reject(value.at, `${port.host_ip} is not an IP address`)
+        }
         const defaults = { mode: port.mode || 'ingress', protocol: port.protocol || 'tcp' }
         return located({ ...port, ...defaults }, value.at)
       })
@@ -179,15 +181,17 @@ export type ComposeMount = ShapeValue<typeof longMount>
 
 function expandMount(short: string, at: SourcePosition, scope: FileScope): ComposeMount {
   const [source = '', target, flags = '', ...rest] = short.split(':')
-  if (source === '' || target === '' || rest.length > 0)
+  if (source === '' || target === '' || rest.length > 0) {
     reject(at, 'expected [SOURCE:]TARGET[:OPTIONS]')
+  }
   if (target === undefined) return { type: 'volume', target: source, volume: {} }
   const options = flags.split(',')
   const common = { source, target, read_only: options.findLast((o) => /^r[ow]$/.test(o)) === 'ro' }
   const propagation = propagations.find((each) => options.includes(each))
   const selinux = options.find((each) => /^z$/i.test(each))
-  if (selinux && /^[./~]/.test(source))
+  if (selinux && /^[./~]/.test(source)) {
     scope.diagnostics.warn(at, `ignored: the option ${selinux}, which relabels files`)
+  }
   const bind = { ...(propagation && { propagation }), ...(selinux && { selinux }) }
   if (/^[./~]/.test(source)) return { ...common, type: 'bind', bind }
   const volume = { nocopy: options.includes('nocopy') }
@@ -267,8 +271,9 @@ export const deviceRequest = withShortForm(
 const hostEntry = (name: string, address: string, at: SourcePosition): string => {
   const bare = address.replace(/^\[(.*)\]$/, '$1')
   // Swarm takes an entry without an address, as an unset variable leaves it. The API warns of it.
-  if (name === '' || (!['', 'host-gateway'].includes(bare) && canonicalIp(bare) === null))
+  if (name === '' || (!['', 'host-gateway'].includes(bare) && canonicalIp(bare) === null)) {
     reject(at, 'expected HOST=ADDRESS, with an IP address or host-gateway')
+  }
   return `${name}=${bare}`
 }
 

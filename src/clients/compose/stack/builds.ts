@@ -75,13 +75,15 @@ function toBuild(
   const { image, platform } = service
   if (service.build === undefined || image === undefined) return undefined
   const at = positionOf(service, 'build')
-  if (image.includes('@'))
+  if (image.includes('@')) {
     reject(positionOf(service, 'image'), 'a built image cannot have a digest')
+  }
   const keys = withBuildDefaults(service.build)
   const flags = Object.entries(keys).flatMap(([key, value]) => {
     const flag = entryOf(flagsByKey, key)
-    if (flag === undefined && !otherKeys.includes(key) && !key.startsWith('x-') && value)
+    if (flag === undefined && !otherKeys.includes(key) && !key.startsWith('x-') && value) {
       diagnostics.warn(at, `its key ${key} is ignored`)
+    }
     if (flag === undefined) return []
     return entriesOf(value).map((entry) => `${flag}=${flagValueOf(key, entry, project, at)}`)
   })
@@ -115,8 +117,9 @@ function flagValueOf(key: string, entry: string, project: ComposeProject, at: So
   // Before version 25, Docker's command line takes only a colon.
   if (key === 'extra_hosts') return entry.replace('=', ':')
   if (key !== 'additional_contexts' || isRemoteContext(value)) return entry
-  if (value.startsWith('service:'))
+  if (value.startsWith('service:')) {
     reject(at, `the context ${value} is not supported; use docker-image://NAME`)
+  }
   return `${name}=${resolvePath(value, { directory: project.directory, home: '/' })}`
 }
 

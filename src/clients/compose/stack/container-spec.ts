@@ -109,8 +109,9 @@ function capabilities(written: readonly string[] = []): string[] {
 
 function toHealthcheck(check: NonNullable<ComposeService['healthcheck']>): Healthcheck {
   if (check.disable === true) return { Test: ['NONE'] }
-  if (!['NONE', 'CMD', 'CMD-SHELL', ''].includes(check.test?.[0] ?? ''))
+  if (!['NONE', 'CMD', 'CMD-SHELL', ''].includes(check.test?.[0] ?? '')) {
     reject(positionOf(check, 'test'), 'a list must begin with CMD, CMD-SHELL or NONE')
+  }
   return compact<Healthcheck>({
     Test: check.test,
     Interval: check.interval,
@@ -137,8 +138,9 @@ function references(
 function toMount(mount: ComposeMount, project: ComposeProject): Mount {
   const { type, source, target = '', bind, tmpfs } = mount
   const at = positionOf(mount)
-  if (type !== 'bind' && type !== 'volume' && type !== 'tmpfs')
+  if (type !== 'bind' && type !== 'volume' && type !== 'tmpfs') {
     reject(at, `the type ${type} is not supported; use bind, volume or tmpfs`)
+  }
   if (!/^(?:\/|\{\{)/.test(target)) reject(at, 'the target must be an absolute path')
   if (type === 'tmpfs' && source) reject(at, 'a tmpfs has no source')
   const common = compact<Mount>({
@@ -193,11 +195,12 @@ function tmpfsMounts(service: ComposeService, diagnostics: Diagnostics): Mount[]
     for (const option of options) {
       const SizeBytes = option.startsWith('size=') ? parseByteSize(option.slice(5)) : null
       if (SizeBytes !== null) TmpfsOptions = { ...TmpfsOptions, SizeBytes }
-      else if (/^mode=0?[0-7]{1,4}$/.test(option))
+      else if (/^mode=0?[0-7]{1,4}$/.test(option)) {
         TmpfsOptions = { ...TmpfsOptions, Mode: Number.parseInt(option.slice(5), 8) }
-      else if (option === 'exec') TmpfsOptions = { ...TmpfsOptions, Options: [['exec']] }
-      else if (option !== 'ro' && !defaultTmpfsOptions.includes(option))
+      } else if (option === 'exec') TmpfsOptions = { ...TmpfsOptions, Options: [['exec']] }
+      else if (option !== 'ro' && !defaultTmpfsOptions.includes(option)) {
         diagnostics.warn(at, `ignored: ${option}; a tmpfs takes size, mode, ro and exec`)
+      }
     }
     return {
       Type: 'tmpfs',

@@ -87,8 +87,9 @@ export function warnOfHostAccess(
     const isReadOnly = mount.ReadOnly === true
     const written = service.volumes?.find(({ target }) => target === mount.Target) ?? service
     const access = isReadOnly ? 'read' : 'read and change'
-    for (const path of hostPathsOf(mount).filter((each) => isSensitive(each, isReadOnly)))
+    for (const path of hostPathsOf(mount).filter((each) => isSensitive(each, isReadOnly))) {
       diagnostics.warn(positionOf(written), `the service can ${access} ${path} of its node`)
+    }
   }
   const label = (name: string): string => spec.Labels?.[containerLabelPrefix + name] ?? ''
   const privileges = [
@@ -103,9 +104,10 @@ export function warnOfHostAccess(
     ...(label('pid') === 'host' ? ['access to all its processes'] : []),
     ...(label('privileged') === 'true' ? ['privileged mode'] : []),
   ]
-  if (privileges.length > 0)
+  if (privileges.length > 0) {
     diagnostics.warn(
       positionOf(service),
       `the service can control its node with ${privileges.join(' and ')}`,
     )
+  }
 }

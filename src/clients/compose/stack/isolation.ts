@@ -73,8 +73,9 @@ export function withIsolation(
   if (project.isSwarmCompatible) return rest
   checkAttachments(service, project, diagnostics)
   if (!service.network_mode) return rest
-  if (Object.keys(service.networks ?? {}).length > 0)
+  if (Object.keys(service.networks ?? {}).length > 0) {
     diagnostics.error(positionOf(service, 'network_mode'), 'cannot be combined with networks')
+  }
   if (service.network_mode === 'default') return { ...rest, network_mode: 'bridge' }
   if (!service.ports?.length || !['host', 'none'].includes(service.network_mode)) return rest
   diagnostics.warn(positionOf(service, 'ports'), 'ignored with this network_mode, as by Compose')

@@ -86,16 +86,18 @@ export function planDeployment(
   )
   for (const { kind, name, spec, at } of stack.data) {
     const stored = state.data.find((each) => each.kind === kind && each.name === name)
-    if (stored?.isForeign === true)
+    if (stored?.isForeign === true) {
       diagnostics.error(
         at,
         `the ${kind} ${name} has other content and is not part of this stack; declare it as external, or run \`meshctl ${kind} rotate ${name} FILE\``,
       )
-    if (spec === null && stored === undefined)
+    }
+    if (spec === null && stored === undefined) {
       diagnostics.error(
         at,
         `the external ${kind} ${name} does not exist; run \`meshctl ${kind} create ${name} FILE\``,
       )
+    }
   }
   return {
     orphans,
@@ -115,32 +117,35 @@ function isToBeCreated(
 ): boolean {
   const named = state.networks.filter(({ Name }) => Name === name)
   if (spec === null) {
-    if (!named.some(({ Scope }) => Scope === 'swarm') && !predefinedNetworks.includes(name))
+    if (!named.some(({ Scope }) => Scope === 'swarm') && !predefinedNetworks.includes(name)) {
       diagnostics.error(
         at,
         `the external network ${name} does not exist in the cluster; run \`meshctl network create ${name}\``,
       )
+    }
     return false
   }
   const current = named.find(({ Scope }) => Scope === 'swarm')
-  if (current === undefined && named.length > 0)
+  if (current === undefined && named.length > 0) {
     diagnostics.error(
       at,
       `this node has a local network named ${name}, as \`docker compose up\` creates; run \`docker network rm ${name}\` there, or give this one another name`,
     )
+  }
   if (current === undefined) return true
   const subnets = current.IPAM?.Config?.map(({ Subnet }) => Subnet) ?? []
   const isSame =
     Boolean(current.Internal) === Boolean(spec.Internal) &&
     Boolean(current.Attachable) === Boolean(spec.Attachable) &&
     (spec.IPAM?.Config ?? []).every(({ Subnet }) => !Subnet || subnets.includes(Subnet))
-  if (spec.Internal && !current.Internal && !isSwarmCompatible)
+  if (spec.Internal && !current.Internal && !isSwarmCompatible) {
     diagnostics.error(at, `the network ${name} exists and is not internal; give it another name`)
-  else if (!isSame)
+  } else if (!isSame) {
     diagnostics.warn(
       at,
       `the network ${name} exists with other settings, and keeps them; to change them, give it another name`,
     )
+  }
   return false
 }
 
@@ -161,16 +166,18 @@ function checkPorts(
   for (const { spec, at } of stack.services) {
     for (const port of ingressPortsOf(spec)) {
       const holder = holders.getOrInsert(port, spec.Name)
-      if (holder !== spec.Name)
+      if (holder !== spec.Name) {
         diagnostics.error(at, `port ${port} is already published by ${holder}`)
+      }
     }
   }
   for (const { spec, at } of stack.services) {
     for (const { PublishedPort, Protocol, PublishMode } of spec.EndpointSpec?.Ports ?? []) {
       const port = `${PublishedPort}/${Protocol || 'tcp'}`
       const holder = PublishMode === 'host' ? holders.get(port) : undefined
-      if (holder !== undefined)
+      if (holder !== undefined) {
         diagnostics.error(at, `port ${port} is already published by ${holder}`)
+      }
     }
   }
 }
@@ -187,8 +194,9 @@ function withPortOrder(
   const awaited = new Map(services.map(({ spec, dependencies }) => [spec.Name, [...dependencies]]))
   const waitsFor = (first: string, second: string): boolean => {
     const reached = new Set([first])
-    for (const name of reached)
+    for (const name of reached) {
       for (const { service } of awaited.get(name) ?? []) reached.add(service)
+    }
     return reached.has(second)
   }
   const holders = portHolders(deployed.filter(({ Spec }) => awaited.has(Spec.Name)))
@@ -198,13 +206,14 @@ function withPortOrder(
     for (const port of ingressPortsOf(service.spec)) {
       const holder = holders.get(port) ?? Name
       if (holder === Name || dependencies.some((each) => each.service === holder)) continue
-      if (!waitsFor(holder, Name))
+      if (!waitsFor(holder, Name)) {
         dependencies.push({ service: holder, condition: 'service_started', isRequired: true })
-      else
+      } else {
         diagnostics.error(
           service.at,
           `${holder} cannot release port ${port} before ${Name} is deployed; deploy the stack without that port first`,
         )
+      }
     }
     return { ...service, dependencies }
   })
@@ -223,16 +232,17 @@ function planService(
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
   const remedy = `remove it first with \`meshctl service rm ${Name}\``
-  if (current.Spec.Labels?.[namespaceLabel] !== stack.name)
+  if (current.Spec.Labels?.[namespaceLabel] !== stack.name) {
     diagnostics.error(
       service.at,
       `the service ${Name} exists and is not part of this stack; ${remedy}`,
     )
-  else if (modeOf(current.Spec) !== modeOf(spec))
+  } else if (modeOf(current.Spec) !== modeOf(spec)) {
     diagnostics.error(
       service.at,
       `the mode of ${Name} cannot change from ${modeOf(current.Spec)} to ${modeOf(spec)}; ${remedy}`,
     )
+  }
   const changes = specChanges(
     withNetworkNames(comparableSpec(current, spec), state.networks),
     withNetworkNames(spec, state.networks),

@@ -22,8 +22,9 @@ export function routeLabelsOf(
   const entries = Object.entries(service.labels ?? {}).filter(([label, value]) => {
     if (!isTraefikLabel(label)) return false
     const other = ofDeploy.get(label.toLowerCase())
-    if (other !== undefined && other !== value)
+    if (other !== undefined && other !== value) {
       diagnostics.warn(at, `${label} has another value under deploy.labels, which counts`)
+    }
     return other === undefined
   })
   if (entries.length === 0) return {}
@@ -33,11 +34,12 @@ export function routeLabelsOf(
   }
   const own = Object.fromEntries(entries)
   const labels = { ...own, ...service.deploy?.labels }
-  if (declaresRoutes(labels) && read('a', labels).routers.some((it) => it.hasDefaultRule))
+  if (declaresRoutes(labels) && read('a', labels).routers.some((it) => it.hasDefaultRule)) {
     diagnostics.warn(
       at,
       'a router without a rule gets another host than under Compose: the default rule reads the name STACK-SERVICE, and only deploy.labels; give it a rule',
     )
+  }
   return own
 }
 

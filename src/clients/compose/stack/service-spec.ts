@@ -52,8 +52,9 @@ export function toServiceSpec(
   }
   const Mode = toMode(service, isAwaited)
   const isJob = Mode.ReplicatedJob !== undefined || Mode.GlobalJob !== undefined
-  if (isJob && deploy.update_config !== undefined)
+  if (isJob && deploy.update_config !== undefined) {
     diagnostics.warn(positionOf(deploy, 'update_config'), 'ignored: a job has no rolling updates')
+  }
   const ports = toPorts(service)
   const { privileges, labels } = toContainerOptions(service, context)
   const spec = compact<ServiceSpec>({
@@ -116,8 +117,9 @@ function either(
   inDeploy: number | undefined,
 ): number | undefined {
   const own = service[key]
-  if (own !== undefined && inDeploy !== undefined && own !== inDeploy)
+  if (own !== undefined && inDeploy !== undefined && own !== inDeploy) {
     reject(positionOf(service, key), 'differs from the same setting under deploy; remove one')
+  }
   return inDeploy ?? own
 }
 
@@ -127,8 +129,9 @@ function toMode(service: ComposeService, isAwaited: boolean): ServiceMode {
   const replicas = either(service, 'scale', deploy.replicas)
   const isJob = isAwaited || mode.endsWith('-job')
   if (mode.startsWith('global')) {
-    if (replicas !== undefined)
+    if (replicas !== undefined) {
       reject(positionOf(deploy, 'replicas'), `a ${mode} service has one task on each node`)
+    }
     return isJob ? { GlobalJob: {} } : { Global: {} }
   }
   const count = replicas ?? 1
@@ -146,8 +149,9 @@ function toResources(service: ComposeService): TaskSpec['Resources'] {
   const memory = positive(either(service, 'mem_limit', limits.memory))
   const total =
     (memory === undefined ? positive(service.memswap_limit) : service.memswap_limit) || undefined
-  if (total !== undefined && (memory === undefined || (total !== -1 && total < memory)))
+  if (total !== undefined && (memory === undefined || (total !== -1 && total < memory))) {
     reject(positionOf(service, 'memswap_limit'), 'needs a memory limit that is not larger')
+  }
   return compact({
     Limits: compact({
       NanoCPUs: toNanoCpus(either(service, 'cpus', limits.cpus)),
@@ -267,17 +271,20 @@ function toPorts(service: ComposeService): {
   const unique = new Map<string, PortConfig>()
   for (const { port, at } of entries) {
     const id = `${port.PublishedPort ?? `:${port.TargetPort}`}/${port.Protocol}`
-    if (unique.getOrInsert(id, port).TargetPort !== port.TargetPort)
+    if (unique.getOrInsert(id, port).TargetPort !== port.TargetPort) {
       reject(
         at,
         `port ${id} is published twice; to replace the ports of an earlier file, write "ports: !override"`,
       )
-    if (port.PublishMode === 'ingress' && service.deploy?.endpoint_mode === 'dnsrr')
+    }
+    if (port.PublishMode === 'ingress' && service.deploy?.endpoint_mode === 'dnsrr') {
       reject(at, 'with endpoint_mode dnsrr, a port needs mode: host')
+    }
   }
   const result = addressLabels(entries)
-  if (result.kind === 'refused')
+  if (result.kind === 'refused') {
     reject(entries.find((each) => each === result.port)?.at ?? positionOf(service), result.problem)
+  }
   const configs = [...unique.values()].sort(
     (a, b) => (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0),
   )
@@ -323,9 +330,10 @@ function toContainerOptions(
 
 function warnOfMisplacedLabel(service: ComposeService, diagnostics: Diagnostics): void {
   const misplaced = Object.keys(service.labels ?? {}).find((label) => label.startsWith('mesh.'))
-  if (misplaced !== undefined)
+  if (misplaced !== undefined) {
     diagnostics.warn(
       positionOf(service, 'labels'),
       `${misplaced} has an effect only under deploy.labels`,
     )
+  }
 }

@@ -161,16 +161,17 @@ function toNetwork(
   const problem = validateServiceName(name)
   if (problem !== null) reject(at, problem)
   if (!project.isSwarmCompatible) checkBridgeOptions(network, diagnostics)
-  if (driver === 'bridge')
+  if (driver === 'bridge') {
     diagnostics.warn(
       positionOf(network, 'driver'),
       'an overlay network is created instead, so that it spans the nodes',
     )
-  else if (driver && driver !== 'overlay')
+  } else if (driver && driver !== 'overlay') {
     reject(
       positionOf(network, 'driver'),
       `create the ${driver} network on each node, and declare it as external`,
     )
+  }
   const blocks = ipam?.config?.map(({ subnet, gateway, ip_range }) =>
     compact<IpamConfig>({ Subnet: subnet, Gateway: gateway, IPRange: ip_range }),
   )
@@ -200,9 +201,11 @@ function toDataObjects(kind: DataKind, context: ConversionContext): StackData[] 
     const own = used.has(key) ? diagnostics : new Diagnostics()
     const spec = own.attempt(() => toDataSpec(kind, entry, context))
     if (spec !== undefined) return [{ ...base, spec }]
-    if (own !== diagnostics)
-      for (const error of own.errors)
+    if (own !== diagnostics) {
+      for (const error of own.errors) {
         diagnostics.warn(error, `unused, and skipped: ${error.message}`)
+      }
+    }
     return []
   })
 }
@@ -216,11 +219,13 @@ function toDataSpec(
   const problem = validateDataName(entry.name)
   if (problem !== null) reject(at, problem)
   if (entry.driver) reject(positionOf(entry, 'driver'), `${kind} drivers are not supported`)
-  if (entry.template_driver && entry.template_driver !== 'golang')
+  if (entry.template_driver && entry.template_driver !== 'golang') {
     reject(positionOf(entry, 'template_driver'), 'must be golang')
+  }
   const content = contentOf(entry, context)
-  if (content.length === 0 || content.length > maxDataBytes[kind])
+  if (content.length === 0 || content.length > maxDataBytes[kind]) {
     reject(at, `has ${content.length} bytes; a ${kind} has 1 to ${maxDataBytes[kind]}`)
+  }
   return compact<DataSpec>({
     Name: entry.name,
     Labels: withNamespace(context.project, entry.labels),
@@ -234,8 +239,9 @@ function contentOf(
   { readFile }: ConversionContext,
 ): Uint8Array {
   const { file, environment, content } = entry
-  if ([file, environment, content].filter((source) => source !== undefined).length !== 1)
+  if ([file, environment, content].filter((source) => source !== undefined).length !== 1) {
     reject(positionOf(entry), 'needs exactly one of file, environment, content and external')
+  }
   if (file === undefined) {
     const text = content ?? entry.variableValue
     if (text !== undefined) return new TextEncoder().encode(text)

@@ -23,10 +23,11 @@ export function checkNames(
   for (const { name, at } of entries) {
     const used = clusterName(name)
     const first = written.getOrInsert(used, name)
-    if (first !== name)
+    if (first !== name) {
       diagnostics.error(at, `${first} and ${name} would both be named ${used}; rename one`)
-    else if (used !== name)
+    } else if (used !== name) {
       diagnostics.warn(at, `named ${used}, because ${name} is not a valid name of a ${kind}`)
+    }
   }
 }
 
@@ -48,9 +49,9 @@ export function environmentTemplates(
     const own = positionOf(service.environment ?? service, name)
     const at = own.line > 0 ? own : positionOf(service)
     const problem = `the value of ${name} is not a valid template`
-    if (project.isSwarmCompatible || taskField.test(value))
+    if (project.isSwarmCompatible || taskField.test(value)) {
       diagnostics.error(at, `${problem}; write {{"{{"}} for two braces`)
-    else diagnostics.warn(at, `${problem}, so the container gets it as written`)
+    } else diagnostics.warn(at, `${problem}, so the container gets it as written`)
     return `${name}=${value.replaceAll('{{', '{{"{{"}}')}`
   })
 }

@@ -53,8 +53,9 @@ function readAssignment(
   if (syntax === 'lenient') {
     const diagnostics = new Diagnostics()
     const entry = diagnostics.attempt(() => readQuoted(lines, at, scope))
-    for (const error of diagnostics.errors)
+    for (const error of diagnostics.errors) {
       scope.diagnostics.warn(error, `${error.message}; the line is skipped`)
+    }
     return entry ?? { name: '', value: undefined, lineCount: 1 }
   }
   if (syntax === 'compose' || raw === null) return readQuoted(lines, at, scope)

@@ -23,8 +23,9 @@ export function interpolate(text: string, at: SourcePosition, scope: VariableSco
   const inSwarm = substituteAsSwarm(text, scope.lookup)
   if (scope.isSwarmCompatible && inSwarm !== null) return inSwarm
   const result = substitute(text, at, scope)
-  if (inSwarm !== null && inSwarm !== result)
+  if (inSwarm !== null && inSwarm !== result) {
     scope.diagnostics.warnOfDifference(at, 'docker stack substitutes this value differently')
+  }
   return result
 }
 
@@ -78,16 +79,18 @@ function closingBrace(text: string): number {
 
 function evaluate(body: string, at: SourcePosition, scope: VariableScope, depth: number): string {
   const [, name, colon, operator, operand = ''] = bracedExpression.exec(body) ?? []
-  if (name === undefined)
+  if (name === undefined) {
     reject(at, 'expected ${NAME} or ${NAME:-default}; write "$$" for a dollar sign')
+  }
   const value = scope.lookup(name)
   const isSet = value !== undefined && (colon !== ':' || value !== '')
   const alternative = (): string => substitute(operand, at, scope, depth + 1)
   if (operator === '+') return isSet ? alternative() : ''
   if (isSet) return value
   if (operator === '-') return alternative()
-  if (operator === '?')
+  if (operator === '?') {
     reject(at, `the required variable ${name} has no value${operand && `: ${alternative()}`}`)
+  }
   scope.diagnostics.warn(at, `the variable ${name} is not set, and is read as an empty string`)
   return ''
 }

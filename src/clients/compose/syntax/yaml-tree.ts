@@ -197,8 +197,9 @@ const floatPattern = /^[-+]?(?:\.\d+|\d+(?:\.\d*)?)(?:e[-+]?\d+)?$/i
 /** Returns null for a string. Dates are strings too. */
 function resolvePlain(source: string): Pick<YamlScalar, 'kind' | 'text'> | null {
   if (/^(?:|~|null|Null|NULL)$/.test(source)) return { kind: 'null', text: '' }
-  if (/^(?:true|True|TRUE|false|False|FALSE)$/.test(source))
+  if (/^(?:true|True|TRUE|false|False|FALSE)$/.test(source)) {
     return { kind: 'boolean', text: source.toLowerCase() }
+  }
   if (!/^[-+.\d]/.test(source)) return null
   const plain = source.replaceAll('_', '')
   const [, sign, digits] = integerPattern.exec(plain) ?? []

@@ -144,8 +144,9 @@ function changeService(
   replicas: unknown,
 ): Promise<WriteResult> {
   if (action === 'wake') return client.call('POST /services/{}/wake', reference)
-  if (action === 'promote')
+  if (action === 'promote') {
     return client.call('POST /services/{}/promote', reference, { query: { full: 'false' } })
+  }
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await client.call('GET /services/{}', reference)
     if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)

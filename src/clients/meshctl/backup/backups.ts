@@ -65,8 +65,9 @@ export async function listBackups(
     printListing(io, backupColumns, rows, flags)
     for (const report of reports) {
       const problem = formatCause(readBackupProblem(report))
-      if (problem)
+      if (problem) {
         io.err(`warning: ${subjectOf(report)} on ${report.Target}: ${report.Status}: ${problem}\n`)
+      }
     }
   }
   const gaps = await client.call('GET /mesh/backups/gaps')
@@ -141,8 +142,9 @@ export async function requestAndWait(
     const run = action === 'backup' ? `backup of ${subject} to` : `trial restore of ${subject} from`
     const hasSucceeded = outcome?.Result === 'succeeded'
     const shrinkage = hasSucceeded ? explainShrinkage(report) : undefined
-    if (hasSucceeded && shrinkage === undefined)
+    if (hasSucceeded && shrinkage === undefined) {
       return printSuccess(session, report, subject, action)
+    }
     const cancelled =
       'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
     const last = report.Interruptions?.[action]
@@ -201,7 +203,8 @@ export async function waitForRun(
     if (report === undefined) return [before, undefined]
     const outcome = report.Outcomes[action]
     if (outcome && !earlierRuns.includes(outcome.RunID)) return [report, outcome]
-    if (report.Running?.Action !== action && !report.Requested?.some((it) => it === action))
+    if (report.Running?.Action !== action && !report.Requested?.some((it) => it === action)) {
       return [report, undefined]
+    }
   }
 }

@@ -23,11 +23,12 @@ export async function addCertificate(
 ): Promise<void> {
   const ChainPem = await readText(chainFile, session.io)
   if (ChainPem.trimStart().startsWith('{')) {
-    if (keyFile !== undefined || flags.default === true)
+    if (keyFile !== undefined || flags.default === true) {
       throw usageError(
         'an acme.json has its own keys, and no default certificate',
         'name only the file',
       )
+    }
     return addFromAcmeJson(session, chainFile, ChainPem)
   }
   const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)

@@ -80,8 +80,9 @@ export async function recoverCluster(
   const at = At === undefined ? undefined : plan.TakenAt
   await restoreMounts(session, Mounts, at, fail)
   await restoreVolumes(session, lost, plan, at, fail)
-  if (failures.length === 0)
+  if (failures.length === 0) {
     return io.out('The cluster is recovered. Users of remote access must be added again.\n')
+  }
   for (const { error } of failures) io.err(formatError(error))
   throw new CommandError(exitCodes.error, {
     what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
@@ -96,8 +97,9 @@ async function warnOfMounts(session: Session, awaited: readonly LostMount[]): Pr
   const names = new Set(
     reports.flatMap((it) => (it.Mount && it.Backups[0] && it.Volume?.Name) ?? []),
   )
-  for (const { Name, Services, IsSettled } of awaited)
+  for (const { Name, Services, IsSettled } of awaited) {
     if (IsSettled || Services.length > 0) names.delete(Name)
+  }
   const Warnings = [...names].map(
     (name) =>
       `${name} is no kept volume, so it was not restored; stop its service, and run \`meshctl volume restore ${name}\``,
@@ -122,8 +124,9 @@ async function restoreMounts(
         throw new CommandError(exitCodes.conflict, { what, hint })
       }
       const flags = { yes: true, ...(at && { at }) }
-      if (!(await session.repeat(() => restoreMount(session, Name, flags, describeBackup))))
+      if (!(await session.repeat(() => restoreMount(session, Name, flags, describeBackup)))) {
         throw new CommandError(exitCodes.conflict, { what: `${Name} is a kept volume now` })
+      }
     } catch (error) {
       fail(Name, error)
       for (const name of Services) ready.delete(name)
@@ -160,12 +163,15 @@ function describeVolume(
   { Name, FoundOn, NeedsAdoption, BackupAt }: LostVolume,
   now: string,
 ): string {
-  if (!FoundOn && BackupAt === undefined)
+  if (!FoundOn && BackupAt === undefined) {
     return `The state lists no backup of volume ${Name}, so it waits unless the target has one.`
-  if (!FoundOn)
+  }
+  if (!FoundOn) {
     return `Volume ${Name} gets the data of its last backup, which is at most ${describeAge(BackupAt ?? '', now)}.`
-  if (NeedsAdoption)
+  }
+  if (NeedsAdoption) {
     return `Volume ${Name} waits for your choice, because ${FoundOn} reports a copy.`
+  }
   return `Volume ${Name} still has its data on ${FoundOn}. Repeat any change to its services or secrets that the state lacks.`
 }
 
@@ -195,12 +201,14 @@ async function restoreVolumes(
     if (TransferID !== undefined) transfers.set(TransferID, Name)
   }
   // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
-  for (const volume of volumes.toSorted((a, b) => timeOf(b) - timeOf(a)))
+  for (const volume of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
     await session.repeat(() => start(volume)).catch((error: unknown) => fail(volume.Name, error))
+  }
   for (const [id, name] of transfers) {
     try {
-      for (const { Name, Home } of await waitForTransfer(session, id))
+      for (const { Name, Home } of await waitForTransfer(session, id)) {
         io.out(`Restored ${Name} on ${Home}.\n`)
+      }
     } catch (error) {
       fail(name, error)
     }

@@ -15,8 +15,9 @@ export async function updateCluster(session: Session, flags: ClusterFlags): Prom
   const given = Object.entries(clusterLabelsOf(flags)).flatMap(([label, value]) =>
     value === undefined ? [] : [[label, value] as const],
   )
-  if (given.length === 0)
+  if (given.length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl cluster update --help` lists them')
+  }
   const Warnings = await client.updateSwarm(async (spec) => {
     const Labels = { ...spec.Labels, ...Object.fromEntries(given) }
     for (const [label, value] of given) if (value === '') delete Labels[label]

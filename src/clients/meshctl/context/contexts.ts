@@ -15,8 +15,9 @@ const currentName = ({ io, connection }: LocalSession): string =>
 
 /** @throws CommandError (usage) if a context cannot have this name. */
 export function requireContextName(name: string): void {
-  if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name))
+  if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name)) {
     throw invalidValue('context name', name, 'use letters, digits and _.+-')
+  }
 }
 
 /** `context create`, and `context update`, which keeps what is not given. */

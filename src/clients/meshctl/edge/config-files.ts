@@ -42,10 +42,12 @@ export const localFiles: ConfigFiles = {
       const names: string[] = []
       // The option `recursive` would follow links to folders.
       for (const below of folders) {
-        for (const entry of await readdir(posix.join(folder, below), { withFileTypes: true }))
-          (entry.isDirectory() ? folders : names).push(posix.join(below, entry.name))
-        if (folders.length + names.length > maxEntries)
+        for (const entry of await readdir(posix.join(folder, below), { withFileTypes: true })) {
+          ;(entry.isDirectory() ? folders : names).push(posix.join(below, entry.name))
+        }
+        if (folders.length + names.length > maxEntries) {
           throw new Error(`it has more than ${maxEntries} entries`)
+        }
       }
       return names
     }),
@@ -68,8 +70,9 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
   const byDepth = mounts.toSorted((left, right) => right.target.length - left.target.length)
   const mountOf = (path: string) => byDepth.find(({ target }) => isIn(target, path))
   const locate = async (path: string, { name, target, source }: ConfigMount): Promise<string> => {
-    if (source !== undefined && (await unlessMissing(source, () => stat(source))) !== null)
+    if (source !== undefined && (await unlessMissing(source, () => stat(source))) !== null) {
       return posix.join(source, posix.relative(target, path))
+    }
     const hint =
       "run this on Traefik's machine while its container exists, and name that container or its service"
     throw usageError(`cannot read ${path}, which comes from ${name}`, hint)
@@ -92,8 +95,9 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
       const found = new Set(names)
       for (const { target, source } of inner) {
         const below = source === undefined ? null : await localFiles.list(source)
-        for (const name of below ?? [''])
+        for (const name of below ?? ['']) {
           found.add(posix.relative(folder, posix.join(target, name)))
+        }
       }
       return names === null && inner.length === 0 ? null : [...found]
     },

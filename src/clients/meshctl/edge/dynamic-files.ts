@@ -150,10 +150,11 @@ export async function mergeDynamicFiles(
       (isLenient ? /^(?:http|tcp|udp|tls)$/i : /^(?!x-)/).test(root),
     )
     const unknown = all.filter((entry) => !known.includes(entry) && !entry[0].startsWith('x-'))
-    if (unknown.length > 0 && fieldOf(Object.fromEntries(all), 'providers') === undefined)
+    if (unknown.length > 0 && fieldOf(Object.fromEntries(all), 'providers') === undefined) {
       warnings.push(
         `${file}: ${unknown.map(([root]) => root).join(', ')} is no section of a dynamic file, and ignored`,
       )
+    }
     const inlined = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
     const document = context.isImport ? withoutDeadServices(inlined, file, warnings) : inlined
     const { errors } = readDynamicFile(document)
@@ -207,10 +208,11 @@ function withoutDeadServices(document: JsonObject, file: string, warnings: strin
     const isDead = listOf(fieldOf(fieldOf(service, 'loadbalancer'), 'servers'))
       .map((server) => fieldOf(server, 'url'))
       .some((url) => typeof url === 'string' && /^\w+:\/\/[\w.-]+:\w*[a-z]\w*(?:\/|$)/i.test(url))
-    if (isDead)
+    if (isDead) {
       warnings.push(
         `${file}: http.services.${name} is left out, as by Traefik: the port in its URL is no number`,
       )
+    }
     return !isDead
   })
   return { ...document, http: { ...http, services: Object.fromEntries(kept) } }
@@ -263,8 +265,9 @@ async function inlineFiles(
   if (!isJsonObject(value)) return value
   const prefix = key && `${key}.`
   const inlined: [string, Json][] = []
-  for (const [name, child] of entriesOf(value))
+  for (const [name, child] of entriesOf(value)) {
     inlined.push([name, await inlineFiles(child, prefix + name, file, context)])
+  }
   return Object.fromEntries(inlined)
 }
 
@@ -276,10 +279,11 @@ async function readCertificates(
   warnings: string[],
 ): Promise<NamedCertificate[]> {
   const store = fieldOf(fieldOf(tls, 'stores'), 'default')
-  if (fieldOf(store, 'defaultgeneratedcert') !== undefined)
+  if (fieldOf(store, 'defaultgeneratedcert') !== undefined) {
     warnings.push(
       `${file}: tls.stores.default.defaultGeneratedCert is not supported; name its domains with --entrypoint-opt`,
     )
+  }
   const fallback = fieldOf(store, 'defaultcertificate')
   const certificates: NamedCertificate[] = []
   for (const pair of [...listOf(fieldOf(tls, 'certificates')), ...listOf(fallback)]) {

@@ -30,8 +30,9 @@ export async function enableEdge(session: Session, options: object): Promise<voi
  * @throws CommandError (usage) if no flag is given.
  */
 export async function updateEdge(session: Session, options: object): Promise<void> {
-  if (Object.keys(options).length === 0)
+  if (Object.keys(options).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl edge update --help` lists them')
+  }
   await changeEdge(session, await edgeChangeOf(options, session.io))
 }
 

@@ -170,11 +170,12 @@ async function fromContainer(
 ): Promise<FoundTraefik> {
   const { Id, Name, Args, Path, Config, HostConfig, NetworkSettings } = container
   const service = Config.Labels?.['com.docker.swarm.service.name']
-  if (service !== undefined)
+  if (service !== undefined) {
     throw usageError(
       `${Name.slice(1)} is a task, which lacks the ports and labels of its service`,
       `name the service ${service}`,
     )
+  }
   const areOpen = await Promise.all(
     Object.keys(NetworkSettings.Networks ?? {}).map((name) => isOpenOnEngine(engine, name)),
   )
@@ -212,11 +213,12 @@ async function fromService(
   const mounts = (spec.Mounts ?? []).map(({ Type, Source, Target }) =>
     mountOf(Target, Source, Type === 'bind' ? Source : undefined),
   )
-  for (const { SecretName, File } of spec.Secrets ?? [])
+  for (const { SecretName, File } of spec.Secrets ?? []) {
     mounts.push({
       target: posix.resolve('/run/secrets', File?.Name ?? SecretName),
       name: `the secret ${SecretName}`,
     })
+  }
   for (const { ConfigID, ConfigName, File } of spec.Configs ?? []) {
     const { Data = '' } = ((await fetch(`/configs/${ConfigID}`)) as ApiData).Spec
     const content = Buffer.from(Data, 'base64').toString()
@@ -293,8 +295,9 @@ async function fromFiles(
   const [key, service] = found
   // The other warnings concern the file as a stack.
   for (const warning of diagnostics.warnings) {
-    if (warning.key.startsWith(`services.${key}.`) && warning.message.includes('is not set'))
+    if (warning.key.startsWith(`services.${key}.`) && warning.message.includes('is not set')) {
       io.err(`warning: ${formatDiagnostic(warning, process.cwd())}\n`)
+    }
   }
   const {
     image = '',

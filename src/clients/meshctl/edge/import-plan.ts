@@ -67,8 +67,9 @@ export async function readStatic(
       unreadable ??= toCommandError(error)
       return null
     })
-    if (content === null && candidate === named?.[1])
+    if (content === null && candidate === named?.[1]) {
       notes.push(`--configFile names ${path}, which does not exist, so Traefik ignores it`)
+    }
     if (content === null) continue
     sources.unshift([path, flatten(await parseConfig(path, content))])
     break
@@ -77,18 +78,21 @@ export async function readStatic(
     ([name, entries]) => name.startsWith('/') || entries.length > 0,
   )
   if (unreadable !== undefined && first === undefined) throw unreadable
-  if (unreadable !== undefined)
+  if (unreadable !== undefined) {
     notes.push(
       `${reasonOf(unreadable)}; if a static file is there, Traefik reads it in place of ${first?.[0]}`,
     )
-  if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image))
+  }
+  if (first === undefined || /[:/]v?1\.\d[^/]*$/.test(traefik.image)) {
     throw usageError(
       `${traefik.name} has no static configuration of Traefik 2 or 3 in a file, flags or variables`,
     )
-  for (const [name, entries] of ignored)
+  }
+  for (const [name, entries] of ignored) {
     notes.push(
       `Traefik reads only ${first[0]}, and ignores ${name}: ${entries.map(([path]) => path).join(', ')}`,
     )
+  }
   return { source: first[0], entries: first[1] }
 }
 
@@ -140,10 +144,11 @@ export async function planImport(
   notes.unshift(...early)
   const contents = await readDynamic(traefik, translation)
   const misplaced = entries.find(isMisplaced)?.[0]
-  if (misplaced !== undefined && !contents.has(source))
+  if (misplaced !== undefined && !contents.has(source)) {
     errors.push(
       `${misplaced} has no effect in the static configuration; move it to a dynamic file, or remove it`,
     )
+  }
   const dynamic = await mergeDynamicFiles(
     contents,
     { files, env: traefik.env, directory, isImport: true },
@@ -180,10 +185,11 @@ export async function planImport(
     warnings = warnings.filter((text) => !text.endsWith(definition.problem))
   }
   notes.push(...warnings)
-  if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal'))
+  if (JSON.stringify([settings.Dynamic, settings.TraefikLabels]).includes('host.docker.internal')) {
     failures.push(
       "host.docker.internal exists only in containers, and the edge dials from each node; write the machine's address",
     )
+  }
   errors.push(...[findDefaultsError(stored) ?? []].flat())
   const certificates = [...dynamic.certificates]
   for (const [resolver, path] of translation.storages) {

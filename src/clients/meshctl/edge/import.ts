@@ -180,8 +180,9 @@ async function saveSettings(
   const save = async (body: EdgeChange) => [
     ...(await client.call('POST /mesh/edge', { body })).Warnings,
   ]
-  if (Acme?.Dns === undefined || credential === undefined)
+  if (Acme?.Dns === undefined || credential === undefined) {
     return save({ ...others, ...(Acme && { Acme: { ...Acme, Removed } }) })
+  }
   // A secret cannot change, so other credentials need another name.
   const Secret = `acme-dns-${createHash('sha256').update(credential).digest('hex').slice(0, 6)}`
   const isNew = (await client.call('GET /secrets/{}', Secret).catch(nullIfNotFound)) === null
@@ -221,10 +222,11 @@ async function apply(session: Session, plan: ImportPlan, opens: boolean): Promis
     return []
   }
   const closed = (await client.call('GET /mesh/routes')).filter(({ State }) => State === 'closed')
-  if (closed.length + plan.failures.length === 0)
+  if (closed.length + plan.failures.length === 0) {
     io.out(
       'Check `meshctl route ls`, and stop Traefik. The edge opens each port as soon as it is free.\n',
     )
+  }
   return closed
     .slice(0, 20)
     .map(({ Name, Problems }) => `route ${Name} is closed: ${Problems.at(-1)}`)

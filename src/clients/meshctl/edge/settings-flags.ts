@@ -181,8 +181,9 @@ function containerChangeOf(flags: FlagValues): EdgeChange {
   const [nodes, texts = [], RemovedContainers] = ['add', 'opt', 'rm'].map((verb) =>
     flags.texts(`containers-${verb}`),
   )
-  if (nodes === undefined && texts.length > 0)
+  if (nodes === undefined && texts.length > 0) {
     throw usageError('--containers-opt needs --containers-add', 'name the node that gets it')
+  }
   const options = texts.reduce((all, text) => ({ ...all, ...parseContainerOption(text) }), {})
   return {
     ...(nodes && { Containers: nodes.map((Node) => ({ Node, ...options })) }),
@@ -193,10 +194,12 @@ function containerChangeOf(flags: FlagValues): EdgeChange {
 function parseContainerOption(text: string): Omit<ContainerProvider, 'Node'> {
   const [name, value] = splitKeyValue(text)
   if (name === 'network' && value !== undefined) return isUnset(value) ? {} : { Network: value }
-  if (name === 'constraints' && value !== undefined)
+  if (name === 'constraints' && value !== undefined) {
     return isUnset(value) ? {} : { Constraints: value }
-  if (name === 'exposed-by-default' && (value === 'true' || value === 'false'))
+  }
+  if (name === 'exposed-by-default' && (value === 'true' || value === 'false')) {
     return { ExposedByDefault: value === 'true' }
+  }
   throw invalidValue('--containers-opt', text, '`meshctl edge update --help` lists the keys')
 }
 
@@ -245,7 +248,8 @@ function parseAccessLog(value: string): EdgeChange {
   if (value === 'common' || value === 'json') return { AccessLogFormat: value }
   if (isUnset(value)) return { AccessLogEvery: 0 }
   const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-  if (every === undefined)
+  if (every === undefined) {
     throw invalidValue('--access-log', value, 'use common, json, all, 1/100 or none')
+  }
   return { AccessLogEvery: Number(every) }
 }

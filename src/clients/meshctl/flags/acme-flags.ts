@@ -55,8 +55,9 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
   const { Email, Directory, CaPem, Challenge, Dns } = Object.fromEntries(
     given.filter(([name]) => !Removed.includes(name)),
   )
-  if (Dns === undefined && flags.has('acme-dns-opt'))
+  if (Dns === undefined && flags.has('acme-dns-opt')) {
     throw usageError('--acme-dns-opt needs --acme-dns PROVIDER, which replaces all DNS settings')
+  }
   const Acme = {
     ...(Removed.length > 0 && { Removed }),
     ...(Email && { Email }),
@@ -68,8 +69,9 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
   const Enabled = flags.isOn('acme')
   const hasSettings = Object.keys(Acme).length > 0
   if (Enabled === undefined) return hasSettings ? { Acme } : {}
-  if (!Enabled && hasSettings)
+  if (!Enabled && hasSettings) {
     throw usageError('--acme=false cannot be combined with other ACME flags')
+  }
   return { Acme: { ...Acme, Enabled } }
 }
 

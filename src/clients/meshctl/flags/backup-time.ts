@@ -17,8 +17,9 @@ export function parseBackupTime(text: string | undefined, nowMs: number): string
     text === undefined ||
     /^[\da-f]{8}(?:[\da-f]{56})?$/.test(text) ||
     parseRfc3339(text) !== null
-  )
+  ) {
     return text
+  }
   const agoMs = parseGoDuration(text, { allowDays: true })
   if (agoMs !== null) return formatRfc3339(nowMs - Math.abs(agoMs))
   const [, day, minute = '23:59', second = ':59', zone = ''] =

@@ -74,8 +74,9 @@ const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts e
   removeArgument: '<name[:ip]>',
   parse: (flag, text) => {
     const { name, address } = parseHost(text)
-    if (name !== '' && (isIP(address) !== 0 || address === 'host-gateway'))
+    if (name !== '' && (isIP(address) !== 0 || address === 'host-gateway')) {
       return [`${address} ${name}`]
+    }
     throw invalidValue(flag, text, 'write it as db:10.0.0.5')
   },
   merge: mergeHosts,

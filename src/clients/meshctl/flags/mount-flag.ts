@@ -82,9 +82,9 @@ function readFields(flag: string, text: string): MountFields {
     if (mapKeys.includes(key)) {
       const [entry, entryValue = ''] = splitKeyValue(value ?? '')
       maps.set(key, { ...maps.get(key), [entry]: entryValue })
-    } else if (!keys.includes(key))
+    } else if (!keys.includes(key)) {
       fail(`use only these fields: ${[...keys, ...mapKeys].join(', ')}`)
-    else if (value === undefined && !booleanKeys.includes(key)) fail(`${key} needs a value`)
+    } else if (value === undefined && !booleanKeys.includes(key)) fail(`${key} needs a value`)
     else values.set(key, value ?? 'true')
   }
   return { fail, values, maps }

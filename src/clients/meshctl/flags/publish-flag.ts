@@ -35,8 +35,9 @@ function parseShort(flag: string, text: string): readonly PortConfig[] {
   if (published === undefined) return targets.map((port) => config(port))
   const publishedPorts = parseRange(flag, text, published)
   const [firstTarget] = targets
-  if (firstTarget !== undefined && targets.length === 1)
+  if (firstTarget !== undefined && targets.length === 1) {
     return publishedPorts.map((port) => config(firstTarget, port))
+  }
   if (publishedPorts.length !== targets.length) {
     throw invalidValue(flag, text, 'use ranges of the same length, or a single target port')
   }
@@ -50,8 +51,9 @@ function parseLong(flag: string, text: string): PortConfig {
   for (const part of splitCsv(flag, text)) {
     const separator = part.indexOf('=')
     const key = part.slice(0, Math.max(separator, 0)).trim().toLowerCase()
-    if (!longKeys.includes(key))
+    if (!longKeys.includes(key)) {
       throw invalidValue(flag, text, `use only these fields: ${longKeys.join(', ')}`)
+    }
     const value = part.slice(separator + 1)
     fields.set(key, value.trim().toLowerCase())
   }
@@ -59,8 +61,9 @@ function parseLong(flag: string, text: string): PortConfig {
   const target = fields.get('target')
   if (target === undefined) throw invalidValue(flag, text, 'add target=PORT')
   const mode = fields.get('mode') ?? 'ingress'
-  if (mode !== 'ingress' && mode !== 'host')
+  if (mode !== 'ingress' && mode !== 'host') {
     throw invalidValue(flag, text, 'mode must be ingress or host')
+  }
   return {
     Protocol: parseProtocol(flag, text, fields.get('protocol') ?? 'tcp'),
     TargetPort: parsePort(flag, text, target),

@@ -127,8 +127,9 @@ export class Handover {
     // The operator may have read the plan for an hour.
     const isElsewhere = localDataOf(Spec).length > 0 && !jsonEqual(actual, places)
     await swarm.update(ID, (current) => {
-      if (!markOf(current) && (isElsewhere || !jsonEqual(current.Spec, Spec)))
+      if (!markOf(current) && (isElsewhere || !jsonEqual(current.Spec, Spec))) {
         throw changedMeanwhile(service)
+      }
       return stoppedSpec(current, 'moving', places)
     })
   }
@@ -182,8 +183,9 @@ export class Handover {
   async #remove(service: MovingService): Promise<void> {
     const found = await this.#findHere(service)
     if (found === null) return
-    if (service.order !== 'start-first' && !isStopped(found.Spec.Labels))
+    if (service.order !== 'start-first' && !isStopped(found.Spec.Labels)) {
       throw changedMeanwhile(service)
+    }
     await this.#deps.session.client.call('DELETE /services/{}', found.ID)
   }
 

@@ -78,10 +78,11 @@ export async function importStacks(
     ...obstacles,
     ...(flags.force ? [] : risks.map((it) => `${it} (--force accepts this)`)),
   ]
-  if (errors.length > 0)
+  if (errors.length > 0) {
     throw new CommandError(exitCodes.conflict, {
       what: [...new Set(errors), 'nothing was changed'].join('\nerror: '),
     })
+  }
   if (flags.dryRun) return io.out('This was a dry run, so nothing was changed.\n')
   if (steps.length > 0 && !flags.yes) await confirm(session, 'Continue?')
   await perform().catch((error: unknown) => {
@@ -104,11 +105,12 @@ async function readSides({ client }: Session, swarm: SwarmClient): Promise<BothS
     client.call('GET /mesh/volumes'),
     client.call('GET /mesh/edge'),
   ])
-  if (there.nodes.some((node) => 'Mesh' in node))
+  if (there.nodes.some((node) => 'Mesh' in node)) {
     throw usageError(
       'the Docker host is meshd, and not the Swarm',
       'add --from unix:///var/run/docker.sock',
     )
+  }
   return { there, here: { nodes, networks, services, tasks, volumes, edge } }
 }
 
@@ -164,12 +166,14 @@ async function select(
   const isRepair = !flags.back && services.length === 0 && Boolean(here.edge.Fallback)
   const usesEdge = isBehindProxy || includesTraefik || isRepair
   if (traefik && usesEdge && (services.length > 0 || !flags.back)) await traefik.plan(report)
-  if (traefik && usesEdge && !hasSettings)
+  if (traefik && usesEdge && !hasSettings) {
     report.obstacles.push(
       `the edge must first get Traefik's settings: \`meshctl edge import ${traefik.spec.Name}\``,
     )
-  if (!flags.back && proxies.length !== 1 && !here.services.some(isTraefik) && isBehindProxy)
+  }
+  if (!flags.back && proxies.length !== 1 && !here.services.some(isTraefik) && isBehindProxy) {
     report.risks.push(`routes may fail, because the Swarm has ${proxies.length} Traefiks, not one`)
+  }
   const leaving = flags.back ? here.services : all.filter((it) => !hasMoved(it))
   const specs = leaving.map(({ Spec }) => Spec)
   checkLinks(sides, stacks, specs, traefik, report)
@@ -199,18 +203,20 @@ async function planTakeOver(
   const { session, swarm, sides, services, traefik, includesTraefik, report } = move
   checkNodes(sides, report)
   if (includesTraefik || services.some((it) => !it.phase)) traefik?.checkGuards(report)
-  for (const service of services)
+  for (const service of services) {
     checkImport(
       service,
       sides,
       await swarm.volumesOfImage(service.Spec.TaskTemplate.ContainerSpec.Image),
       report,
     )
+  }
   const objects = new ObjectImporter(session, sides, flags, report)
   await objects.plan(services, takesAll)
   describeSteps(move, 'in the Swarm', 'here')
-  if (includesTraefik)
+  if (includesTraefik) {
     report.steps.push(`let the edge serve every host, and stop ${traefik?.spec.Name}`)
+  }
   const handover = new Handover(services, move)
   return async () => {
     await traefik?.moveBehindEdge()
@@ -233,17 +239,19 @@ async function planTakeOver(
       if (
         failure.exitCode === exitCodes.interrupted ||
         back.risks.length + back.obstacles.length > 0
-      )
+      ) {
         throw error
+      }
       session.io.err(formatError(failure))
       // The logs are removed with the services.
-      for (const { Spec } of failure.exitCode === exitCodes.notConverged ? services : [])
+      for (const { Spec } of failure.exitCode === exitCodes.notConverged ? services : []) {
         await showLogs(session, Spec.Name, {
           tail: '5',
           resolve: true,
           taskIds: false,
           trunc: true,
         }).catch(() => null)
+      }
       await handover.giveBack()
       throw new CommandError(exitCodes.rolledBack, {
         what: 'the move failed, and the Swarm runs the services',
@@ -259,16 +267,18 @@ function planReturn(move: StackMove): () => Promise<void> {
   const { sides, stacks, services, traefik, includesTraefik, report } = move
   for (const service of services) checkReturn(service, sides, report)
   for (const { Spec } of sides.here.services) {
-    if (stacks.has(stackOf(Spec)) && !services.some((it) => it.Spec.Name === Spec.Name))
+    if (stacks.has(stackOf(Spec)) && !services.some((it) => it.Spec.Name === Spec.Name)) {
       report.obstacles.push(`the Swarm has no service ${Spec.Name}; remove it here first`)
-    else if (!stacks.has(stackOf(Spec)) && traefik?.needs(Spec))
+    } else if (!stacks.has(stackOf(Spec)) && traefik?.needs(Spec)) {
       report.obstacles.push(describeLink(sides.there, stackOf(Spec), `Traefik needs ${Spec.Name}`))
+    }
   }
   describeSteps(move, 'here', 'in the Swarm')
-  if (services.length > 0)
+  if (services.length > 0) {
     report.notes.push(
       'the Swarm runs its own specs; the services here are removed, with any changes',
     )
+  }
   if (includesTraefik) {
     report.steps.push(`disable the edge, and give ${traefik?.spec.Name} its ports`)
     report.notes.push(restartNote)

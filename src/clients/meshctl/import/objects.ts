@@ -57,11 +57,12 @@ export class ObjectImporter {
       const { spec: body, notes } = translateNetwork(network)
       this.#add(`create network ${body.Name}`, () => client.createNetwork(body))
       this.#report.notes.push(...notes.map((text) => `network ${body.Name}: ${text}`))
-      if (body.Driver === 'overlay')
+      if (body.Driver === 'overlay') {
         await this.#validate(
           `network ${body.Name}`,
           client.call('POST /mesh/networks/validate', { body }),
         )
+      }
     }
     for (const kind of ['config', 'secret'] as const) {
       const existing = await client.call(`GET /${kind}s`)
@@ -70,17 +71,19 @@ export class ObjectImporter {
         this.#planData(kind, data, same, used.includes(data.ID))
       }
     }
-    for (const service of services)
+    for (const service of services) {
       await this.#planService(
         service,
         networks.map(({ Name }) => Name),
       )
+    }
   }
 
   async create(swarm: SwarmClient): Promise<void> {
     const { readSecrets: image } = this.#flags
-    if (image !== undefined && this.#unreadSecrets.length > 0)
+    if (image !== undefined && this.#unreadSecrets.length > 0) {
       this.#secretValues = await swarm.readSecrets(this.#unreadSecrets, image)
+    }
     for (const write of this.#writes) await write()
   }
 
@@ -108,16 +111,19 @@ export class ObjectImporter {
     for (const [host, { Spec }] of new Map(byState.map((it) => [hostOf(it), it]))) {
       const { Labels = {}, Availability } = Spec
       const member = here.nodes.findLast((it) => hostOf(it) === host)
-      if (Availability !== 'active' && member?.Spec.Availability === 'active')
+      if (Availability !== 'active' && member?.Spec.Availability === 'active') {
         this.#report.notes.push(
           `node ${host}: it takes tasks here, although the Swarm has it on ${Availability}`,
         )
-      if (Object.keys(Labels).every((key) => Object.hasOwn(member?.Spec.Labels ?? {}, key)))
+      }
+      if (Object.keys(Labels).every((key) => Object.hasOwn(member?.Spec.Labels ?? {}, key))) {
         continue
+      }
       this.#add(`copy the labels of node ${host}`, () =>
         retryOutOfSequence(async () => {
-          if (member === undefined)
+          if (member === undefined) {
             return client.call('POST /mesh/node-presets/{}', host, { body: { Labels } })
+          }
           const { ID, Version, Spec: current } = await client.call('GET /nodes/{}', member.ID)
           const body = { ...current, Labels: { ...Labels, ...current.Labels } }
           return void (await client.call('POST /nodes/{}/update', ID, {
@@ -139,8 +145,9 @@ export class ObjectImporter {
         kind === 'config'
           ? same.Spec.Data !== Spec.Data
           : Date.parse(same.CreatedAt) < Date.parse(data.CreatedAt)
-      if (isUsed && mayDiffer)
+      if (isUsed && mayDiffer) {
         risks.push(`${kind} ${Spec.Name} exists here and is kept, but the Swarm's may differ`)
+      }
       return
     }
     const path = folder && join(folder, Spec.Name.replaceAll('/', '_'))

@@ -102,12 +102,14 @@ export function checkNodes({ there, here }: BothSides, { obstacles }: MoveReport
   const hosts = there.nodes.filter(isReady).map(hostOf)
   for (const host of new Set(hosts)) {
     const count = here.nodes.filter((it) => isReady(it) && hostOf(it) === host).length
-    if (count === 0)
+    if (count === 0) {
       obstacles.push(`${host} is no ready node of meshd; run \`meshctl swarm join\` there`)
-    if (count > 1 || hosts.indexOf(host) !== hosts.lastIndexOf(host))
+    }
+    if (count > 1 || hosts.indexOf(host) !== hosts.lastIndexOf(host)) {
       obstacles.push(
         `several machines are called ${host}, so the import cannot tell which has the data`,
       )
+    }
   }
 }
 
@@ -141,25 +143,29 @@ export function checkLinks(
   )
   const isHostless = (spec: ServiceSpec) => routedHostsOf(spec, here.edge).includes(anyHost)
   if (traefik && stacks.has(stackOf(traefik.spec))) {
-    for (const spec of staying.filter((it) => routedHostsOf(it, here.edge).length > 0))
+    for (const spec of staying.filter((it) => routedHostsOf(it, here.edge).length > 0)) {
       linked.set(stackOf(spec), `${spec.Name} would lose its routes`)
+    }
   } else if (traefik) {
     for (const spec of moving) {
-      if (isHostless(spec))
+      if (isHostless(spec)) {
         linked.set(
           stackOf(traefik.spec),
           `${spec.Name} has a router without a host name, or on a third entry point`,
         )
+      }
       if (traefik.needs(spec)) linked.set(stackOf(traefik.spec), `Traefik needs ${spec.Name}`)
     }
-    for (const { Name } of staying.filter(isHostless))
+    for (const { Name } of staying.filter(isHostless)) {
       notes.push(`service ${Name}: its routers without a host name do not get the hosts that move`)
+    }
   }
   for (const [stack, reason] of linked) obstacles.push(describeLink(there, stack, reason))
   for (const name of exempt.filter((it) => moving.flatMap(namesOf).includes(it))) {
     const others = staying.filter((it) => namesOf(it).includes(name)).map(({ Name }) => Name)
-    if (others.length > 0)
+    if (others.length > 0) {
       notes.push(`network ${name}: direct traffic to and from ${others.join(', ')} breaks`)
+    }
   }
 }
 
@@ -178,35 +184,39 @@ export function checkImport(
   const unsettled = tasks.find(
     (it) => mayRun(it) && (order === 'idle' || (hasData && !isRunning(it))),
   )
-  if (order === 'stop-first' && counterpart && !isStopped(counterpart.Spec.Labels))
+  if (order === 'stop-first' && counterpart && !isStopped(counterpart.Spec.Labels)) {
     refuse(
       `is started on both sides; if the Swarm has the current data, run \`meshctl service rm ${Name}\`, and otherwise \`docker service rm ${Name}\``,
     )
+  }
   if (
     /^(?:updating|rollback_started)$/.test(UpdateStatus?.State ?? '') &&
     tasks.some((it) => mayRun(it) && !isRunning(it))
-  )
+  ) {
     refuse('is being updated; wait for that')
-  else if (
+  } else if (
     places.length === 0 &&
     tasks.some(isDelayed) &&
     tasks.some((it) => it.Status.State === 'complete')
-  )
+  ) {
     notes.push(`service ${Name}: it runs at once, without the rest of its restart delay`)
-  else if (unsettled !== undefined)
+  } else if (unsettled !== undefined) {
     refuse(
       `has a task that is ${unsettled.Status.State} on ${hostnameOf(there.nodes, unsettled.NodeID) ?? 'no node'}; wait for it, or remove that node if it is gone`,
     )
-  else if (order !== 'idle' && hasData && places.length < (Mode?.Replicated?.Replicas ?? 1))
+  } else if (order !== 'idle' && hasData && places.length < (Mode?.Replicated?.Replicas ?? 1)) {
     refuse('lacks a running task, which would show where its current data is; repair it first')
-  else if (order !== 'idle' && places.length === 0 && Mode?.Replicated?.Replicas)
+  } else if (order !== 'idle' && places.length === 0 && Mode?.Replicated?.Replicas) {
     risks.push(`${Name} has no running task in the Swarm, so its health is not checked here`)
-  if (counterpart && dataFormOf(counterpart.Spec) !== dataFormOf(Spec))
+  }
+  if (counterpart && dataFormOf(counterpart.Spec) !== dataFormOf(Spec)) {
     risks.push(`${Name} exists here with another image or other mounts, and may be replaced`)
-  for (const source of mountsWithChangingIds(Spec))
+  }
+  for (const source of mountsWithChangingIds(Spec)) {
     refuse(
       `would start empty, because ${source} holds an id that changes; move the data to a name with {{.Node.Hostname}} or {{.Service.Name}} first`,
     )
+  }
   for (const { name, hostname } of homesOf(Spec, places)) {
     // A home outlasts `--back`. With several users of the name, only the daemon knows whose home it is.
     const users = there.services.filter((it) =>
@@ -215,24 +225,27 @@ export function checkImport(
     if (users.length > 1) continue
     const homes = here.volumes.filter((it) => it.Name === name && it.Kind === 'kept' && it.HomeID)
     const old = homes.find(({ Services }) => Services.every((it) => it === Name))
-    if (old && !homes.some(({ HomeID }) => hostnameOf(here.nodes, HomeID) === hostname))
+    if (old && !homes.some(({ HomeID }) => hostnameOf(here.nodes, HomeID) === hostname)) {
       refuse(
         `runs on ${hostname}, but volume ${name} has its home on ${old.Home}; if ${hostname} has the current data, run \`meshctl volume restore ${old.Reference} --from ${hostname}\`, and otherwise constrain the Swarm's service to ${old.Home}`,
       )
+    }
   }
   const mounts = classifyMounts(Spec)
   if (Mode?.Replicated && mounts.some((it) => it.isPerSlot)) {
-    if (places.some(({ slot }, at) => slot !== at + 1))
+    if (places.some(({ slot }, at) => slot !== at + 1)) {
       refuse('has data by slot, and meshd would fill the gap in its slots; scale it up first')
+    }
     const isSpread = hostsIn(places).length > 1
-    if (isSpread && homesOf(Spec, places).length > 0)
+    if (isSpread && homesOf(Spec, places).length > 0) {
       risks.push(
         `${Name} has a volume by slot on several nodes, and cannot go back until they are on one`,
       )
-    else if (isSpread && localDataOf(Spec).some((it) => it.isPerSlot))
+    } else if (isSpread && localDataOf(Spec).some((it) => it.isPerSlot)) {
       risks.push(
         `${Name} has a folder by slot, and a slot may change its node; that needs a shared file system`,
       )
+    }
   }
   const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
   const anonymous = [
@@ -241,8 +254,9 @@ export function checkImport(
       (path) => !Mounts.some(({ Target }) => normalize(`${Target}/`) === normalize(`${path}/`)),
     ),
   ]
-  for (const path of places.length > 0 ? anonymous : [])
+  for (const path of places.length > 0 ? anonymous : []) {
     risks.push(`${Name} loses its anonymous volume at ${path}, as with every new task`)
+  }
 }
 
 /** Requires that the Swarm's service would start on all that was written here, and as its only writer. */
@@ -253,10 +267,11 @@ export function checkReturn(
 ): void {
   const { Name } = Spec
   if (phase === undefined) {
-    if (order === 'stop-first' && counterpart && !isStopped(counterpart.Spec.Labels))
+    if (order === 'stop-first' && counterpart && !isStopped(counterpart.Spec.Labels)) {
       risks.push(
         `${Name} is started on both sides, and the Swarm's task may lack what was written here`,
       )
+    }
     return
   }
   const located = locateData(Spec, places, here.volumes, here.nodes)
@@ -266,15 +281,17 @@ export function checkReturn(
       !there.nodes.some(
         (it) => hostOf(it) === host && isReady(it) && it.Spec.Availability === 'active',
       )
-    )
+    ) {
       obstacles.push(
         `${Name} has its data on ${host}, which is no ready and active node of the Swarm`,
       )
+    }
   }
-  if (located.hosts.length > 0)
+  if (located.hosts.length > 0) {
     notes.push(
       `service ${Name}: a constraint keeps it with its data on ${located.hosts.join(', ')}`,
     )
+  }
   if (counterpart === undefined) return
   for (const { NodeID } of isWriter(Spec) ? tasksIn(here, counterpart.ID).filter(mayRun) : []) {
     const down = here.nodes.find((it) => it.ID === NodeID && !isReady(it))
@@ -284,12 +301,14 @@ export function checkReturn(
     ({ Status }) => Status.ContainerStatus?.ContainerID,
   )
   const others = hostsIn(placesOf(started, here.nodes)).filter((it) => !located.hosts.includes(it))
-  if (others.length > 0 && localDataOf(Spec).some((it) => it.class !== 'kept'))
+  if (others.length > 0 && localDataOf(Spec).some((it) => it.class !== 'kept')) {
     risks.push(`${Name} has also written on ${others.join(', ')}, where the Swarm will not run it`)
-  if (isWriter(counterpart.Spec) && dataFormOf(counterpart.Spec) !== dataFormOf(Spec))
+  }
+  if (isWriter(counterpart.Spec) && dataFormOf(counterpart.Spec) !== dataFormOf(Spec)) {
     risks.push(
       `${Name} has another image or other mounts here, so the Swarm's may not fit the data; change them there with \`docker service update --detach\``,
     )
+  }
 }
 
 /** What decides which data a service has, and which program reads it. */

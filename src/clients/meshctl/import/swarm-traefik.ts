@@ -107,10 +107,11 @@ export class SwarmTraefik {
       this.#imported.certificates.some(({ ChainPem }) =>
         /[*,]/.test(new X509Certificate(ChainPem).subjectAltName ?? ''),
       )
-    )
+    ) {
       report.notes.push(
         'if hosts on both sides share a certificate, a browser that goes from one to the other may get 404 for some seconds',
       )
+    }
     const ports = EndpointSpec?.Ports ?? []
     const taken = new Set(
       [...there.services.map(unmarked), ...here.services]
@@ -155,17 +156,20 @@ export class SwarmTraefik {
     const isUp = there.tasks.some((it) => it.ServiceID === this.#service.ID && isRunning(it))
     if (phase === 'behind-edge' && here.edge.Enabled && isTrusted && isUp) return
 
-    if (moved.length === 0)
+    if (moved.length === 0) {
       report.obstacles.push(
         `${Name} must publish the edge's ports; repeat \`meshctl edge import ${Name}\` without --entrypoint-add`,
       )
-    if (hosts.length === 0 || hosts.length < this.#places.length)
+    }
+    if (hosts.length === 0 || hosts.length < this.#places.length) {
       report.obstacles.push(`${Name} must run, with at most one task on a node`)
+    }
     const lines = [...missing].map(([path, value]) => `\n    ${path}=${value}`).join('')
-    if (!isEditable && missing.size > 0)
+    if (!isEditable && missing.size > 0) {
       report.obstacles.push(
         `${Name} would see the edge in place of its clients, or keep their connections; add the options above to ${source}`,
       )
+    }
     const field = source === 'its flags' ? 'Args' : 'Env'
     const added = [...missing].map(([path, value]) =>
       field === 'Args'
@@ -218,10 +222,11 @@ export class SwarmTraefik {
       'entry points': [own.EntryPointDefaults, edge.EntryPointDefaults],
     }
     for (const [name, [there = {}, here = {}]] of Object.entries(pairs)) {
-      if (!jsonEqual(there, here))
+      if (!jsonEqual(there, here)) {
         risks.push(
           `Traefik's ${name} differ from the edge's, so a site may lose a guard; repeat \`meshctl edge import ${this.spec.Name}\``,
         )
+      }
     }
   }
 
@@ -234,8 +239,9 @@ export class SwarmTraefik {
   ): Map<string, string> {
     const missing = new Map<string, string>()
     const isOld = /:v?2\.(?:\d|10)\b/.test(this.spec.TaskTemplate.ContainerSpec.Image)
-    if (isOld)
+    if (isOld) {
       notes.push('before 2.11, Traefik keeps a busy connection open, which gets 404 after the move')
+    }
     const limits = [
       'transport.respondingTimeouts.idleTimeout',
       ...(isOld ? [] : ['transport.keepAliveMaxTime']),
@@ -247,11 +253,12 @@ export class SwarmTraefik {
       const trusted = options.list('proxyprotocol.trustedips')
       const ranges = trusted.flatMap((it) => parseIpRange(it) ?? [])
       const untrusted = sources.filter((address) => !isInRanges(address, ranges))
-      if (untrusted.length > 0 && !options.flag('proxyprotocol.insecure'))
+      if (untrusted.length > 0 && !options.flag('proxyprotocol.insecure')) {
         missing.set(
           `entryPoints.${name}.proxyProtocol.trustedIPs`,
           [...trusted, ...untrusted].join(),
         )
+      }
       let drainMs = 0
       for (const path of limits) {
         const ms = options.durationMs(path.toLowerCase()) || Infinity
@@ -282,10 +289,11 @@ export class SwarmTraefik {
     const unserved = this.#sides.here.nodes.find(
       (it) => Fallback.Servers.some(({ Node }) => Node === it.ID) && !Nodes.includes(nodeName(it)),
     )
-    if (unserved !== undefined)
+    if (unserved !== undefined) {
       throw new Error(
         `${hostOf(unserved)} runs Traefik, but does not meet the edge's constraints; give it the role and the labels that it has in the Swarm`,
       )
+    }
     // A node must not pass clients to a Traefik that does not trust it yet.
     const phase = markOf(this.#service)?.phase
     const isBehind = phase === 'behind-edge'
@@ -309,12 +317,13 @@ export class SwarmTraefik {
       const ready = this.#sides.there.nodes.filter(isReady)
       const live = tasks.filter((it) => mayRun(it) && ready.some(({ ID }) => ID === it.NodeID))
       const old = live.filter((it) => it.DesiredState === 'shutdown')
-      for (const { Status } of old)
+      for (const { Status } of old) {
         await this.#swarm
           .post(`/containers/${Status.ContainerStatus?.ContainerID}/stop`, undefined, {
             t: stopSeconds,
           })
           .catch(() => null)
+      }
       const current = tasks.filter(
         (it) =>
           isRunning(it) &&

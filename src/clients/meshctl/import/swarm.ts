@@ -76,8 +76,9 @@ export class SwarmClient implements Disposable {
     )
     // The Swarm's own ids of `host` and `bridge` are not in the list.
     const used = new Set(services.flatMap(({ Spec }) => networksOf(Spec)))
-    for (const Id of used.difference(new Set(networks.map((it) => it.Id))))
+    for (const Id of used.difference(new Set(networks.map((it) => it.Id)))) {
       networks.push({ ...(await this.get<SwarmNetwork>(`/networks/${Id}`)), Id })
+    }
     const secrets = await this.get<ApiData[]>('/secrets')
     const configs = await this.get<ApiData[]>('/configs')
     return { nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
@@ -127,8 +128,9 @@ export class SwarmClient implements Disposable {
   /** @throws CommandError if the operator has interrupted the command. */
   async pause(ms: number): Promise<void> {
     await this.#io.sleep(ms)
-    if (this.#io.watchInterrupt().aborted)
+    if (this.#io.watchInterrupt().aborted) {
       throw new CommandError(exitCodes.interrupted, { what: 'the move was interrupted' })
+    }
   }
 
   /**

@@ -25,8 +25,9 @@ export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreat
   if (ConfigFrom?.Network) return { spec: { ...common, ConfigFrom }, notes: [] }
   const Config = network.IPAM?.Config ?? []
   const spec = { ...common, Internal, Options }
-  if (Driver !== 'overlay')
+  if (Driver !== 'overlay') {
     return { spec: { ...spec, ...(Config.length > 0 && { IPAM: { Config } }) }, notes: [] }
+  }
   const notes = [
     ...Config.slice(0, 1).map(({ Subnet }) => `it gets another subnet than ${Subnet}`),
     ...(network.EnableIPv6 ? ['it will carry only IPv4'] : []),
@@ -54,10 +55,11 @@ export function translateService(
   const pins = pinTo(homeless.length > 0 ? hostsIn(service.places) : [], spec, here.nodes).filter(
     (it) => !constraints.includes(it),
   )
-  if (pins.length > 0)
+  if (pins.length > 0) {
     notes.push(
       `it gets the constraint ${pins.join(', ')} to stay with ${homeless.join(', ')}; add that to its stack file`,
     )
+  }
   const Constraints = [...constraints, ...pins]
   // A port that the Swarm chose stays the same.
   const Ports = spec.EndpointSpec?.Ports?.map((port, index) => {

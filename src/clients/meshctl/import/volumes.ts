@@ -90,21 +90,23 @@ export function locateData(
       if (Kind === 'shared' || (HomeID === '' && before === '')) return []
       const hostname = hostnameOf(nodes, HomeID) ?? before
       const isIntact = Copies.some((it) => it.Kind === 'live' && it.Unavailable === '')
-      if (!isIntact || Transfer !== undefined || IsSettingUp)
+      if (!isIntact || Transfer !== undefined || IsSettingUp) {
         obstacles.push(
           `volume ${name} is being copied, or is not available; see \`meshctl volume inspect ${Reference}\``,
         )
-      else if (before !== '' && !former.includes(hostname))
+      } else if (before !== '' && !former.includes(hostname)) {
         obstacles.push(
           `volume ${name} has moved to ${hostname}; bring it back with \`meshctl volume move ${Reference} ${before}\``,
         )
+      }
       return { hostname }
     })
   })
   const hosts = hostsIn(homes)
-  if (hosts.length > 1)
+  if (hosts.length > 1) {
     obstacles.push(
       `${spec.Name} has volumes on ${hosts.join(', ')}, and the Swarm cannot keep a slot on its node; bring them to one node with \`meshctl volume move\``,
     )
+  }
   return { hosts: hosts.length > 0 ? hosts : former, obstacles }
 }

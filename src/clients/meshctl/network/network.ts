@@ -75,8 +75,9 @@ function ipamConfigs(flags: CreateFlags): IpamConfig[] {
   }
   const assign = (flag: string, field: 'Gateway' | 'IPRange', text: string): void => {
     const config = configOf(flag, text)
-    if (config[field] !== undefined)
+    if (config[field] !== undefined) {
       throw usageError(`subnet ${config.Subnet} has more than one ${flag}`)
+    }
     config[field] = text
   }
   for (const gateway of flags.gateway ?? []) assign('--gateway', 'Gateway', gateway)

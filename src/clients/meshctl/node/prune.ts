@@ -27,8 +27,9 @@ export async function pruneNodes(
 
 function linesOf(report: NodePruneReport, isDryRun: boolean): string[] {
   const { Name, Images, Containers, ReclaimedBytes } = report
-  if (Images.length + Containers.length === 0)
+  if (Images.length + Containers.length === 0) {
     return report.Error === undefined ? [`${Name}: nothing to remove`] : []
+  }
   const counts = `${countOf(Images.length, 'image')} and ${countOf(Containers.length, 'container')}`
   return [
     isDryRun

@@ -43,11 +43,13 @@ export async function printUrls(
   print('published, but not checked (UDP or host mode)', unprobed)
   // A task runs as soon as its first port is open, so its other ports may still follow.
   if (open.length > 0) print('waiting for the target port to open', unserved)
-  else if (unserved.length > 0)
+  else if (unserved.length > 0) {
     io.err(`warning: no task serves ${listOf(unserved.flatMap((it) => it.urls))}\n`)
+  }
   for (const { node, port, conflict } of bindings) {
-    if (conflict !== undefined)
+    if (conflict !== undefined) {
       io.err(`warning: port ${port} is closed on ${node}: ${showHostError(conflict)}\n`)
+    }
   }
 }
 

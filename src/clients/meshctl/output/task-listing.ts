@@ -76,11 +76,12 @@ function rowOf(task: ApiTask, { names, isOlder, canary, options, nowMs }: RowCon
     Ports: '',
   }
   // During a canary, a slot can have a task of each version, and neither is history.
-  if (canary !== undefined && ['running', 'ready'].includes(task.DesiredState))
+  if (canary !== undefined && ['running', 'ready'].includes(task.DesiredState)) {
     return {
       fields,
       tableOverrides: { Name: `${name} (${task.Canary === canary ? 'new' : 'old'})` },
     }
+  }
   return { fields, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
 }
 

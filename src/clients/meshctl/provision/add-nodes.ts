@@ -47,8 +47,9 @@ export async function addNodes(
 ): Promise<void> {
   const { io } = local
   const role = ifGiven(flags.role, (text) => oneOf('--role', text, ['manager', 'worker']))
-  if (isIP(flags.advertiseAddr ?? '') !== 0 && names.length > 1)
+  if (isIP(flags.advertiseAddr ?? '') !== 0 && names.length > 1) {
     throw usageError('several machines cannot share an --advertise-addr', 'name an interface')
+  }
   const version = packageVersionOf(flags.package ?? [])
   const context = await chooseClusterContext(local)
   using scope = new DisposableStack()
@@ -124,8 +125,9 @@ async function upgradeNode(run: Run, machine: Machine): Promise<void> {
   ssh.report(`upgrading to ${version}`)
   await ssh.install(packageFor(machine, run.files))
   const { Swarm } = await retryFor(io, settleMs, () => ssh.client.call('GET /info'))
-  if (key && Swarm.LocalNodeState === 'locked')
+  if (key && Swarm.LocalNodeState === 'locked') {
     await ssh.client.call('POST /swarm/unlock', { body: key })
+  }
   // A manager of the previous release may not report a handover.
   await waitForNode(key ? { io, client: ssh.client } : run, info?.Swarm.NodeID ?? '', version)
 }
@@ -175,8 +177,9 @@ async function printResult(run: Run): Promise<void> {
   const { Nodes, Managers } = (await client.call('GET /info')).Swarm
   const workers = countOf(Nodes - Managers, 'worker')
   io.out(`The cluster has ${countOf(Managers, 'manager')} and ${workers}.\n`)
-  if (Nodes >= 3 && Managers < 3)
+  if (Nodes >= 3 && Managers < 3) {
     io.out('Three managers would survive the loss of one; see `meshctl node promote`.\n')
+  }
   if (flags.force) return
   const warnings = await retryFor(io, settleMs, () => requireHealthy(run, 'the cluster'))
   io.out(`\`meshctl doctor\` finds no error and ${countOf(warnings, 'warning')}.\n`)

@@ -77,8 +77,9 @@ export async function createContexts(
     await docker('--context', name, 'node', 'ls')
     const current = io.env['DOCKER_HOST'] || (await docker('context', 'inspect', '-f', '{{.Name}}'))
     const kept = isBesideSwarm ? 'the Swarm' : current.trim()
-    if (kept !== 'default' || hasContainers)
+    if (kept !== 'default' || hasContainers) {
       return io.out(`docker stays with ${kept}; use \`docker -c ${name}\`\n`)
+    }
     await docker('context', 'use', name)
     io.out(`docker now uses the context ${name}; \`docker context use default\` switches back\n`)
     io.out(`Until then, \`docker run\` and \`docker system prune\` also act on ${manager.name}.\n`)

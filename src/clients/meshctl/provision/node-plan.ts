@@ -68,19 +68,22 @@ export function planNodes<Machine extends NamedMachine>(
   for (const node of nodes) {
     const running = node.Description.MeshVersion ?? ''
     const what = `${nodeName(node)} runs meshd ${running}, and the package is ${version}`
-    if (isTooFarApart(running, version))
+    if (isTooFarApart(running, version)) {
       throw conflictError(what, `use another --package: ${skewRule}`)
+    }
     const isLeftOut = node.ManagerStatus && !machines.map(nodeOf).includes(node)
-    if (isLeftOut && !isManagersOnly && isOlderRelease(running, version))
+    if (isLeftOut && !isManagersOnly && isOlderRelease(running, version)) {
       throw conflictError(what, 'name every manager too, because managers are upgraded first')
+    }
   }
   return { installs, upgrades, joins }
 }
 
 /** @throws CommandError (conflict) if the machine's manager is locked, as after an interrupted upgrade. */
 export function requireUnlocked({ name, info }: NamedMachine): void {
-  if (info?.Swarm.LocalNodeState === 'locked')
+  if (info?.Swarm.LocalNodeState === 'locked') {
     throw conflictError(`${name} is locked`, `run \`meshctl -H ssh://${name} swarm unlock\``)
+  }
 }
 
 function requireInstallable(machine: NamedMachine, version: string): void {

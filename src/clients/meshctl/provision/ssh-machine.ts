@@ -66,8 +66,9 @@ export class SshMachine implements Disposable {
 
   constructor(name: string, io: CliIo) {
     const address = name.includes('/') ? null : parseDaemonAddress(`ssh://${name}`)
-    if (address?.kind !== 'ssh')
+    if (address?.kind !== 'ssh') {
       throw invalidValue('machine', name, 'write it as [USER@]HOST[:PORT]')
+    }
     this.name = name
     this.client = new MeshClient(address)
     this.#address = address
@@ -82,8 +83,9 @@ export class SshMachine implements Disposable {
   /** Logs in, asks for sudo's password if that is needed, and changes nothing. */
   async inspect(): Promise<MachineFacts> {
     this.#login = parseFields(await this.run('log in', shellCommand(loginScript)))
-    if (this.#login['sudo'] === 'password')
+    if (this.#login['sudo'] === 'password') {
       this.#passwordLine = `${await this.#io.readSecret(`sudo password of ${this.name}: `)}\n`
+    }
     const fields = parseFields(await this.#runAsRoot('become root', factsScript))
     return {
       bootId: fields['boot'] ?? this.name,

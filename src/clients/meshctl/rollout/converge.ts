@@ -157,8 +157,9 @@ class ServiceWatcher {
     for (const error of errorsOf(running)) io.err(`warning: ${error}\n`)
     if (this.#options.isQuiet) return
     io.out(`service ${this.#name} ${isStopped(service.Spec.Labels) ? 'is stopped' : 'converged'}\n`)
-    if (service.ServiceStatus?.DesiredTasks !== 0)
+    if (service.ServiceStatus?.DesiredTasks !== 0) {
       await printUrls(this.#session, service, await client.call('GET /nodes'), running)
+    }
   }
 
   /** A step without a time has begun, which only another `service promote` ends. */

@@ -35,8 +35,9 @@ export async function showLogs(
 ): Promise<void> {
   const { io, client } = session
   const { tail = 'all', raw: isRaw = false, timestamps = false } = flags
-  if (!/^(?:all|\d{1,9})$/.test(tail))
+  if (!/^(?:all|\d{1,9})$/.test(tail)) {
     throw invalidValue('--tail', tail, 'use a number of lines, or all')
+  }
   const subject = await findSubject(session, reference)
   if (subject.hasTerminal && !isRaw) {
     throw usageError(

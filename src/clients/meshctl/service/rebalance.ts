@@ -54,11 +54,12 @@ async function followMoves(
     for (const { Index, Kind, Text } of status?.Decisions ?? []) {
       if (Index <= seen) continue
       seen = Index
-      if (Kind === 'move-failed')
+      if (Kind === 'move-failed') {
         throw new CommandError(exitCodes.error, {
           what: `service ${name} was not rebalanced`,
           why: Text,
         })
+      }
       if (!isQuiet) io.out(`${name}: ${Text}\n`)
       if (Kind === 'rebalanced') return true
     }

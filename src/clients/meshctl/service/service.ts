@@ -99,8 +99,9 @@ export async function inspectServices(
   const find = (name: string) => findService(session, name, flags.pretty === true)
   await inspectEach(names, session, find, async (services) => {
     if (flags.pretty === true) await printPretty(session, services)
-    else
+    else {
       printObjects(session.io, services, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
+    }
   })
 }
 
@@ -239,8 +240,9 @@ export async function updateService(
 ): Promise<void> {
   const flagValues = new FlagValues(flags, session.io.env)
   if (flagValues.isOn('rollback') === true) {
-    if (flagValues.namesExcept(nonSpecFlags).length > 0)
+    if (flagValues.namesExcept(nonSpecFlags).length > 0) {
       throw usageError('other flags may not be combined with --rollback')
+    }
     return rollBackService(session, name, flags)
   }
   await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {

@@ -94,7 +94,8 @@ function fromFault(fault: ClientFault): CommandError {
 function exitCodeOf({ status, code }: Extract<ClientFault, { kind: 'refused' }>): ExitCode {
   if (status === 404) return exitCodes.notFound
   // Swarm has other statuses for some conflicts, and the API keeps them.
-  if (status === 409 || code === 'api/conflict' || code === 'api/out-of-sequence')
+  if (status === 409 || code === 'api/conflict' || code === 'api/out-of-sequence') {
     return exitCodes.conflict
+  }
   return status === 503 ? exitCodes.unreachable : exitCodes.error
 }

@@ -30,8 +30,9 @@ export interface LocalSession {
  * @throws CommandError if the flags conflict, or if the context does not exist.
  */
 export function selectContext(flags: ConnectionFlags, env: CliIo['env']): CliContext {
-  if (flags.host !== undefined && flags.context !== undefined)
+  if (flags.host !== undefined && flags.context !== undefined) {
     throw usageError('use either --host or --context, not both')
+  }
   const host =
     flags.host ?? (flags.context === undefined ? env['MESH_HOST'] || undefined : undefined)
   if (host !== undefined) {

@@ -41,8 +41,9 @@ export function readContexts(env: Env): ContextFile {
     if (typeof file.current === 'string' && file.contexts.every(isValid)) return file
     throw new Error('it is not a list of contexts; correct or remove it')
   } catch (error) {
-    if ((error as { code?: string }).code === 'ENOENT')
+    if ((error as { code?: string }).code === 'ENOENT') {
       return { current: defaultContext.name, contexts: [] }
+    }
     throw fileError(`cannot read ${path}`, error)
   }
 }

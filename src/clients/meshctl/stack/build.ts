@@ -36,7 +36,8 @@ export async function buildAndPush(
     )
   }
   const pushed = new Map<string, PinnedImage>()
-  for (const { image } of builds)
+  for (const { image } of builds) {
     pushed.set(normalizeImage(image), await pushImage(session, image, { isQuiet }))
+  }
   return pushed
 }

@@ -40,8 +40,9 @@ export async function deployStack(
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
   const { builds, ...loaded } = await loadStack(io, name, flags)
-  for (const { image } of isDryRun ? builds : [])
+  for (const { image } of isDryRun ? builds : []) {
     io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
+  }
   const built =
     isDryRun || builds.length === 0
       ? new Map<string, PinnedImage>()
@@ -63,14 +64,16 @@ export async function deployStack(
   const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, prunes)
-  for (const { Spec } of prunes ? [] : plan.orphans)
+  for (const { Spec } of prunes ? [] : plan.orphans) {
     io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
+  }
   // For a service that is submitted, the API gives these warnings.
   const unsubmitted = plan.services.filter(({ action }) => isDryRun || action === 'keep')
   await warnOfPushedImages(session, unsubmitted)
   for (const { spec } of unsubmitted) {
-    for (const warning of formerLabelWarnings(spec.Labels ?? {}))
+    for (const warning of formerLabelWarnings(spec.Labels ?? {})) {
       io.err(`warning: ${spec.Name}: ${warning}\n`)
+    }
   }
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
@@ -98,8 +101,9 @@ async function warnOfPushedImages(
   for (const { spec } of steps) {
     const { Image } = spec.TaskTemplate.ContainerSpec
     const pushed = findListedImage(images, Image)
-    if (pushed !== undefined)
+    if (pushed !== undefined) {
       io.err(`warning: ${spec.Name}: ${pushedImageNotice(Image, pushed.PushedAt, io.nowMs())}\n`)
+    }
   }
 }
 
@@ -134,8 +138,9 @@ async function putData(
       isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
     const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
     const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
-    for (const service of isAnnounced ? result.Services : [])
+    for (const service of isAnnounced ? result.Services : []) {
       io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+    }
     for (const warning of isDryRun ? [] : (result.Warnings ?? [])) io.err(`warning: ${warning}\n`)
     if (result.Errors.length > 0) {
       const what = `some services did not get the new version of the ${kind} ${name}`
@@ -176,8 +181,9 @@ async function resolveImages(
     const queriesRegistry = when === 'always' || (when === 'changed' && !isUnchanged)
     const bare = { Name: spec.Name, TaskTemplate: { ContainerSpec: { Image } } }
     const own = built.get(Image)
-    if (own !== undefined)
+    if (own !== undefined) {
       return withImageOf(withPinnedImage(bare, own.reference, [own.platform]), spec)
+    }
     const pinned = await lookups.getOrInsertComputed(`${queriesRegistry} ${Image}`, () =>
       pinImage(session, bare, flags, queriesRegistry),
     )

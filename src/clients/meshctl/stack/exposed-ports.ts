@@ -32,8 +32,9 @@ export async function withExposedPorts(
     for (const { label, transport, isRouted } of missing) {
       const port = lowestPortOf(written, exposed, transport)
       if (port !== undefined) Labels[label] = String(port)
-      else if (isRouted)
+      else if (isRouted) {
         diagnostics.error(at, `the image exposes no ${transport.toUpperCase()} port; set ${label}`)
+      }
     }
     return { ...service, spec: { ...spec, Labels } }
   }

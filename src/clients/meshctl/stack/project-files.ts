@@ -22,8 +22,9 @@ export async function openProjectFiles(
   diagnostics: Diagnostics,
 ): Promise<ReadFile> {
   const contents = new Map<string, Uint8Array | string>()
-  if (files.includes('-'))
+  if (files.includes('-')) {
     contents.set('-', (await readAtMost(io.input(), maxFileBytes)) ?? tooLarge)
+  }
   const named = [...files, ...envFiles].map(realPathOf)
   const folders = files.map(projectFolderOf)
   const isOutside = (real: string): boolean =>

@@ -129,9 +129,11 @@ class Rollout {
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
-    for (const { service, state } of entries)
-      if (service !== null)
+    for (const { service, state } of entries) {
+      if (service !== null) {
         await printUrls(this.#session, service, nodes, state?.convergence?.progress.tasks)
+      }
+    }
   }
 
   /** Prints those that still hold. A later service of the stack may define a missing middleware. */
@@ -190,10 +192,11 @@ class Rollout {
     const registryAuth = this.#options.registryAuths.get(spec.Name) ?? null
     if (action === 'keep') {
       // Credentials expire, and deploying again is the usual way to renew them.
-      if (registryAuth !== null)
+      if (registryAuth !== null) {
         return retryOutOfSequence(() =>
           client.call('POST /services/{}/registry-auth', entry.id, { registryAuth }),
         )
+      }
       return { Warnings: null }
     }
     if (action === 'create') {
@@ -214,8 +217,9 @@ class Rollout {
       if (timer === null || state?.failure) continue
       timer.observe(state?.convergence ?? null, this.#session.io.nowMs())
       const last = entry.canaryLines[0] ?? state?.text ?? 'the cluster is not responding'
-      if (timer.expiredMs !== null)
+      if (timer.expiredMs !== null) {
         entry.state = timedOutState(step.spec.Name, last, timer.expiredMs)
+      }
     }
   }
 
@@ -289,10 +293,11 @@ class Rollout {
   /** The failure of a service that others need only optionally still fails the command. */
   #failIfIncomplete(entries: readonly Entry[]): void {
     for (const { step, blockedBy } of entries) {
-      if (blockedBy !== null)
+      if (blockedBy !== null) {
         this.#session.io.err(
           `warning: ${step.spec.Name} was not ${step.action === 'create' ? 'created' : 'updated'}, because it depends on ${blockedBy}\n`,
         )
+      }
     }
     const [first, ...others] = entries.flatMap(({ state }) => state?.failure ?? [])
     for (const other of others) this.#session.io.err(formatError(other))

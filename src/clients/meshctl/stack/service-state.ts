@@ -49,8 +49,9 @@ export function stateOf(
     const run = runConvergenceOf(service, tasks, job.JobIteration.Index)
     const noRun = { ...run, isDone: true, failure: null }
     const next = job.NextExecution === undefined ? '' : `, next run at ${job.NextExecution}`
-    if (service.Spec.Labels?.['mesh.schedule'] !== undefined)
+    if (service.Spec.Labels?.['mesh.schedule'] !== undefined) {
       return stateWith(noRun, `scheduled${next}`)
+    }
     // Removing a schedule starts no run, so there is none to wait for.
     if (job.IsRequested !== true && job.State !== 'running') return stateWith(noRun, 'not started')
     return stateWith(run, job.State)

@@ -61,8 +61,9 @@ async function load(
   if (name?.trim() === '') throw usageError('the name of the stack is empty')
   const given = flags.texts('compose-file')?.flatMap((list) => list.split(','))
   const files = given ?? defaultFiles.filter((file) => existsSync(file)).slice(0, 1)
-  if (files.length === 0)
+  if (files.length === 0) {
     throw usageError('there is no compose.yaml in this folder', 'name a file with -c')
+  }
   const envFiles = flags.texts('env-file')
   const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
   const compat = oneOf('--compat', flags.text('compat') ?? 'compose', ['compose', 'swarm'])

@@ -91,10 +91,11 @@ export async function setStacksState(
     for (const { Spec } of await servicesOfStack(session, stack)) {
       const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec.Labels) === null
       if (!isSkipped) names.push(Spec.Name)
-      else if (isStopped(Spec.Labels))
+      else if (isStopped(Spec.Labels)) {
         session.io.err(
           `job ${Spec.Name} stays stopped; \`meshctl service start ${Spec.Name}\` runs it\n`,
         )
+      }
     }
   }
   await setServicesState(action, session, names, flags)
@@ -141,8 +142,9 @@ async function removeStack(
     await client.call('DELETE /services/{}', ID)
     io.out(`removed service ${Spec.Name}\n`)
   }
-  if (timeoutMs !== null && services.length > 0)
+  if (timeoutMs !== null && services.length > 0) {
     await waitForTasks(session, stack, services, timeoutMs)
+  }
   await forEachItem(others, session, async ({ what, remove }) => {
     await remove()
     io.out(`removed ${what}\n`)

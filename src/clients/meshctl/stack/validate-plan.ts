@@ -19,16 +19,18 @@ export async function validatePlan(
 ): Promise<void> {
   const diagnostics = new Diagnostics()
   const report = (error: unknown, locate: (what: string) => SourcePosition): void => {
-    if (!(error instanceof ClientError) || error.fault.kind !== 'refused' || isTransient(error))
+    if (!(error instanceof ClientError) || error.fault.kind !== 'refused' || isTransient(error)) {
       throw error
+    }
     const { what, why, hint } = error.fault
     diagnostics.error(locate(what), [what, why, hint].filter(Boolean).join('; '))
   }
   for (const { spec, at } of plan.networks) {
-    if (spec !== null)
+    if (spec !== null) {
       await client
         .call('POST /mesh/networks/validate', { body: { ...spec, Driver: 'overlay' } })
         .catch((error) => report(error, () => at))
+    }
   }
   const changed = plan.services.filter(({ action }) => action !== 'keep')
   const removed = prunes ? plan.orphans.map(({ ID }) => ID) : []

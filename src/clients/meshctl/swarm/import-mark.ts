@@ -54,8 +54,9 @@ export function unmarked(service: ApiService): ApiService {
   const mark = markOf(service)
   if (mark === undefined) return service
   const { [markLabel]: _, ...Labels }: Record<string, string> = service.Spec.Labels ?? {}
-  if (Labels[namespaceLabel])
+  if (Labels[namespaceLabel]) {
     Labels[namespaceLabel] = Labels[namespaceLabel].replace(stackSuffix, '')
+  }
   const { Placement = {}, UpdateConfig, ...original } = mark.original
   const { TaskTemplate: task, UpdateConfig: _changed, ...spec } = service.Spec
   const { Args, Env } = task.ContainerSpec

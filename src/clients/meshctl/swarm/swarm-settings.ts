@@ -74,8 +74,9 @@ export function printEntryWarnings(
   { io }: Session,
   warnings: readonly string[] | null | undefined,
 ): void {
-  for (const warning of warnings ?? [])
+  for (const warning of warnings ?? []) {
     if (/swarm setting|engine is rootless|is outbound only/.test(warning)) io.err(`${warning}\n`)
+  }
 }
 
 export async function joinSwarm(

@@ -53,11 +53,13 @@ export async function showVersion(
     Os: process.platform,
     Arch: process.arch === 'x64' ? 'amd64' : process.arch,
   }
-  if (format === undefined)
+  if (format === undefined) {
     io.out(section('Client', { Version: Client.Version, 'OS/Arch': `${Client.Os}/${Client.Arch}` }))
+  }
   const server = await client.call('GET /version').catch((error: unknown) => {
-    if (format !== undefined && !format.includes('.Server'))
+    if (format !== undefined && !format.includes('.Server')) {
       printObjects(io, [{ Client, Server: null }], { format })
+    }
     throw error
   })
   const versionOf = (name: string) => server.Components.find(({ Name }) => Name === name)?.Version

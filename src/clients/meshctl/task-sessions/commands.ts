@@ -26,8 +26,9 @@ export function addTaskSessionCommands(program: Command, withSession: WithSessio
     // As with kubectl, flags and `--` may also stand between the task and the command.
     const { operands: argv, unknown } = exec.parseOptions(words)
     if (argv.length === 0 && unknown.length > 0) throw usageError(`unknown option '${unknown[0]}'`)
-    if (argv.length === 0)
+    if (argv.length === 0) {
       throw usageError('the command is missing', `meshctl exec -it ${target} sh`)
+    }
     return withSession(async (session) =>
       (await import('./exec.ts')).execInTask(session, target, [...argv, ...unknown], exec.opts()),
     )()

@@ -28,11 +28,12 @@ export async function execInTask(
 ): Promise<void> {
   const { io, client } = cli
   const input = interactive ? io.input() : null
-  if (tty && input !== null && !(input instanceof ReadStream))
+  if (tty && input !== null && !(input instanceof ReadStream)) {
     throw usageError(
       'the input device is not a TTY',
       'leave out -t when the input is a pipe or a file',
     )
+  }
   const Env = env.map((entry) => resolveEntry('--env', entry, io.env))
   const outputs = { stdout: io.output('stdout'), stderr: io.output('stderr') }
   const screen = Object.values(outputs).find((stream) => stream instanceof WriteStream)

@@ -21,8 +21,9 @@ const columns = {
 /** `audit`: the latest writes on all nodes, oldest first. */
 export async function showAudit({ io, client }: Session, flags: AuditFlags): Promise<void> {
   const tail = Number(flags.tail)
-  if (!Number.isInteger(tail) || tail < 1 || tail > 5000)
+  if (!Number.isInteger(tail) || tail < 1 || tail > 5000) {
     throw invalidValue('--tail', flags.tail, 'use a number from 1 to 5000')
+  }
   const sinceMs = Math.floor(Number(parseTimestamp(io, 'since', flags.since) ?? 0) * 1000)
   const reports = await client.call('GET /mesh/audit', {
     query: { since: Math.max(0, sinceMs), tail },

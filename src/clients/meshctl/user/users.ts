@@ -32,8 +32,9 @@ export async function addUser(
     join(directory, `${file}.pem`),
   ) as [string, string, string]
   const existing = [keyPath, certPath, caPath].find((path) => existsSync(path))
-  if (existing !== undefined)
+  if (existing !== undefined) {
     throw usageError(`${existing} already exists`, 'choose another folder with --output')
+  }
   const { publicKey, privateKey } = generateKeyPairSync('ec', {
     namedCurve: 'P-256',
     publicKeyEncoding: { type: 'spki', format: 'pem' },

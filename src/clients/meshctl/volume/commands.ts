@@ -50,10 +50,11 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
   withRestoreFlags(volume.command('restore <volume>')).action(withSession(restoreVolume))
   // People look for it there too. It is the same command, so only the help of `backup` mentions it.
   const backup = program.commands.find((command) => command.name() === 'backup')
-  if (backup !== undefined)
+  if (backup !== undefined) {
     withRestoreFlags(backup.command('restore <volume>', { hidden: true })).action(
       withSession(restoreVolume),
     )
+  }
 }
 
 const withRestoreFlags = (command: Command): Command =>

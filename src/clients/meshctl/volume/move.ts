@@ -20,9 +20,11 @@ export async function moveVolume(
   })
   const [first, ...others] = Volumes
   if (ID === '') return io.out(`volume ${first} stays on ${node}\n`)
-  if (others.length > 0 && !quiet)
+  if (others.length > 0 && !quiet) {
     io.out(`${first} shares a task with ${others.join(', ')}; they move together\n`)
+  }
   if (detach) return io.out(`volume ${first} is moving to ${node}\n`)
-  for (const { Name, Home } of await waitForTransfer(session, ID, { isQuiet: quiet }))
+  for (const { Name, Home } of await waitForTransfer(session, ID, { isQuiet: quiet })) {
     io.out(`volume ${Name} is now on ${Home}\n`)
+  }
 }

@@ -88,7 +88,8 @@ export async function restoreMount(
 
 function describeEffect({ Into, Node }: MountRestorePlan, { as }: RestoreFlags): string {
   if (as !== undefined) return `It is restored into the new volume ${Into} on ${Node}.`
-  if (Into.startsWith('/'))
+  if (Into.startsWith('/')) {
     return `It is restored into ${Into} on ${Node}, which must be an empty folder.`
+  }
   return `It replaces the data of volume ${Into} on ${Node}, which stays there as kept-TIME.`
 }

@@ -24,8 +24,9 @@ export async function restoreVolume(
 ): Promise<void> {
   if (await restoreMount(session, reference, flags, describeBackup)) return
   const { client, io } = session
-  if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1)
+  if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1) {
     throw usageError('choose the data with only one of --from, --at and --empty')
+  }
   const request = {
     From: flags.from,
     Empty: flags.empty,

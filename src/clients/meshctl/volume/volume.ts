@@ -38,8 +38,9 @@ export async function listVolumes({ client, io }: Session, flags: ListingOptions
   const options = flags.quiet === true ? { format: '{{.Reference}}' } : flags
   printListing(io, columns, rows, options)
   if (options.format !== undefined) return
-  for (const { Severity, Problem, Remedy } of volumes.flatMap(({ Problems }) => Problems))
+  for (const { Severity, Problem, Remedy } of volumes.flatMap(({ Problems }) => Problems)) {
     io.err(`${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`, 'raw')
+  }
 }
 
 function rowOf(volume: VolumeReport, nowMs: number): ListingRow {

@@ -110,8 +110,9 @@ export async function waitForSetup(
     const hint = `meshctl service ps --no-trunc ${pending.Services.join(' ')}`
     throw new CommandError(exitCodes.notConverged, { what, hint })
   })
-  if (!hasEnded)
+  if (!hasEnded) {
     throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the restore continues' })
+  }
   await waitForTasks(session, volumes)
   return volumes
 }

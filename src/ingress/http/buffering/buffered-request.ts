@@ -102,8 +102,9 @@ export class BufferedRequest {
     if (!this.isCollecting) return this.#send()
     if (downstream.requestBody.isDone) this.#request.framing = length
     else if (fullReason === null) return isWriting ? downstream.pause() : downstream.resume()
-    else if (this.#request.framing === 'chunked')
+    else if (this.#request.framing === 'chunked') {
       return this.#deps.onFailed(localReplies.noBufferSpace, fullReason)
+    }
     this.isCollecting = false
     this.#onCollected()
   }

@@ -98,8 +98,9 @@ export class BufferedResponse implements ResponseHandler {
     const copy = new EdgeResponse()
     copy.load(head)
     // A response with a length has no place for trailers.
-    if (streamType.test(copy.fields.get(contentTypeName)) || copy.fields.has(trailerName))
+    if (streamType.test(copy.fields.get(contentTypeName)) || copy.fields.has(trailerName)) {
       return this.#handler.onResponseHead(head)
+    }
     this.#heldHead = copy
     this.#body = this.#createBody()
     return spooledFormat

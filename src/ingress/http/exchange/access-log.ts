@@ -64,8 +64,9 @@ export class AccessLog {
   add(line: AccessLine): void {
     if (this.#queue.length >= maxQueuedLines) this.#dropped += 1
     else this.#queue.push(line)
-    if (!this.#isBatchInFlight)
+    if (!this.#isBatchInFlight) {
       this.#cancelFlush ??= this.#clock.after(batchDelayMs, () => this.flush())
+    }
   }
 
   /** Reports that the last batch has been written, and sends the next. */

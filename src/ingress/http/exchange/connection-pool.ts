@@ -56,8 +56,9 @@ export class ConnectionPool implements ConnectionOwner {
   /** Opens a stream on the oldest connection that has room, so that surplus ones become idle. */
   acquireShared(): UpstreamStream | null {
     if (this.#shared.size === 0) return null
-    for (const connection of this.#shared)
+    for (const connection of this.#shared) {
       if (connection.hasCapacity) return connection.openStream()
+    }
     return null
   }
 

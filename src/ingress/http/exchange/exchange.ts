@@ -152,8 +152,9 @@ export class Exchange
     this.#begin(head, listener)
     const { peer } = this.#downstream
     const refusal = admitRequest(this.permit, head, this.#clientAddress, peer, listener)
-    if (refusal === null && listener.entryPoint !== null)
+    if (refusal === null && listener.entryPoint !== null) {
       return this.#routeAtEdge(head, listener.entryPoint)
+    }
     this.#edge = null
     this.#record.sample(head, listener.options.accessLogEvery)
     if (listener.entryPoint !== null) this.#record.capture(head, peer, listener.entryPoint)
@@ -219,8 +220,9 @@ export class Exchange
   onInvalidRequest(reply: LocalReply, listener: RequestListener, startLine = ''): void {
     this.#begin(null, listener)
     this.#edge = null
-    if (listener.entryPoint !== null)
+    if (listener.entryPoint !== null) {
       this.#record.captureRefused(startLine, this.#downstream.peer, listener.entryPoint)
+    }
     this.#record.sample(null, listener.options.accessLogEvery)
     this.#reject(reply)
   }
@@ -314,8 +316,9 @@ export class Exchange
   leaveSilentNodes(nodes: ReadonlySet<string>): void {
     const host = this.#host
     const stream = this.#stream
-    if (host === null || !nodes.has(host.node) || !this.#upstream.balancer.hasHost(this.#route))
+    if (host === null || !nodes.has(host.node) || !this.#upstream.balancer.hasHost(this.#route)) {
       return
+    }
     if (this.#connector.isConnecting) {
       host.outlierDetector.recordCancel()
       return this.#connector.skipHost()
@@ -390,8 +393,9 @@ export class Exchange
     this.#record.host.counters.requests += 1
     const authority = this.#connector.endpoint?.server?.authority
     if (authority !== undefined) this.#head.setHost(authority)
-    if (this.#buffering !== null)
+    if (this.#buffering !== null) {
       this.#download = new BufferedResponse(stream, this.#buffering, this)
+    }
     stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this.#download ?? this)
     this.#upload?.sendTo(stream)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
@@ -443,8 +447,9 @@ export class Exchange
   onResponseData(slab: Slab, body: BodyData): void {
     this.#record.responseBytes = body.dataBytes
     this.#outcome?.onData(this.#context.deps.loop.bytesOf(slab), body)
-    if (!(this.#edge ?? this.#downstream).sendData(slab, body))
-      (this.#download ?? this.#stream)?.pause()
+    if (!(this.#edge ?? this.#downstream).sendData(slab, body)) {
+      ;(this.#download ?? this.#stream)?.pause()
+    }
     this.#downstream.restartTimeout()
   }
 
@@ -563,8 +568,9 @@ export class Exchange
   /** Makes the client's later requests private, because such a server may bind any login to the connection. */
   #bindOnChallenge({ fields }: ResponseHead): void {
     const { affinity } = this.#downstream.peer
-    if (affinity.taskOf(this.#upstream.key) === null && hasConnectionAuth(fields, 'response'))
+    if (affinity.taskOf(this.#upstream.key) === null && hasConnectionAuth(fields, 'response')) {
       affinity.bind(this.#upstream.key, this.#requireHost().task)
+    }
   }
 
   /** Pools the connection of a finished request, or closes it. A private one is kept only for a login. */
@@ -573,9 +579,9 @@ export class Exchange
     const isSent = this.#downstream.requestBody.isDone && this.#upload?.isSent !== false
     const isReusable = stream.isReusable && isSent
     const isDraining = this.#context.isDraining || this.#requireHost().isDraining
-    if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate))
+    if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate)) {
       pool.release(stream, this.#context.nowMs(), this.#route.upstream.options.connections)
-    else pool.close(stream, this.#context.nowMs())
+    } else pool.close(stream, this.#context.nowMs())
   }
 
   /**
@@ -677,11 +683,13 @@ export class Exchange
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
     if (reply.status >= 400 && reply.reason !== '') this.#recordError(reply.status, reply.reason)
-    if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true)
+    if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) {
       return this.#downstream.restartTimeout()
+    }
     this.#record.recordStatus(reply.status)
-    if (this.#record.isCaptured)
+    if (this.#record.isCaptured) {
       this.#record.recordLocalBody(renderLocalReply(reply, this.#requestId).body)
+    }
     this.#endRecord(true)
     this.#downstream.sendLocalReply(this.#edge?.editDirect(reply) ?? reply, this.#requestId)
   }

@@ -116,8 +116,9 @@ export class HttpUpstream implements HostStats {
   /** Returns the host of an endpoint. A new generation or network of a task starts as a new host. */
   hostOf(endpoint: Endpoint): UpstreamHost {
     const known = this.#hosts.get(endpoint.task)
-    if (known?.generation === endpoint.generation && known.network === endpoint.network)
+    if (known?.generation === endpoint.generation && known.network === endpoint.network) {
       return known
+    }
     if (known !== undefined) this.#drainHost(known)
     const host = new UpstreamHost(endpoint)
     this.#hosts.set(endpoint.task, host)

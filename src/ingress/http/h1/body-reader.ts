@@ -149,8 +149,9 @@ export class BodyReader implements BodyData {
     const length = Math.min(this.#remainingBytes, to - at)
     this.#remainingBytes -= length
     this.dataBytes += length
-    if (this.#remainingBytes === 0)
+    if (this.#remainingBytes === 0) {
       this.#state = this.#state === 'fixed-length' ? 'done' : 'data-cr'
+    }
     return this.#emit(at, at + length)
   }
 

@@ -35,8 +35,9 @@ export function parseFraming(head: HeadParser, minorVersion: number): DeclaredFr
       codingAt = index
     }
   }
-  if (codingAt >= 0)
+  if (codingAt >= 0) {
     return lengthAt >= 0 || minorVersion === 0 ? 'invalid' : parseTransferEncoding(head, codingAt)
+  }
   return lengthAt >= 0 ? parseContentLength(head, lengthAt) : 'undeclared'
 }
 

@@ -102,8 +102,9 @@ function writeHopByHop(head: RequestHead): void {
   if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
   if (head.expectsContinue) writer.put(literals.expect)
   if (head.upgrade !== '') writer.put(literals.upgrade).put(ascii(head.upgrade)).endLine()
-  else if (head.acceptsTrailers)
+  else if (head.acceptsTrailers) {
     writer.put(head.hasForwardingFields === true ? literals.edgeTrailers : literals.trailers)
+  }
   if (maxForwards === null) return
   writer.put(literals.maxForwards).number(maxForwards - 1)
   writer.endLine()

@@ -188,8 +188,9 @@ export class RequestParser implements RequestHead {
     const { fields } = this
     const prefix = schemePrefixes[this.#scheme]
     const schemeTo = this.targetFrom + prefix.length
-    if (schemeTo >= this.targetTo || !fields.equalsIgnoreCase(this.targetFrom, schemeTo, prefix))
+    if (schemeTo >= this.targetTo || !fields.equalsIgnoreCase(this.targetFrom, schemeTo, prefix)) {
       return 400
+    }
     let at = schemeTo
     while (at < this.targetTo && fields.bytes[at] !== slash && fields.bytes[at] !== 0x3f) at++
     this.hostFrom = schemeTo
@@ -249,8 +250,9 @@ export class RequestParser implements RequestHead {
   #hasTrailers(index: number): boolean {
     this.#cursor.start(this.fields, index)
     while (this.#cursor.next()) {
-      if (this.fields.equalsIgnoreCase(this.#cursor.from, this.#cursor.to, trailersToken))
+      if (this.fields.equalsIgnoreCase(this.#cursor.from, this.#cursor.to, trailersToken)) {
         return true
+      }
     }
     return false
   }

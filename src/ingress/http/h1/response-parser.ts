@@ -58,8 +58,9 @@ export class ResponseParser implements ResponseHead {
 
   /** Returns the reason why the head is invalid, or the empty string. */
   #validate(progress: HeadProgress): string {
-    if (progress === 'too-large')
+    if (progress === 'too-large') {
       return 'the response head exceeds max-header-size or has too many fields'
+    }
     if (progress === 'invalid') return 'the response is not HTTP/1.x, or a header line is malformed'
     if (!this.#readStatus()) return 'the status line has no HTTP version or no status'
     return this.#readFields() ? '' : 'invalid Content-Length, Transfer-Encoding or Connection'
@@ -90,8 +91,9 @@ export class ResponseParser implements ResponseHead {
     const { fields } = this
     const at = from + protocolPrefix.length
     // The protocol name is case-sensitive, but the comparison is not.
-    if (fields.bytes[from] !== 0x48 || !fields.equalsIgnoreCase(from, at, protocolPrefix))
+    if (fields.bytes[from] !== 0x48 || !fields.equalsIgnoreCase(from, at, protocolPrefix)) {
       return false
+    }
     const major = (fields.bytes[at] ?? 0) - 0x30
     const minor = (fields.bytes[at + 2] ?? 0) - 0x30
     this.minorVersion = 10 * major + minor <= 10 ? 0 : 1
@@ -135,8 +137,9 @@ export class ResponseParser implements ResponseHead {
     while (this.#cursor.next()) {
       const { from, to } = this.#cursor
       const digitsFrom = from + timeoutPrefix.length
-      if (digitsFrom >= to || !this.fields.equalsIgnoreCase(from, digitsFrom, timeoutPrefix))
+      if (digitsFrom >= to || !this.fields.equalsIgnoreCase(from, digitsFrom, timeoutPrefix)) {
         continue
+      }
       let seconds = 0
       for (let at = digitsFrom; at < to && isTokenByte[this.fields.bytes[at] ?? 0] === 1; at++) {
         seconds = seconds * 10 + (this.fields.bytes[at] ?? 0) - 0x30

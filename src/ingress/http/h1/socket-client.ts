@@ -71,8 +71,9 @@ class ResponseReader {
     const end = reader.read(bytes, from, bytes.length)
     if (end === null) throw new Error('invalid chunked encoding')
     if (reader.dataBytes > maxBodyBytes) throw new Error('the response is too large')
-    for (let at = 0; at < reader.ranges.length; at += 2)
+    for (let at = 0; at < reader.ranges.length; at += 2) {
       this.#body += bytes.toString('latin1', reader.ranges[at], reader.ranges[at + 1])
+    }
     if (!reader.isDone) return null
     const isInStep = end === bytes.length && !reader.isDoubtful && this.#head.status !== 101
     return { ...this.#head, body: this.#body, isReusable: isInStep && this.#parser.isKeepAlive }

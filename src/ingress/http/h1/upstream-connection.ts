@@ -163,8 +163,9 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
     }
     if (progress !== 'complete') return this.#failMalformed(slab, head.error)
     const { endsAt } = this.#headBuffer
-    if (head.status === 101)
+    if (head.status === 101) {
       return this.#upgrade(head, { slab, offset: endsAt, length: to - endsAt })
+    }
     if (head.isInterim) {
       this.#handler?.onInterim(head)
       this.#beginHead()

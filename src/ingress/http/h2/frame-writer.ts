@@ -86,9 +86,9 @@ export class FrameWriter {
    */
   endStream(streamId: number): void {
     const at = this.#lastFrameAt + flagsOffset
-    if (this.#lastStreamId !== streamId)
+    if (this.#lastStreamId !== streamId) {
       this.begin(frameTypes.data, frameFlags.endStream, streamId, 0)
-    else this.bytes[at] = (this.bytes[at] ?? 0) | frameFlags.endStream
+    } else this.bytes[at] = (this.bytes[at] ?? 0) | frameFlags.endStream
   }
 
   /** Adds a frame whose payload is one number: RST_STREAM or WINDOW_UPDATE. */

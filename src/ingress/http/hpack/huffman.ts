@@ -96,8 +96,9 @@ function buildTree(): Int16Array {
 
 function buildTransitions(children: Int16Array): Int32Array {
   const paddingNodes = [0]
-  while (paddingNodes.length < 8)
+  while (paddingNodes.length < 8) {
     paddingNodes.push(children[2 * (paddingNodes.at(-1) ?? 0) + 1] ?? 0)
+  }
   return Int32Array.from({ length: 256 * 16 }, (_, index) => {
     let node = index >> 4
     let flags = 0

@@ -91,8 +91,9 @@ function explainGap(
   const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
     body.Services.includes(service.name),
   )
-  if (mount.class === 'disposable')
+  if (mount.class === 'disposable') {
     return gap('it ends with its task', 'give the volume a fixed name')
+  }
   if (mount.class === 'shared' || volumes.some(({ body }) => isOnSharedStorage(body))) {
     return gap('it is on shared storage, or has another driver', 'back it up where it is stored')
   }

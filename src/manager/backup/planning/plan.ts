@@ -120,8 +120,9 @@ export function obstacleOf(
   const noStore = explainRemovedStore(catalog, target)
   if (noStore !== null) return noStore
   const store = nodeById(catalog, target.StoreNode ?? '')
-  if (store?.state === 'down')
+  if (store?.state === 'down') {
     return { what: `node ${store.name}, which holds target ${target.Name}, is down` }
+  }
   if (volume === null) return null
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return { what: 'its home was removed from the cluster' }
@@ -158,8 +159,9 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
     return fail('the run did not end within two days')
   }
   if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
-  if (record?.Result === 'failed' && record.IsInterrupted)
+  if (record?.Result === 'failed' && record.IsInterrupted) {
     return withInterruption(body, run, record.Error ?? 'the run was interrupted', nowMs)
+  }
   if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
   // The backup stays due, and starts again after the move.
   if (volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)) return body
@@ -197,12 +199,14 @@ function withRepeats(
   return (['backup', 'verify'] as const).reduce((body, Action) => {
     const last = body.Interruptions?.[Action]
     if (!last?.Count) return body
-    if (!subject.isCovered || subject.volume?.body.Transfer)
+    if (!subject.isCovered || subject.volume?.body.Transfer) {
       return withoutInterruption(body, Action)
+    }
     if (!isAbandoned(body, Action, isBlocked, nowMs)) return withRequest(body, Action)
     const failure = { Result: 'failed', Error: last.Error } as const
-    if (Action === 'backup')
+    if (Action === 'backup') {
       return withResult({ ...subject, body }, { ID: last.RunID, Action }, failure, nowMs)
+    }
     return { ...body, Interruptions: { ...body.Interruptions, verify: { ...last, Count: 0 } } }
   }, idle)
 }

@@ -24,8 +24,9 @@ export function isStateDue(
   )
   if (running.some(hasStored)) return true
   const { Run, Backups, Outcomes } = state.body
-  if (running.length === 0 || Run !== undefined || Outcomes.backup?.Result === 'failed')
+  if (running.length === 0 || Run !== undefined || Outcomes.backup?.Result === 'failed') {
     return false
+  }
   const savedAtMs = Backups[0]?.AtMs ?? 0
   // A time in the future comes from a wrong clock, and no backup would ever be newer.
   return specKinds.some((kind) =>

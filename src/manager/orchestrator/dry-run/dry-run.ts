@@ -32,8 +32,9 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
     return `start-first falls back to stop-first${where}: two tasks on one node cannot share host-mode port ${name}. Publish it in ingress mode to update without a gap`
   }
   if (!lacksCapacity(view, service)) return null
-  if (service.mesh.traffic.canary !== null)
+  if (service.mesh.traffic.canary !== null) {
     return 'the canary cannot start, and will be rolled back: the reservations leave no capacity for a new task beside the old ones. Lower them or add a node'
+  }
   return 'start-first falls back to stop-first: the reservations leave no capacity for a new task beside the old one. Lower them or add a node to update without a gap'
 }
 

@@ -206,8 +206,9 @@ export class DirtyTracker {
   }
 
   #addServicesOn(catalog: CatalogReader, node: NodeId): void {
-    for (const task of catalog.lookup(tasksByNode, node))
+    for (const task of catalog.lookup(tasksByNode, node)) {
       this.queue.add(typedBody('task', task).ServiceID)
+    }
   }
 
   #forgetDeletedTasks(catalog: CatalogReader): void {

@@ -70,8 +70,9 @@ function assignNames(all: readonly Declared[]): Map<string, string> {
       others.find((one) => one.port === port)
     if (found !== undefined) names.set(found.name, builtIn)
   }
-  for (const { name, port } of all)
+  for (const { name, port } of all) {
     names.getOrInsert(name, canonicalEntryPoint(name) === name ? name : `${name}-${port}`)
+  }
   return names
 }
 
@@ -90,10 +91,11 @@ function choosePort(
   const flag = `--entrypoint-add ${flagName}=${published ?? port}${one.protocol === 'udp' ? '/udp' : ''}`
   const text = `entryPoints.${name} ${reach}, but the edge listens on every address of its nodes`
   if (isNeeded) remarks.errors.push(`${text}; restrict the port with a firewall, and add ${flag}`)
-  else
+  else {
     remarks[address === '' ? 'notes' : 'failures'].push(
       `${text}, so it is left out; ${flag} opens it`,
     )
+  }
   return null
 }
 
@@ -143,8 +145,9 @@ export function translateEntryPoints(
     options.section('http')
     const to = options.text('http.redirections.entrypoint.to')
     const target = kept.find((one) => one.name === to)
-    if (to !== '' && target === undefined && !/^:\d+$/.test(to))
+    if (to !== '' && target === undefined && !/^:\d+$/.test(to)) {
       options.reject('http.redirections.entrypoint.to', 'names no entry point that the edge gets')
+    }
     // Traefik redirects to the port in its container, which a router in front may forward.
     const isSamePort = target !== undefined && (target.isChosen || target.port === target.Port)
     const port = target === undefined ? to.slice(1) : `${isSamePort ? target.Port : target.port}`
@@ -183,11 +186,12 @@ export function translateEntryPoints(
       if (ms !== null) limits.set(limit, Math.max(limits.get(limit) ?? 0, ms || Infinity))
     }
     if (options.section('http3')) options.warn('http3', 'is not supported; clients use HTTP/2')
-    if (!options.flag('http.sanitizepath', true))
+    if (!options.flag('http.sanitizepath', true)) {
       options.warn(
         'http.sanitizepath',
         'needs the label mesh.route.sanitize-path=false on each service',
       )
+    }
     options.skip('http3', 'reuseport', 'transport.lifecycle', 'http.redirections')
     options.ignore('transport.respondingtimeouts.writetimeout', 'transport', 'udp', 'http2')
     options.ignore('observability', 'allowacmebypass', 'forwardedheaders', 'http.maxheaderbytes')
@@ -196,16 +200,19 @@ export function translateEntryPoints(
     remarks.errors.push(...options.finish())
     remarks.notes.push(...options.warnings)
   }
-  for (const name of remarks.errors.length === 0 ? absent : [])
+  for (const name of remarks.errors.length === 0 ? absent : []) {
     remarks.notes.push(
       `entryPoints has no ${name}, which the edge always opens; only routers that name it are served there`,
     )
-  if (Object.values(trusted).some(({ size }) => size > 0))
+  }
+  if (Object.values(trusted).some(({ size }) => size > 0)) {
     remarks.notes.push('trustedIPs count on every entry point')
+  }
   const RedirectHttps = defaults.get(httpEntryPoint)?.RedirectTo === httpsEntryPoint
   const TlsDefault = defaults.get(httpsEntryPoint)?.Tls === true
-  if (RedirectHttps)
+  if (RedirectHttps) {
     defaults.set(httpEntryPoint, { ...defaults.get(httpEntryPoint), RedirectTo: '' })
+  }
   if (TlsDefault) defaults.set(httpsEntryPoint, { ...defaults.get(httpsEntryPoint), Tls: false })
   const Limits = Object.values(limitByOption).map(
     (name) => [name, formatLimit(limits.get(name))] as const,
@@ -250,10 +257,12 @@ function addRedirectRouter(
     middlewares: id,
     service: 'noop@internal',
   }
-  for (const [key, value] of Object.entries(router))
+  for (const [key, value] of Object.entries(router)) {
     labels[`traefik.http.routers.${id}.${key}`] = value
-  for (const [key, value] of Object.entries({ scheme, port, permanent: `${isPermanent}` }))
+  }
+  for (const [key, value] of Object.entries({ scheme, port, permanent: `${isPermanent}` })) {
     labels[`traefik.http.middlewares.${id}.redirectscheme.${key}`] = value
+  }
   return true
 }
 

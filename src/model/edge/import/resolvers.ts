@@ -31,16 +31,19 @@ function readProvider(name: string, env: Variables): readonly [AcmeDnsSettings, 
   }
   if (name === 'rfc2136') {
     const { RFC2136_NAMESERVER: Endpoint, RFC2136_TSIG_KEY: key, RFC2136_TSIG_SECRET: secret } = env
-    if (!Endpoint || !key || !secret)
+    if (!Endpoint || !key || !secret) {
       return 'needs RFC2136_NAMESERVER, RFC2136_TSIG_KEY and RFC2136_TSIG_SECRET'
+    }
     const algorithm = (env['RFC2136_TSIG_ALGORITHM'] || 'hmac-sha1').replace(/\.$/, '')
     return [{ Provider: name, Endpoint }, `${algorithm}:${key}:${secret}`]
   }
-  if (name !== 'httpreq')
+  if (name !== 'httpreq') {
     return `${name} is not supported; the edge has cloudflare, rfc2136 and a webhook`
+  }
   const { HTTPREQ_ENDPOINT: Endpoint, HTTPREQ_USERNAME: user, HTTPREQ_PASSWORD: password } = env
-  if (!Endpoint || env['HTTPREQ_MODE'] === 'RAW')
+  if (!Endpoint || env['HTTPREQ_MODE'] === 'RAW') {
     return 'needs HTTPREQ_ENDPOINT, without the mode RAW'
+  }
   return [{ Provider: 'webhook', Endpoint }, user && password ? `${user}:${password}` : '']
 }
 
@@ -71,10 +74,11 @@ export function translateResolvers(
   })
   const [first, ...others] = all.toSorted((left, right) => right.rank - left.rank)
   if (first === undefined) return { caFiles: [], storages: new Map() }
-  for (const { name } of others)
+  for (const { name } of others) {
     remarks.notes.push(
       `certificatesResolvers.${name}: the cluster has one ACME account, so ${first.name} orders all certificates`,
     )
+  }
   const storages = new Map(
     all
       .filter(({ isStaging }) => isStaging === first.isStaging)

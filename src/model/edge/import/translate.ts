@@ -55,12 +55,14 @@ export function translateTraefik(
   })
   const hasPing = options.section('ping') && !options.flag('ping.manualrouting')
   const ping = entryPoints.names.get(options.text('ping.entrypoint') || 'traefik')
-  if (hasPing && ping === undefined)
+  if (hasPing && ping === undefined) {
     options.warn('ping', 'moves: every entry point answers /ping, unless a route matches')
+  }
   const hasAccessLog = options.section('accesslog')
   const format = options.text('accesslog.format').toLowerCase() === 'json' ? 'json' : 'common'
-  if (options.skip('accesslog.filepath'))
+  if (options.skip('accesslog.filepath')) {
     options.warn('accessLog.filePath', 'is /var/log/meshd/access.log on each node')
+  }
   const timeoutOf = (name: string): string =>
     formatLimit(options.durationMs(`serverstransport.forwardingtimeouts.${name}`) || undefined)
   const settings: TraefikTranslation['settings'] = {
@@ -123,10 +125,12 @@ function readProviders(options: OptionReader) {
     }
     const meets = parseConstraints(provider.Constraints)
     if (typeof meets === 'string') options.reject(`${path}.constraints`, `is invalid: ${meets}`)
-    if (options.text(`${path}.endpoint`).startsWith('ssh:'))
+    if (options.text(`${path}.endpoint`).startsWith('ssh:')) {
       options.warn(`${path}.endpoint`, 'is another machine, which must join the cluster')
-    if (options.flag(`${path}.usebindportip`))
+    }
+    if (options.flag(`${path}.usebindportip`)) {
       options.warn(`${path}.useBindPortIP`, "is ignored: the edge dials a container's own address")
+    }
     options.skip(path)
     return provider
   }
@@ -179,9 +183,9 @@ function reportRest(options: OptionReader, { notes, failures, errors }: ImportRe
     options.skip(path.toLowerCase())
   }
   for (const path of options.unreadOptions(2)) {
-    if (/^providers\./i.test(path))
+    if (/^providers\./i.test(path)) {
       failures.push(`${path} is not supported, so its routes are missing`)
-    else notes.push(`${path} is not supported, and ignored`)
+    } else notes.push(`${path} is not supported, and ignored`)
     options.skip(path.toLowerCase())
   }
   errors.push(...options.finish())

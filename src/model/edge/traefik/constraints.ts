@@ -22,8 +22,9 @@ function buildCondition(call: string, values: readonly string[]): Matcher {
     value === undefined ||
     values.length > 2 ||
     !/^Label(?:Regex)?$/.test(call)
-  )
+  ) {
     throw new RuleError('only Label(`NAME`, `VALUE`) and LabelRegex(`NAME`, `PATTERN`) are known')
+  }
   if (call === 'Label') return { kind: 'header', name, value }
   const problem = findPatternError(value)
   if (problem !== null) throw new RuleError(problem)

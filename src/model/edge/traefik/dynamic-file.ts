@@ -119,8 +119,9 @@ function addBackend(
   const kind = ['weighted', 'mirroring', 'failover', 'highestrandomweight'].find((one) =>
     options.has(one),
   )
-  if (kind !== undefined)
+  if (kind !== undefined) {
     return options.warn(kind, 'is not supported, so its routers are not served')
+  }
   const backend = readFileBackend(protocol, name, options)
   const errors = options.finish()
   out.errors.push(...errors)
@@ -158,8 +159,9 @@ const toText = (item: Json): string => (typeof item === 'string' ? item : JSON.s
 
 function readPems(options: OptionReader, path: string): readonly string[] {
   const pems = options.verbatim(path)
-  if (!pems.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----')))
+  if (!pems.every((pem) => pem.includes('-----BEGIN CERTIFICATE-----'))) {
     options.reject(path, 'must hold the certificates in PEM form, because nodes lack the files')
+  }
   return pems
 }
 
@@ -200,8 +202,9 @@ const clientAuthTypes = {
 function readTlsOptions(options: OptionReader): HandshakeOptions {
   const minVersion = options.text('minversion')
   const isTls13Only = minVersion === 'VersionTLS13'
-  if (!isTls13Only && !['', 'VersionTLS12'].includes(minVersion))
+  if (!isTls13Only && !['', 'VersionTLS12'].includes(minVersion)) {
     options.warn('minversion', 'is ignored: it must be VersionTLS12 or VersionTLS13')
+  }
   options.skip('preferserverciphersuites')
   options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'alpnprotocols')
   options.ignore('snistrict', 'disablesessiontickets')

@@ -54,8 +54,9 @@ export function readTraefikLabels(service: LabelledService): TraefikLabels {
   // Traefik selects labels by their prefix, so `traefik.enabled=false` hides a service by being invalid.
   // With `traefik.enable=true` it is a warning, because 0.7 has served such a service.
   for (const root of roots.keys()) {
-    if (/^(?:enable|http|tcp|udp)./.test(root))
+    if (/^(?:enable|http|tcp|udp)./.test(root)) {
       out[isEnabled ? 'warnings' : 'errors'].push(`traefik.${root} is unknown`)
+    }
   }
   for (const provider of ['docker', 'swarm']) {
     const options = new OptionReader(`traefik.${provider}`, roots.get(provider) ?? [])

@@ -293,8 +293,9 @@ function readErrors(options: OptionReader, id: string): Middleware[] {
     return [Number(from), Number(to)]
   }
   const rewrites = options.fields('statusrewrites').map(([range, status]) => {
-    if (!/^[2-5]\d\d$/.test(status))
+    if (!/^[2-5]\d\d$/.test(status)) {
       options.reject('statusrewrites', 'must give codes from 200 to 599')
+    }
     return [readRange('statusrewrites', range), Number(status)] as const
   })
   options.ignore('nginxheaders')

@@ -85,10 +85,12 @@ function readMatching(
 
 function readObservability(options: OptionReader): Pick<RouterDeclaration, 'isUnlogged'> {
   const isLogged = options.flag('observability.accesslogs', true)
-  if (!options.flag('observability.metrics', true))
+  if (!options.flag('observability.metrics', true)) {
     options.warn('observability.metrics', 'is ignored: every route is counted')
-  if (options.flag('observability.tracing'))
+  }
+  if (options.flag('observability.tracing')) {
     options.warn('observability.tracing', 'is ignored: the edge sends no traces')
+  }
   options.skip('observability')
   return isLogged ? {} : { isUnlogged: true }
 }

@@ -77,13 +77,15 @@ export async function restoreMount(
   const requireUnused = async (): Promise<void> => {
     const users = await patiently(() => volumes.usersOf([Into]))
     const user = users.find(({ isWriter }) => isWriter || isReplaced)
-    if (user !== undefined)
+    if (user !== undefined) {
       throw backupFault(`container ${user.name} uses ${Into}`, dataRemedies.stopContainer)
+    }
   }
   await requireUnused()
   if (noted.startsWith(`${ID} `)) {
-    if (noted !== filling)
+    if (noted !== filling) {
       throw backupFault(`${Into} is not the folder that was half filled; is its disk mounted?`)
+    }
     // After a power cut, a file may have its size and time without its content.
     await emptyFolder(folder, signal)
     await syncFileSystem(`${folder}/`, signal)

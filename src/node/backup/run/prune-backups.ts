@@ -64,8 +64,9 @@ async function prune(
     }
   }
   const ofNewest = reasons.get(item.Backups[0]?.ID ?? '')
-  if (ofNewest !== undefined && item.Run.Pruning?.Error === undefined)
+  if (ofNewest !== undefined && item.Run.Pruning?.Error === undefined) {
     return unconfirmed(item, backupFault(ofNewest))
+  }
   const Backups = item.Backups.filter(
     ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
   )

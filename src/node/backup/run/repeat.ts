@@ -43,8 +43,9 @@ export async function repeatInterrupted<T>(
       const hasProgressed = progress() > before || nowMs - startedAtMs > workingMs
       if (attempt === 0 || hasProgressed) deadlineMs = nowMs + patienceMs
       if (!isInterruption(error) || nowMs >= deadlineMs) throw error
-      if (attempt === 0 || hasProgressed)
+      if (attempt === 0 || hasProgressed) {
         log.info({ reason: describeFault(error) }, 'repeating an interrupted part of a backup run')
+      }
       await sleep(clock, backoffMs(attempt, 1000, 8000), signal)
       signal.throwIfAborted()
       if (!isWanted()) throw error

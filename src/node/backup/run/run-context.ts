@@ -145,8 +145,9 @@ export async function poll<T>(
     signal.throwIfAborted()
     const found = await look()
     if (found !== undefined) return found
-    if (clock.monotonicMs() >= deadlineMs)
+    if (clock.monotonicMs() >= deadlineMs) {
       throw backupFault(`${failure} after ${timeoutMs / 60_000} minutes`)
+    }
     await sleep(clock, pollMs, signal)
   }
 }

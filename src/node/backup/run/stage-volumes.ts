@@ -120,8 +120,9 @@ async function stageAlone(
   context: BackupContext,
 ): Promise<StagedData | null> {
   const { item, directory, data } = source
-  if (item.Run.Dump !== undefined)
+  if (item.Run.Dump !== undefined) {
     return { name: 'dump', ...(await writeDump(source, item.Run.Dump, context)) }
+  }
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
   const top = join(directory, '_data')
@@ -240,9 +241,10 @@ async function whileStopped(
   await finish(limit.signal)
   if (!(await isStopped())) throw backupFault('a task was started during the copy')
   const [writer] = kept.length < sources.length ? await writersOf(sources, context) : []
-  if (writer)
+  if (writer) {
     throw backupFault(
       `${writer.name} has no kept volume, so it was not stopped`,
       dataRemedies.pause,
     )
+  }
 }

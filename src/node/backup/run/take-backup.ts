@@ -67,8 +67,9 @@ export async function takeBackups(
 
 function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
   const text = describeFault(error)
-  if (findFullError(text) !== null)
+  if (findFullError(text) !== null) {
     return { Result: 'failed', Error: describeFault(fullFault(Target, text)), Upload: 'full' }
+  }
   const cause = isInterruption(error) && ({ IsInterrupted: true } as const)
   return { Result: 'failed', Error: text, Upload: 'failed', ...cause }
 }

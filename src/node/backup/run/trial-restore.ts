@@ -41,8 +41,9 @@ export async function verifyBackups(
       }),
     )
     mounts.push(...checked)
-    if (checked.length > 0 || backupSettingsOf(item.Labels ?? {}).verify === null)
+    if (checked.length > 0 || backupSettingsOf(item.Labels ?? {}).verify === null) {
       complete.add(item)
+    }
   }
   for (const ofService of Map.groupBy(mounts, ({ check }) => check.ServiceID).values()) {
     await runCheck(ofService, context)
@@ -82,8 +83,9 @@ async function restore(
   if (
     (await restoredEntryOf(scratch, backup.ID, item.Mount !== undefined)) !==
     (backup.IsDump ? 'dump' : '_data')
-  )
+  ) {
     throw backupFault(`backup ${backup.ID} does not hold what was recorded for it`)
+  }
   // The check of a dump mounts this folder, and may run as any user.
   await chmod(scratch, 0o777)
   const folder = backup.IsDump ? scratch : join(scratch, '_data')
@@ -102,6 +104,7 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
     { ...check, Command, mounts },
     limit.signal,
   )
-  if (code !== 0)
+  if (code !== 0) {
     throw backupFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
+  }
 }

@@ -107,8 +107,9 @@ export function toEngineFault(error: unknown): Error {
   if (isEngineFault(error)) return error
   if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
-  if (statusCode === undefined)
+  if (statusCode === undefined) {
     return engineFault('engine/unreachable', describeFault(error), error)
+  }
   const reason = asData(messageIn(json) ?? error.message.replace(modemPrefix, '').trim())
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
   return new MeshError({ code: 'engine/refused', ...explainRefusal(reason) }, { cause: error })
@@ -116,8 +117,9 @@ export function toEngineFault(error: unknown): Error {
 
 /** Adds the cause and a hint if iptables chains are missing. The engine creates them only when it starts. */
 function explainRefusal(reason: string): Pick<Fault, 'reason' | 'hint'> {
-  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason))
+  if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason)) {
     return { reason }
+  }
   const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
   return { reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`, hint: hostRemedies.restartEngine }
 }

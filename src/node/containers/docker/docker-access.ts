@@ -94,8 +94,9 @@ export class DockerAccess implements TaskAccess {
     if (isVisible && isOnHost) return dialTask(await this.#processes.findHosts(port), port)
     // A sandbox such as gVisor has its own network stack, so proc(5) shows no listener.
     const hosts = isVisible ? (await listenersOn(State.Pid, port)).map(({ host }) => host) : []
-    if (hosts.length > 0 && canEnter(State.Pid))
+    if (hosts.length > 0 && canEnter(State.Pid)) {
       return dialTask(hosts, port, (host) => socketInNamespace(State.Pid, host))
+    }
     const { calls, client } = this.#deps
     const current = await calls.run((abortSignal) =>
       client.docker.getContainer(Id).inspect({ abortSignal }),

@@ -243,8 +243,9 @@ export class DockerEngine implements ContainerEngine {
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
-      if (!needsTaskBridge(request))
+      if (!needsTaskBridge(request)) {
         return await this.#createOn(planAttachments(request, null), request)
+      }
       return await this.#bridges[isReplyOnly(request) ? 1 : 0].withAddress((bridge) =>
         this.#createOn(planAttachments(request, bridge), request),
       )
@@ -256,8 +257,9 @@ export class DockerEngine implements ContainerEngine {
       if (isNameConflict(error) && (await this.#calls.inspectContainer(request.name)) === null) {
         throw engineFault('engine/unreachable', 'an earlier create is still in progress', error)
       }
-      if (httpStatusOf(error) === 404 && /^No such image/i.test(describeFault(error)))
+      if (httpStatusOf(error) === 404 && /^No such image/i.test(describeFault(error))) {
         throw engineFault('engine/image-pruned', `the image ${request.image} was removed`, error)
+      }
       throw error
     }
   }
@@ -309,13 +311,15 @@ export class DockerEngine implements ContainerEngine {
 
   async inspect(id: string): Promise<ContainerState | null> {
     const info = await this.#findOwned(id)
-    if (info?.State.Running !== true && info?.State.Status !== 'created')
+    if (info?.State.Running !== true && info?.State.Status !== 'created') {
       this.#startChecks.remove(id)
+    }
     if (info === null) return null
     if (this.#deps.pausedForBackup?.has(info.Id)) info.State.Paused = false
     const state = this.#startChecks.apply(stateOf(info, null))
-    if (state.running && (await this.#deps.relay?.isLost(info.Config.Labels)))
+    if (state.running && (await this.#deps.relay?.isLost(info.Config.Labels))) {
       return { ...state, hasLostSocket: true }
+    }
     if (state.exitCode === null) return state
     if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
     return { ...state, isInterrupted: await wasInterrupted(info, this.#deps) }
@@ -419,8 +423,9 @@ export class DockerEngine implements ContainerEngine {
 
   /** Without containerd the engine still responds and its containers run, but none can start or stop. */
   async #requireContainerd(info: EngineInfo): Promise<void> {
-    if (await hasLostContainerd(info, () => this.#probeContainerd()))
+    if (await hasLostContainerd(info, () => this.#probeContainerd())) {
       throw engineFault('engine/unreachable', containerdLostReason)
+    }
   }
 
   async #requireAccepting(signal: AbortSignal): Promise<void> {

@@ -242,8 +242,9 @@ export class DockerImages {
         for await (const line of readJsonLines(stream)) {
           cancelResponseTimer()
           onResolved()
-          if (typeof line['error'] === 'string')
+          if (typeof line['error'] === 'string') {
             throw engineFault('engine/refused', asData(line['error']))
+          }
           if (!summary.add(line)) continue
           watchdog.feed()
           onProgress(summary.text)

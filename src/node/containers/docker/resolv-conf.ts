@@ -106,8 +106,9 @@ export class ResolvConfFiles {
     this.#dir = resolve(dataDir, 'resolv')
     this.#reserve = new DiskReserve(dataDir)
     void this.#writes.run(async () => {
-      for (const name of await readdir(this.#dir).catch(() => []))
+      for (const name of await readdir(this.#dir).catch(() => [])) {
         this.#files.getOrInsert(name, { isPending: false })
+      }
     })
   }
 

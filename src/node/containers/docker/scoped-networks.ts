@@ -28,8 +28,9 @@ export class ScopedNetworks {
     for (const { ID, Spec } of networks) {
       await this.#queue.run(async () => {
         const existing = await this.#find(Spec.Name)
-        if (existing !== undefined && isSwarmNetwork(existing))
+        if (existing !== undefined && isSwarmNetwork(existing)) {
           throw engineFault('engine/refused', `the Swarm still has a network named ${Spec.Name}`)
+        }
         // The engine allows no labels on a network that takes its configuration from another.
         const source = Spec.ConfigFrom?.Network ?? ''
         const owner = existing?.Labels?.[overlayLabel]

@@ -178,8 +178,9 @@ export class TaskBridge {
     const options = Object.fromEntries(defaults.filter(([name]) => inheritedOptions.has(name)))
     // With a larger MTU than the node's own link, downloads hang wherever ICMP is filtered.
     const uplink = await findSmallUplink(await readLinkMtus())
-    if (uplink !== null && uplink.mtu < (Number(options[mtuOption]) || defaultMtu))
+    if (uplink !== null && uplink.mtu < (Number(options[mtuOption]) || defaultMtu)) {
       options[mtuOption] = String(uplink.mtu)
+    }
     return { subnet, options }
   }
 

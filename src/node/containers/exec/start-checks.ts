@@ -36,8 +36,9 @@ export class StartChecks {
 
   /** Notes a new container, unless it sets no start interval or its engine applies that. */
   add(id: string, intervalNs: number | undefined, apiMinor: number): void {
-    if (intervalNs && apiMinor < startIntervalMinor)
+    if (intervalNs && apiMinor < startIntervalMinor) {
       this.#checks.set(id, { intervalMs: intervalNs / 1e6, hasPassed: false })
+    }
   }
 
   /** Checks a container that has just started. It never rejects: the engine's own check follows. */
@@ -49,8 +50,9 @@ export class StartChecks {
     while (this.#checks.has(id)) {
       const info = await inspect(id).catch(() => null)
       if (!info?.State.Running || info.State.Health?.Status !== 'starting') return
-      if (clock.monotonicMs() - startedMs >= (info.Config.Healthcheck?.StartPeriod ?? 0) / 1e6)
+      if (clock.monotonicMs() - startedMs >= (info.Config.Healthcheck?.StartPeriod ?? 0) / 1e6) {
         return
+      }
       check.hasPassed = await this.#passes(info).catch(() => false)
       if (check.hasPassed) return onPassed(id)
       await sleep(clock, check.intervalMs)

@@ -45,8 +45,9 @@ export class ProcessAccess implements TaskAccess {
     const refusal = this.#refusalOf(spec)
     if (refusal !== null) throw new MeshError({ code: 'engine/refused', ...refusal })
     const cwd = resolve(request.settings.Dir ?? '', spec.WorkingDir)
-    if ((await stat(cwd).catch(() => null))?.isDirectory() !== true)
+    if ((await stat(cwd).catch(() => null))?.isDirectory() !== true) {
       throw engineFault('engine/refused', `no such directory: ${cwd}`)
+    }
     if (ended.aborted || signal.aborted) throw taskNotRunning()
     const env = taskEnvironment({ ...request, env: [...request.env, ...spec.Env] }, baseEnv)
     // The shell that runs the command gives the exit codes 126 and 127.
@@ -106,8 +107,9 @@ export class ProcessAccess implements TaskAccess {
         hint: sessionRemedies.allowCommands,
       }
     }
-    if (Terminal !== null)
+    if (Terminal !== null) {
       return { reason: 'the process runtime has no terminals', hint: sessionRemedies.omitTerminal }
+    }
     if (User === '') return null
     return { reason: 'the process runtime cannot change the user', hint: sessionRemedies.omitUser }
   }

@@ -203,8 +203,9 @@ export class ProcessEngine implements ContainerEngine {
 
   #get(id: string): ProcessContainer {
     const container = this.#containers.get(id)
-    if (container === undefined)
+    if (container === undefined) {
       throw engineFault('engine/no-such-container', `no such container: ${id}`)
+    }
     return container
   }
 

@@ -133,8 +133,9 @@ export class SocketRelay {
    */
   async observe(containers: readonly { Id: string; Labels: Labels }[]): Promise<string[]> {
     const lost = new Set(await this.#observeUsers(containers))
-    for (const { Id, Labels } of containers)
+    for (const { Id, Labels } of containers) {
       if (await this.#hasOldEngineSocket(Labels)) lost.add(Id)
+    }
     return [...lost]
   }
 

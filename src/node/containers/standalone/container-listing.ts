@@ -137,8 +137,9 @@ function wayTo(
   )
   const [address] = [...chosen, ...addresses.values()]
   // A container has no address between two restarts.
-  if (address === undefined)
+  if (address === undefined) {
     return container.State === 'restarting' ? {} : { obstacle: 'no-network' }
+  }
   if (chosen.length > 0) return { address }
   const isAmbiguous = addresses.size > 1
   return {

@@ -89,8 +89,9 @@ export class ContainerReporter implements Disposable {
 
   #syncAfter(delayMs: number): void {
     this.#cancelRecheck()
-    if (!this.#isClosed)
+    if (!this.#isClosed) {
       this.#cancelRecheck = this.#deps.clock.after(delayMs, () => void this.#loop.run())
+    }
   }
 
   async #sync(): Promise<void> {
@@ -119,8 +120,9 @@ export class ContainerReporter implements Disposable {
     const wanted = new Map<RecordKey, unknown>(
       [...records].map(([id, record]) => [`${edgeContainerPrefix}${id}`, record]),
     )
-    for (const key of this.#published.keys())
+    for (const key of this.#published.keys()) {
       if (key !== listedRecordKey && !wanted.has(key)) this.#publish(key, null)
+    }
     const refused = [...wanted].filter(([key, record]) => !this.#publish(key, record))
     this.#publish(listedRecordKey, omitted + refused.length)
   }

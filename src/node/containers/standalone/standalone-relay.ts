@@ -199,8 +199,9 @@ export class StandaloneRelay implements Disposable {
         Source && dirname(Source) === this.#mounts ? Source : [],
       )
     const users = all.filter((container) => linksOf(container).length > 0)
-    for (const id of this.#restarts.keys())
+    for (const id of this.#restarts.keys()) {
       if (!users.some(({ Id }) => Id === id)) this.#restarts.delete(id)
+    }
     if (users.length === 0) {
       this.#detached = []
       return this.#queue.run(() => this.#stopUnused())
@@ -262,8 +263,9 @@ export class StandaloneRelay implements Disposable {
   }
 
   #setError(reason: string): void {
-    if (reason !== this.#error)
+    if (reason !== this.#error) {
       this.#deps.log.warn({ reason }, 'the Docker socket of a container cannot lead to meshd')
+    }
     this.#error = reason
   }
 }

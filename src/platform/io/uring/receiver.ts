@@ -105,8 +105,9 @@ export class Receiver {
 
   /** Once all received data is delivered, receives more or reports EOF. */
   advance(connection: RingConnection): void {
-    if (connection.isDetached || isDeliveryPaused(connection) || connection.pending.length > 0)
+    if (connection.isDetached || isDeliveryPaused(connection) || connection.pending.length > 0) {
       return
+    }
     if (!connection.hasEof) {
       if (!connection.isReceiving && !connection.isAwaitingBuffer) this.receive(connection)
       return

@@ -452,7 +452,8 @@ export class RingLoop implements Loop, RingEvents {
 
   #enableKeepAlive(conn: Conn, probes: KeepAlive): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null && connection.fd >= 0)
+    if (connection !== null && connection.fd >= 0) {
       this.#sockets.enableKeepAlive(connection.fd, probes)
+    }
   }
 }

@@ -59,8 +59,9 @@ export class Sender {
     for (let at = 0; at < this.#sendingCount; at++) {
       const connection = this.#sending[at]
       if (connection === undefined || !connection.isSending || connection.isClosed) continue
-      if (connection.hasWorkAfterSend || this.#deps.batcher.hasWaitingOwner(connection.sendQueue))
+      if (connection.hasWorkAfterSend || this.#deps.batcher.hasWaitingOwner(connection.sendQueue)) {
         return true
+      }
     }
     return false
   }
@@ -144,8 +145,9 @@ export class Sender {
     if (!connection.isFinRequested || connection.hasSentFin) return
     connection.hasSentFin = true
     // After the peer's FIN, the close that follows sends ours, unless a reset is to follow instead.
-    if (!connection.isEofDelivered || connection.isDetached)
+    if (!connection.isEofDelivered || connection.isDetached) {
       this.#deps.sockets.shutdownWrite(connection.fd)
+    }
     this.#deps.onFinSent(connection)
   }
 }
@@ -203,8 +205,9 @@ export class SendBatcher {
 
   /** Whether the owner of a queued slab is blocked until it is sent. */
   hasWaitingOwner(queue: SliceQueue): boolean {
-    for (let at = 0; at < queue.count; at++)
+    for (let at = 0; at < queue.count; at++) {
       if (this.#slabs.hasWaitingOwner(queue.slab(at))) return true
+    }
     return false
   }
 

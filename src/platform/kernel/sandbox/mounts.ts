@@ -72,8 +72,9 @@ export function writeOnlyTo(folders: readonly string[], devices: readonly string
     restrict(AT_FDCWD, '/', MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV)
     return clones
   })
-  for (const { path, fd } of kept ?? [])
+  for (const { path, fd } of kept ?? []) {
     rawSyscall('move_mount', fd, '', AT_FDCWD, path, MOVE_MOUNT_F_EMPTY_PATH)
+  }
   return kept !== null
 }
 

@@ -82,8 +82,9 @@ export class TlsServerContext extends EdgeContext {
     calls.SSL_CTX_set_num_tickets(pointer, 1n)
     calls.SSL_CTX_callback_ctrl(pointer, SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB, callbacks.ticketKey)
     calls.SSL_CTX_set_alpn_select_cb(pointer, callbacks.selectProtocol, 0n)
-    if (options.isTls13Only)
+    if (options.isTls13Only) {
       calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
+    }
     if (options.clientAuth) this.#requestCertificates(options.clientAuth)
     this.useKeyPair(options.chainPem, options.keyPem)
   }

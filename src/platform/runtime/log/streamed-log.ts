@@ -45,8 +45,9 @@ export class StreamedLog {
   write(lines: readonly LogFields[]): Promise<void> {
     const { name, area, message, format, nameOf } = this.#options
     const base = name === '' ? { area } : { hostname: name, area }
-    for (const fields of lines)
+    for (const fields of lines) {
       this.#logger.info({ ...base, ...withNames(fields, nameOf) }, message)
+    }
     const texts = this.#lines.map((line) => (format === 'json' ? line : formatPrettyLine(line)))
     this.#lines = []
     this.#written = this.#written.then(() => this.#writeAll(texts))

@@ -153,8 +153,9 @@ function describe(response: ReceivedResponse): Observation {
     seen[key] = seen[key] === undefined ? text : `${seen[key]}, ${text}`
   }
   const addFields = (prefix: string, raw: readonly string[]): void => {
-    for (let at = 0; at < raw.length; at += 2)
+    for (let at = 0; at < raw.length; at += 2) {
       add(`${prefix}${raw[at]?.toLowerCase()}`, `${raw[at]}: ${raw[at + 1]}`)
+    }
   }
   if (reason !== undefined) add('client reason', reason)
   // Whether Traefik sends 100 once or twice depends on timing.

@@ -30,8 +30,9 @@ export async function startServers(): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'applications-'))
   // The workers of Apache and nginx are not root.
   chmodSync(dir, 0o755)
-  for (const file of ['report.php', 'report.py'])
+  for (const file of ['report.php', 'report.py']) {
     copyFileSync(join(import.meta.dirname, file), join(dir, file))
+  }
   writeFileSync(join(dir, 'file.txt'), '0123456789'.repeat(20_000))
   writeFileSync(join(dir, 'apache.conf'), apacheConfig(dir))
   writeFileSync(join(dir, 'nginx.conf'), nginxConfig(dir))

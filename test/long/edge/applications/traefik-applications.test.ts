@@ -88,8 +88,9 @@ async function compare(pair: ProxyPair, comparison: Comparison): Promise<string[
   const host = `${route}.${service}.test`
   let theirs = await observe(pair.traefik, protocol, host, parts)
   // On a busy machine, Traefik has cut a response that it otherwise delivers. The edge gets no second try.
-  if (theirs['client status'] === 'broken')
+  if (theirs['client status'] === 'broken') {
     theirs = await observe(pair.traefik, protocol, host, parts)
+  }
   const ours = await observe(pair.meshd, protocol, host, parts)
   const isOwn = ours['client x-request-id'] !== undefined
   const isComparable = theirs['client status'] === ours['client status'] && !isOwn

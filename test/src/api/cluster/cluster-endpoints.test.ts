@@ -347,8 +347,9 @@ test('a worker serves the system endpoints, and names the managers for all other
     assert.equal(response.status, 503, path)
     const message = errorTextOf(response.json)
     assert.match(message, /not a swarm manager/)
-    for (const host of ['127.0.0.1', '127.0.0.2'])
+    for (const host of ['127.0.0.1', '127.0.0.2']) {
       assert.ok(message.includes(`${host}:2377`), message)
+    }
   }
   assert.equal((await server.call('POST', '/services/create', webSpec)).status, 503)
 })

@@ -81,6 +81,7 @@ test("a manager's address may have Swarm's tcp:// scheme, and no other", () => {
   const parse = (...RemoteAddrs: string[]) =>
     parseJoinRequest({ JoinToken, RemoteAddrs }).RemoteAddrs
   assert.deepEqual(parse('tcp://a:1', 'tcp://b', '[::1]'), ['a:1', 'b', '[::1]'])
-  for (const text of ['http://a:1', 'a:x', 'a:0', ''])
+  for (const text of ['http://a:1', 'a:x', 'a:0', '']) {
     assert.throws(() => parse(text), /invalid remote address/)
+  }
 })

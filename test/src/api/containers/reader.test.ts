@@ -14,8 +14,9 @@ test('a reader gets no output of a health check, with or without an overlay netw
   const caller = { kind: 'local' } as const
   await using server = await startApi({ engine: dockerAt(engine.socketPath) }, { caller })
   engine.responses.set('GET /networks', [])
-  for (const path of ['json', 'json/'])
+  for (const path of ['json', 'json/']) {
     engine.responses.set(`GET /containers/a/${path}`, containerWith('canary'))
+  }
   const reader = await userCallerOf(server, 'reader')
   const deployer = await userCallerOf(server, 'deployer')
   const paths = ['/containers/a/json', '/v1.41/containers/a/json?size=1', '/containers/a/json/']
@@ -25,8 +26,9 @@ test('a reader gets no output of a health check, with or without an overlay netw
       [deployer, 'canary'],
     ] as const) {
       Object.assign(caller, user)
-      for (const path of paths)
+      for (const path of paths) {
         assert.deepEqual((await server.call('GET', path)).json, containerWith(output), path)
+      }
     }
     await server.call('POST', '/networks/create', { Name, Driver: 'overlay' })
   }

@@ -37,8 +37,9 @@ test('only an admin chooses a node, with valid options, once every node runs 0.8
     ['edge update --containers-opt network=proxy', /needs --containers-add/],
     ['edge update --containers-add nowhere', /nowhere/],
     [`edge update --containers-add ${other.name}`, /runs tasks as processes/],
-  ] as const)
+  ] as const) {
     assert.match((await run(api, line)).err, error)
+  }
   assert.equal(chosenOf(api), undefined)
 
   await succeeded(
@@ -47,8 +48,9 @@ test('only an admin chooses a node, with valid options, once every node runs 0.8
   const chosen = [{ Node: id, Network: 'proxy', Constraints: 'Label("a","b")' }]
   const admin = await userCallerOf(api, 'admin')
   Object.assign(caller, await userCallerOf(api, 'deployer'))
-  for (const line of [add, `edge update --containers-rm ${name}`])
+  for (const line of [add, `edge update --containers-rm ${name}`]) {
     assert.match((await run(api, line)).err, /only an admin/)
+  }
   await succeeded(run(api, 'edge update --redirect-https'))
   assert.deepEqual(chosenOf(api), chosen)
   Object.assign(caller, admin)

@@ -388,8 +388,9 @@ test('the deploy and doctor name the ways past a client certificate', async () =
   const change = '--publish-add 8080:80 --label-add mesh.route=b.test:80'
   const { err } = await run(api, `service update --detach ${change} web`)
   const routes = examineRoutes(api.mesh.view(), new Map(), api.mesh.nodeIds[0] ?? assert.fail())
-  for (const text of [err, routes?.conflicts.join() ?? ''])
+  for (const text of [err, routes?.conflicts.join() ?? '']) {
     assert.match(text, /port 80 is published.*reaches the tasks of router web without/s)
+  }
 })
 
 test("the access log goes either to its file or to the node's log", async () => {

@@ -83,8 +83,9 @@ test('a push that is cut off shows nothing, and keeps its complete layers', asyn
   const { client } = cluster
   const [base, top] = first.layers
   assert.ok(base && top)
-  for (const blob of [first.config, base])
+  for (const blob of [first.config, base]) {
     await client.uploadBlob(blobOf(blob).Digest, compressed(blob))
+  }
   const body = new PassThrough()
   const upload = client.uploadBlob(blobOf(top).Digest, body)
   body.write(zstdCompressSync(top).subarray(0, 5))
@@ -205,11 +206,12 @@ test('an image that no node can run is refused, and one for some nodes gets a wa
     body: { Config: blobOf(arm.config).Digest },
   })
   assert.match(String(Warnings), /cannot run on n\d, n\d and n\d$/)
-  for (const Name of ['App', `app@${blobOf(arm.config).Digest}`, 'meshd/whoami', 'a'.repeat(201)])
+  for (const Name of ['App', `app@${blobOf(arm.config).Digest}`, 'meshd/whoami', 'a'.repeat(201)]) {
     await assert.rejects(
       client.call('POST /mesh/images/validate', { body: { ...offer, Name } }),
       refusal(400, /cannot push an image as/),
     )
+  }
 })
 
 test('a removal frees a name and its earlier pushes, but takes no image from a service', async () => {

@@ -94,8 +94,9 @@ test('the URL of a known service selects its format', () => {
     'https://example.com/discord.com/a': 'json',
     'https://example.com/hooks/meshd': 'json',
   }
-  for (const [url, format] of Object.entries(formats))
+  for (const [url, format] of Object.entries(formats)) {
     assert.equal(formatOf(new URL(url), undefined), format, url)
+  }
 })
 
 test('a wrong URL of a mail server is refused with the reason, and is not quoted', async () => {
@@ -125,8 +126,9 @@ test('the format and the name follow from the URL, and only its domain is shown'
     'https://discord.com/api/webhooks/1/MARKER/slack',
     'https://ntfy.sh/MARKER',
     'https://me:MARKER@marker.example.com:8443/?MARKER',
-  ])
+  ]) {
     await outputOf(api.notify('add', url))
+  }
   const listed = await outputOf(api.notify('ls', '--format', '{{.Name}} {{.Format}} {{.Address}}'))
   assert.deepEqual(listed.trim().split('\n').sort(), [
     'json json https://*.example.com:8443',
@@ -167,8 +169,9 @@ test('a failing receiver shows in ls and doctor, and nothing repeats its URL', a
   seen.push(...(await findings()))
   assert.match(seen.at(-1) ?? '', /receiver hook .* fail since .*302 Found/)
 
-  for (const path of ['/mesh/audit', '/mesh/debug/state', '/events?since=1&until=0s', '/metrics'])
+  for (const path of ['/mesh/audit', '/mesh/debug/state', '/events?since=1&until=0s', '/metrics']) {
     seen.push((await api.call('GET', path)).text)
+  }
   seen.push(JSON.stringify(project(api.mesh.view().catalog, api.mesh.self)))
   assert.match(seen.join('\n'), /create receiver hook/)
   assert.doesNotMatch(seen.slice(1).join('\n'), /MARKER|whsec_/)

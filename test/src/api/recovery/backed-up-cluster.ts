@@ -35,8 +35,9 @@ function fakeRestic(
     void to.write(await readFile(id))
   const snapshots: Restic['snapshots'] = async (query) => {
     const all = await list()
-    for (const { id, isDamaged } of all)
+    for (const { id, isDamaged } of all) {
       if (isDamaged) query?.onUnreadable?.(id.slice(0, 8), 'invalid data')
+    }
     return all.filter(({ isDamaged }) => !isDamaged)
   }
   return { snapshots, sizeOf: async () => 0, readFile, copyFile } as unknown as Restic

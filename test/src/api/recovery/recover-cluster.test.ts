@@ -30,8 +30,9 @@ async function loseCluster(
   lost.addBackups('offsite', 'data', [], { Requested: ['backup'] })
   await lost.createDatabase('data')
   await lost.meshctl('notify', 'add', 'https://example.com/hook')
-  for (const name of ['n2', 'n3'])
+  for (const name of ['n2', 'n3']) {
     await lost.meshctl('node', 'update', '--label-add', `was=${name}`, name)
+  }
   await more?.(lost)
   const state = takeSnapshot(lost.api.mesh.view().catalog, { clusterId: 'lost', takenAtMs: 0 })
   // Fake clusters generate the same ids.
@@ -97,8 +98,9 @@ test('a recovery goes on when the leader is lost between its writes', async () =
   const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }
   mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
   const stopWatching = mesh.watchCatalog(({ reset, upserts }) => {
-    if (!reset && upserts.some(({ kind }) => kind === 'volume'))
+    if (!reset && upserts.some(({ kind }) => kind === 'volume')) {
       mesh.fault = new MeshError({ code: 'raft/no-leader' })
+    }
   })
   const onError = (): void => {
     if (mesh.fault === null) return

@@ -129,8 +129,9 @@ test('without a choice, a lost volume does not return to a backup that is older 
 
 test('the data of a former home is taken where it is, in an epoch after its own', async () => {
   await using cluster = await startDatabase()
-  for (const name of ['data', 'wal'])
+  for (const name of ['data', 'wal']) {
     cluster.report(2, name, { hasData: true, marker: { id: name.padEnd(25, '0'), epoch: 4 } })
+  }
   await cluster.start({ From: 'n3' })
   const adopted = { Home: cluster.node(2), Epoch: 5, Setup: 'as-is' }
   assert.partialDeepStrictEqual(cluster.volumes(), [adopted, adopted])
@@ -207,8 +208,9 @@ test('a partner that a former home has left empty returns as empty, unless its d
 test('a single volume of a task is restored only on the node that has the others', async () => {
   await using cluster = await startDatabase()
   cluster.report(2, 'data', { hasData: true, marker: markerOf('data') })
-  for (const flags of [['--empty'], ['--from', 'n3', '--only']])
+  for (const flags of [['--empty'], ['--from', 'n3', '--only']]) {
     assert.match((await cluster.restore(...flags, '--node', 'n3')).err, /uses volume wal on n2/)
+  }
   await cluster.start({ From: 'n3', Only: true })
   assert.equal(cluster.volumes()[0]?.Transfer?.To, cluster.node(1))
 })
@@ -242,6 +244,7 @@ test('the way to load a dump empties every volume for which it stands, while the
   await using cluster = await startDatabase()
   const snapshots = [snapshotOf('a', 1, 'dump')]
   for (const name of ['data', 'wal']) cluster.addBackups('offsite', name, snapshots)
-  for (const text of [(await cluster.restore()).err, cluster.advice()])
+  for (const text of [(await cluster.restore()).err, cluster.advice()]) {
     assert.match(text, /service stop db.*data --empty.*wal --empty.*service start db/)
+  }
 })

@@ -134,8 +134,9 @@ test('an update with earlier data is refused, unless the services rolled back to
   using client = clientOf(server)
   const id = await create(server, 'config', 'c')
   const Configs = [{ ConfigID: id, ConfigName: 'c', File: fileAt('/c') }]
-  for (const name of ['a', 'b'])
+  for (const name of ['a', 'b']) {
     await client.call('POST /services/create', { body: serviceWith(name, { Configs }) })
+  }
   await client.call('POST /mesh/configs/put', { body: { Spec: { Name: 'c', Data: btoa('two') } } })
   const update = async (text: string): Promise<string> => {
     const { ID, Version } = await client.call('GET /configs/{}', 'c')
@@ -187,8 +188,9 @@ test('refuses to remove a secret in use, and to roll back to a removed one', asy
   await using server = await startApi()
   using client = clientOf(server)
   const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
-  for (const name of ['a', 'b'])
+  for (const name of ['a', 'b']) {
     await client.call('POST /services/create', { body: serviceWith(name, { Secrets }) })
+  }
   const refused = await server.call('DELETE', '/secrets/pw')
   assert.match(
     statusOf(refused),
@@ -245,8 +247,9 @@ test('a rotation adds a version under the same name, and updates its users', asy
   using client = clientOf(server)
   const first = await create(server, 'secret', 'pw')
   const Secrets = [secretAt(first, 'pw')]
-  for (const name of ['web', 'kept'])
+  for (const name of ['web', 'kept']) {
     await client.call('POST /services/create', { body: serviceWith(name, { Secrets }) })
+  }
   const idIn = async (name: string) =>
     (await client.call('GET /services/{}', name)).Spec.TaskTemplate.ContainerSpec.Secrets?.[0]
       ?.SecretID
@@ -323,10 +326,11 @@ test('the largest config rotates within the size of a Raft entry', async () => {
     return propose(changes, options)
   }
   const Labels = { padding: 'x'.repeat(250_000) }
-  for (const fill of 'ab')
+  for (const fill of 'ab') {
     await client.call('POST /mesh/configs/put', {
       body: { Spec: { Name: 'c', Labels, Data: bytes(1_023_999, fill) } },
     })
+  }
   assert.equal((await client.call('GET /configs/{}', 'c')).Spec.Data, bytes(1_023_999, 'b'))
 })
 

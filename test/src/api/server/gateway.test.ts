@@ -371,8 +371,9 @@ test('a locked manager still passes calls and upgrades to its engine', async (t)
   assert.equal((await get('/containers/json')).status, 200)
   assert.match((await get('/info')).text, /overlay2.*"locked"/)
   assert.equal((await get('/services')).status, 503)
-  for (const path of ['/containers/prune', '/v1.41/volumes/prune'])
+  for (const path of ['/containers/prune', '/v1.41/volumes/prune']) {
     assert.equal((await callApi(socketPath, { method: 'POST', path })).status, 503, path)
+  }
   assert.match(
     await rawRequest(socketPath, upgradeOf('/containers/missing/attach')),
     /^HTTP\/1\.1 404 /,

@@ -49,8 +49,9 @@ test('accepts the supported container fields', () => {
     { Image: '[::1]:5000/web' },
     { Isolation: 'default', Secrets: [], Configs: null, DNSConfig: {} },
   ]
-  for (const input of fields)
+  for (const input of fields) {
     assert.equal(decodeContainer(input), 'accepted', JSON.stringify(input))
+  }
 })
 
 test('rejects unsupported fields by name with 501', () => {

@@ -116,8 +116,9 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
 test('flags after the command belong to the command', async () => {
   assert.equal((await exec('web printf %s, -it -e --help -- -H')).out, '-it,-e,--help,--,-H,')
   assert.equal((await exec('web -e A=1 -w /usr -- sh -c', 'echo $A $PWD')).out, '1 /usr\n')
-  for (const line of ['web', 'web --', 'web --wrong ls', '-it web sh'])
+  for (const line of ['web', 'web --', 'web --wrong ls', '-it web sh']) {
     assert.equal((await exec(line)).code, 2, line)
+  }
 })
 
 test('exec passes on binary input and its end, both outputs and the exit code', async () => {
@@ -151,8 +152,9 @@ test('a reader that waits stops the command, and a session outlasts any quiet ti
   const stdin = command.openStdin()
   const size = 8 << 20
   let sent = 0
-  for (let at = 0; at < size; at += 1 << 16)
+  for (let at = 0; at < size; at += 1 << 16) {
     stdin.write(Buffer.alloc(1 << 16), () => (sent += 1 << 16))
+  }
   stdin.end()
   for (let second = 0; second < 90; second++) {
     clock.advance(1000)
@@ -273,8 +275,9 @@ test('port-forward carries several connections, with half-close and resets', asy
   const { id } = taskIn(2)
   const payloads = Array.from({ length: 4 }, () => randomBytes(15e5))
   const echoes = await Promise.all(payloads.map((payload) => sendAndRead(port, payload)))
-  for (const [at, payload] of payloads.entries())
+  for (const [at, payload] of payloads.entries()) {
     assert.ok(echoes[at]?.equals(Buffer.concat([Buffer.from(id), payload])))
+  }
   const dial = () => connect({ host: '127.0.0.1', port, allowHalfOpen: true })
   const halfClosed = dial()
   halfClosed.resume().write('end')
@@ -298,11 +301,12 @@ test('a lost session resets its connections, and port-forward opens a new one', 
 })
 
 test('the shell completes the names of services', async () => {
-  for (const command of [['exec', '-it'], ['port-forward']])
+  for (const command of [['exec', '-it'], ['port-forward']]) {
     assert.match(
       (await meshctl(manager.socketPath, ['__complete', '--', ...command, 'w'])).out,
       /^web\b/,
     )
+  }
 })
 
 test("port-forward does not reach another program's port, and explains a bad local one", async (t) => {
@@ -318,8 +322,9 @@ test("port-forward does not reach another program's port, and explains a bad loc
     (await run(`${port}:80`)).err,
     /cannot listen on 127\.0\.0\.1:\d+\nwhy: .*EADDRINUSE/,
   )
-  for (const ports of ['0', '80:', '70000:80', '53/udp', '1:example.com:80'])
+  for (const ports of ['0', '80:', '70000:80', '53/udp', '1:example.com:80']) {
     assert.equal((await run(ports)).code, 2, ports)
+  }
 })
 
 test('port-forward follows a replaced task, and ends when the service is removed', async () => {

@@ -41,8 +41,9 @@ test('promote and preview need a canary', async () => {
   await using api = await startApi()
   const spec = { Name: 'web', Labels: { 'mesh.canary': 'auto' }, ...container({}) }
   assert.equal((await api.call('POST', '/services/create', spec)).status, 201)
-  for (const action of ['promote', 'preview'])
+  for (const action of ['promote', 'preview']) {
     assert.equal((await api.call('POST', `/services/web/${action}`)).status, 409)
+  }
 })
 
 test('a deploy says what a canary does not judge', async () => {

@@ -255,8 +255,10 @@ test('a snapshot of a canary restores the stable version', async () => {
   const objects = cluster.catalog.list('service')
   await cluster.call('DELETE', '/services/web')
   const snapshot = { clusterId: 'c', objects } as unknown as Parameters<typeof planRestore>[1]
-  for (const batch of planRestore(cluster.catalog, snapshot, { clusterId: 'c', nowMs: 0 }).batches)
+  for (const batch of planRestore(cluster.catalog, snapshot, { clusterId: 'c', nowMs: 0 })
+    .batches) {
     cluster.apply(batch)
+  }
   cluster.converge()
   assert.deepEqual(
     cluster.running.map(({ spec }) => spec.image),

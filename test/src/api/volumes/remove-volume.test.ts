@@ -196,8 +196,9 @@ test('while the home is down, the newest copy goes only with --force and by its 
   const { text } = await cluster.api.call('DELETE', '/volumes/v1')
   assert.match(text, /restore v1 --from n1\/old-/)
   assert.doesNotMatch(text, /volume rm/)
-  for (const reference of ['v1@n1', `v1@n1/${old}`])
+  for (const reference of ['v1@n1', `v1@n1/${old}`]) {
     assert.match((await cluster.meshctl('volume', 'rm', reference)).err, /newest[^]*--force/)
+  }
   const { err } = await succeeded(cluster.meshctl('volume', 'rm', '--force', 'v1'))
   assert.match(err, /n1 still has data in a volume v1 \(n1\/old-/)
   assert.match((await cluster.meshctl('volume', 'rm', '--force', 'v1')).err, /the node is down/)
@@ -211,7 +212,8 @@ test('the name of a node takes neither the live copy nor folders with different 
   cluster.addCopy(1, 'v1', { folders: [kept] })
   assert.match((await cluster.meshctl('volume', 'rm', '-f', 'v1@n1')).err, /is the live copy/)
   assert.match((await cluster.meshctl('volume', 'rm', 'v1@n2')).err, /different data[^]*n2\/kept-/)
-  for (const folder of [old, '_data', '../other'])
+  for (const folder of [old, '_data', '../other']) {
     assert.equal((await cluster.meshctl('volume', 'rm', `v1@n2/${folder}`)).code, 3)
+  }
   assert.deepEqual(cluster.names, [['v1'], ['v1'], []])
 })

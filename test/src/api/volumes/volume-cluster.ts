@@ -43,8 +43,9 @@ function respond({ root, volumes, containers }: EngineContent, route: string): [
   if (kind === 'containers') return [containers.delete(name) ? 204 : 404]
   if (kind === 'volumes' && volumes.get(name)?.isBusy) return [500, { message: 'busy' }]
   if (kind === 'volumes') return [isUsed(name) ? 409 : volumes.delete(name) ? 204 : 404]
-  if (route === 'GET /containers/json')
+  if (route === 'GET /containers/json') {
     return [200, [...containers].map(([Id, it]) => ({ ...it, Id, Names: [`/${Id}`] }))]
+  }
   if (route === 'POST /volumes/prune') return [200, { VolumesDeleted: ['by the engine'] }]
   const Volumes = [...volumes]
     .filter(([Name]) => !isUsed(Name))

@@ -72,6 +72,7 @@ test('a create, an update and a scale warn if tasks would not run alone on their
     ['nas,volume-driver=other', ...two],
     ['site,readonly', '--update-order', 'start-first'],
   ] as const
-  for (const [at, [source, ...flags]] of harmless.entries())
+  for (const [at, [source, ...flags]] of harmless.entries()) {
     assert.equal((await cluster.createService(`s${at}`, source, ...flags)).err, '', source)
+  }
 })

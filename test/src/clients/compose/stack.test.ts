@@ -81,11 +81,12 @@ privileged: true`
       'unless-stopped': { Condition: 'any' },
       'on-failure:3': { Condition: 'on-failure', MaxAttempts: 3 },
     }
-    for (const [restart, policy] of Object.entries(cases))
+    for (const [restart, policy] of Object.entries(cases)) {
       assert.deepEqual(
         specOf(load(withService(`restart: ${restart}`))).TaskTemplate.RestartPolicy,
         policy,
       )
+    }
   })
 
   test('a service that is awaited until it completes is a job that is not retried', () => {

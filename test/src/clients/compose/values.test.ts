@@ -140,8 +140,9 @@ describe('ports', () => {
     assert.deepEqual(serviceOf(read('ports: [8000-8002:80]'))['ports'], [
       { mode: 'ingress', protocol: 'tcp', published: '8000-8002', target: 80 },
     ])
-    for (const port of ['8000-8002:80-81', '70000:80', 'x', 'host:1:2', '80/icmp'])
+    for (const port of ['8000-8002:80-81', '70000:80', 'x', 'host:1:2', '80/icmp']) {
       assertMessages(read(`ports: ["${port}"]`).errors(), /^1\.yml:4: services\.a\.ports\[0\]: /)
+    }
   })
 
   test('a host address is never widened', () => {
@@ -149,8 +150,9 @@ describe('ports', () => {
       ['127.0.0.1:8080:80', '127.0.0.1'],
       ['[::1]:8080:80', '::1'],
       ['::1:8080:80', '::1'],
-    ])
+    ]) {
       assert.equal(specOf(read(`ports: ["${port}"]`)).Labels?.['mesh.ingress.8080.listen'], address)
+    }
     const dynamic = read('ports: ["127.0.0.1::80"]')
     assert.equal(dynamic.convert(), null)
     assertMessages(dynamic.errors(), /^1\.yml:4: .*needs a published port/)
@@ -196,8 +198,9 @@ describe('units, modes and volumes', () => {
       '1w': '168h0m0s',
       '20ms': '20ms',
     }
-    for (const [text, printed] of Object.entries(cases))
+    for (const [text, printed] of Object.entries(cases)) {
       assert.equal(serviceOf(read(`stop_grace_period: ${text}`))['stop_grace_period'], printed)
+    }
     assertMessages(read('stop_grace_period: 10').errors(), /must be a duration/)
   })
 
@@ -209,8 +212,9 @@ describe('units, modes and volumes', () => {
       '512m': 2 ** 29,
       1000: 1000,
     }
-    for (const [text, bytes] of Object.entries(cases))
+    for (const [text, bytes] of Object.entries(cases)) {
       assert.equal(serviceOf(read(`mem_limit: ${text}`))['mem_limit'], String(bytes))
+    }
     assertMessages(read('mem_limit: 1Gi').errors(), /must be a size/)
   })
 

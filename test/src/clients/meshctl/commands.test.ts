@@ -343,8 +343,9 @@ test('suggests the full name of a service, and the noun of a command', async () 
   const errorOf = async (...args: string[]) => (await meshctl(server.socketPath, args)).err
   await errorOf('service', 'create', '-d', '--name', 'shop_web', 'img')
   for (const verb of ['logs', 'restart']) {
-    for (const name of ['web', 'shop', 'shop-web'])
+    for (const name of ['web', 'shop', 'shop-web']) {
       assert.match(await errorOf('service', verb, name), /did you mean shop_web\?/)
+    }
   }
   assert.match(await errorOf('logs', '-f', 'web'), /`meshctl service logs` or `meshctl stack logs`/)
 })

@@ -79,8 +79,9 @@ test('a login that cannot be read leaves the stored credentials alone', async (t
     garbled: 'echo password',
     empty: 'echo credentials not found in native keychain; exit 1',
   }
-  for (const [name, script] of Object.entries(helpers))
+  for (const [name, script] of Object.entries(helpers)) {
     writeFileSync(join(dir, `docker-credential-${name}`), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  }
   const deployWith = async (config: string): Promise<[isStored: boolean, hasWarned: boolean]> => {
     writeFileSync(join(dir, 'config.json'), config)
     const file = 'services: {a: {image: "registry.test/a:1"}}'
@@ -93,8 +94,9 @@ test('a login that cannot be read leaves the stored credentials alone', async (t
     return [stored !== undefined, err.includes('cannot be read')]
   }
   assert.deepEqual(await deployWith('{"credsStore":"good"}'), [true, false])
-  for (const name of ['locked', 'garbled', 'missing'])
+  for (const name of ['locked', 'garbled', 'missing']) {
     assert.deepEqual(await deployWith(`{"credsStore":"${name}"}`), [true, true], name)
+  }
   assert.deepEqual(await deployWith('{"auths": password'), [true, true])
   assert.deepEqual(await deployWith('{"credsStore":"empty"}'), [false, false])
 })
@@ -322,8 +324,9 @@ test('a file from outside the project and a mount of a system folder get a warni
   const dir = realpathSync(mkdtempSync(join(tmpdir(), 'stack-')))
   t.after(() => rmSync(dir, { recursive: true }))
   mkdirSync(join(dir, 'app'))
-  for (const file of ['app/own.env', 'app.env', 'key', 'given.env'])
+  for (const file of ['app/own.env', 'app.env', 'key', 'given.env']) {
     writeFileSync(join(dir, file), 'A=1')
+  }
   symlinkSync('../key', join(dir, 'app/link'))
   const mounts = ['/:/host:ro', '/var/run:/r', '/var/run/docker.sock:/s', '/etc/localtime:/t']
   const service = {

@@ -27,8 +27,9 @@ interface PickRequest {
 function pickHost(input: PickRequest): Endpoint | null {
   const picker = new HostPicker({ costOf: input.cost }, input.random)
   picker.begin(localNode, input)
-  for (const each of input.endpoints)
+  for (const each of input.endpoints) {
     picker.offer(each, input.ejected.has(each.task) ? 'refusal' : null)
+  }
   return picker.pick(input.source, input.sequence)
 }
 

@@ -12,8 +12,9 @@ test('the callers through a relay cannot crowd out its own call-backs', () => {
   const countTaken = (caller: string): number => {
     const before = dials
     const parties = { node: nodeId(caller), relay: nodeId('relay'), port: 'control' } as const
-    for (let at = 0; at < 2 * maxDaemonCalls.control; at++)
+    for (let at = 0; at < 2 * maxDaemonCalls.control; at++) {
       callee.dialBack({ ...parties, affinity: 0, token: createToken() }, address, address)
+    }
     return dials - before
   }
   assert.deepEqual(['a', 'b', 'c', 'relay'].map(countTaken), [384, 192, 0, 384])

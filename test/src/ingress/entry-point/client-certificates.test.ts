@@ -69,8 +69,9 @@ test('a connection that began with another name, or with none, gets 421', async 
   }
   const { statusOf } = openHttp2(t, proxy, 'open.test')
   const statuses = []
-  for (const name of ['open', 'strict', 'optional', 'never', 'strict', 'open'])
+  for (const name of ['open', 'strict', 'optional', 'never', 'strict', 'open']) {
     statuses.push(await statusOf(`${name}.test`))
+  }
   assert.deepEqual(statuses, [200, 421, 421, 200, 421, 200])
   assert.equal((await getOnce(proxy, 'strict.test', clients.bob, 'open.test')).status, 421)
 })
@@ -111,8 +112,9 @@ test('options apply to the whole host, also by a wildcard or a pattern', async (
 
 test('the default options apply to every name without others', async (t) => {
   const proxy = addressOf(await startEdge(t, dynamicFile({ options: { default: strict } })))
-  for (const name of ['open.test', 'unknown.test', ''])
+  for (const name of ['open.test', 'unknown.test', '']) {
     assert.equal((await getOnce(proxy, name, {}, 'open.test')).status, 0, name)
+  }
   assert.equal((await getOnce(proxy, '', clients.bob, 'open.test')).status, 200)
   assert.equal((await getOnce(proxy, 'never.test')).status, 200)
   assert.equal((await getOnce(proxy, 'never.test', {}, 'open.test')).status, 421)
@@ -144,8 +146,9 @@ test('options that are missing, or whose CA is missing or damaged, admit no clie
     default: { clientAuth: { caFiles: ['/certs/ca.pem'] } },
   }
   const edge = await startEdge(t, dynamicFile({ options }))
-  for (const host of ['strict.test', 'team.test', 'open.test'])
+  for (const host of ['strict.test', 'team.test', 'open.test']) {
     assert.deepEqual(await admittedBy(addressOf(edge), host, {}), [], host)
+  }
   const http = [{ ...hostRoute('a.test', 'app'), tlsOptions: 'gone' }]
   await edge.route({ http, tasks: {} })
   assert.deepEqual(await admittedBy(addressOf(edge), 'a.test', {}), [])

@@ -18,8 +18,9 @@ const expectErrors = ({ node }: EntryFixture, expected: readonly string[]) =>
 
 test('a refused handshake has a reason, and a refused certificate is logged once with its subject', async (t) => {
   const edge = await startEdge(t)
-  for (const client of [clients.bob, clients.expired, clients.expired, clients.none])
+  for (const client of [clients.bob, clients.expired, clients.expired, clients.none]) {
     await getOnce(addressOf(edge), 'strict.test', client)
+  }
   await getOnce(addressOf(edge), 'modern.test', { maxVersion: 'TLSv1.2' })
   await assert.rejects(edge.tls('open.test', { ALPNProtocols: ['imap'] }))
   await expectErrors(edge, [

@@ -44,8 +44,9 @@ test('a browser stays on the version of its page, and moves only when the share 
   for (let browser = 0; browser < 10; browser++) {
     const page = await sendRaw(proxy, get('GET /page HTTP/1.1'))
     const cookie = /^Set-Cookie: (mesh-canary=\d+); Path=\/;/m.exec(page)?.[1] ?? assert.fail(page)
-    for (let at = 0; at < 3; at++)
+    for (let at = 0; at < 3; at++) {
       assert.equal(await versionFor(`Cookie: a=b; ${cookie}`), page.slice(-3))
+    }
   }
   assert.doesNotMatch(await sendRaw(proxy, get()), /Set-Cookie/)
   assert.equal(await versionFor('Cookie: mesh-canary=50'), 'old')

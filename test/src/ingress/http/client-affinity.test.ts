@@ -281,8 +281,9 @@ test('a login works on a port that sends a PROXY header', async (t) => {
   const task = await RawTask.serve(proxy)
   proxy.route({ a: task.address }, { proxyProtocol: 'v1' })
   const client = connect(t, `http://${host}:${proxy.port}`)
-  for (const authorization of [undefined, 'NTLM begin', 'NTLM alice', undefined])
+  for (const authorization of [undefined, 'NTLM begin', 'NTLM alice', undefined]) {
     await client.get(authorization)
+  }
   assert.deepEqual(
     task.received.map((bytes) => bytes.split('GET /').length - 1),
     [1, 3],

@@ -38,8 +38,9 @@ test('responds with 503 and Retry-After at the timeout', async () => {
 
 test('an ignored path gets 200, is no traffic and wakes nothing', async () => {
   sleep(50)
-  for (const path of ['/health?full', '/status/db'])
+  for (const path of ['/health?full', '/status/db']) {
     assert.equal(statusOf(await sendRaw(proxy, get(`GET ${path} HTTP/1.1`))), 200)
+  }
   assert.deepEqual([proxy.wakes, loadOf()], [[], undefined])
   assert.equal(statusOf(await sendRaw(proxy, get('GET /healthy HTTP/1.1'))), 503)
 })

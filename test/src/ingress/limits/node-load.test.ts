@@ -180,8 +180,9 @@ test('fixed limits hold across threads, and a release frees all that a permit ho
       [5, 'max-requests'],
     ],
   )
-  for (const permit of [...permits, ...results.flatMap((result) => result.permits)])
+  for (const permit of [...permits, ...results.flatMap((result) => result.permits)]) {
     permit.release()
+  }
   assert.deepEqual([one.report().slots, one.report().headBytes], [0, 0])
   assert.equal(fill(two, '192.0.2.1', withFixedLimits).permits.length, 10)
 })

@@ -93,8 +93,9 @@ test('only the oldest end if that frees enough', () => {
   check(100)
   assert.deepEqual(state.ended.slice(0, 2), namesOf(heavy, 2))
   const many = openNode()
-  for (let at = 0; at < 16; at++)
+  for (let at = 0; at < 16; at++) {
     many.start(`198.51.100.${at}`, 1, { node: nodeId('p'.repeat(25)) })
+  }
   many.check(3, nodeId('p'.repeat(25)))
   assert.deepEqual(
     many.state.ended,

@@ -173,11 +173,12 @@ test("HTTP/2 streams with open windows do not count each other's progress", asyn
     socket.destroy()
   })
   session.on('error', () => {}).setLocalWindowSize(2 ** 30)
-  for (let at = 0; at < length; at += 1)
+  for (let at = 0; at < length; at += 1) {
     session
       .request()
       .on('error', () => {})
       .resume()
+  }
   await eventually(() => assert.equal(started, length))
   first.readTcpMemory = () => ({ usedBytes: 2 ** 28, pressureBytes: 2 ** 26 })
   await eventually(() => assert.equal(first.worker.load.report().refusals[0]?.reason, 'tcp-memory'))

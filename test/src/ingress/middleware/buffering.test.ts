@@ -293,8 +293,9 @@ test('an upload that offers an upgrade gets its length too, and may be upgraded'
     let received = ''
     socket.on('error', () => {})
     socket.on('data', (bytes) => {
-      if (received === '')
+      if (received === '') {
         socket.write('HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n')
+      }
       received += String(bytes)
       if (received.endsWith('after')) socket.end(received)
     })

@@ -165,8 +165,9 @@ test('keeps a client on the task of its cookie until that task drains', async ()
   const { task, setCookie } = await visit('_1a2b3=unknown')
   assert.match(setCookie, /^_1a2b3=[0-9a-f]{16}; Path=\/$/)
   const cookie = `a=b; ${setCookie.split(';')[0]}`
-  for (let count = 0; count < 4; count++)
+  for (let count = 0; count < 4; count++) {
     assert.deepEqual(await visit(cookie), { task, setCookie: '' })
+  }
   worker.receive({ kind: 'drain', task })
   const moved = await visit(cookie)
   assert.notEqual(moved.task, task)
@@ -212,8 +213,9 @@ for (const affinity of ['cookie', 'source-hash'] as const) {
       ['/500', 'GET', 500],
       ['/crash', 'POST', 502],
     ] as const) {
-      for (let count = 0; count < 8; count++)
+      for (let count = 0; count < 8; count++) {
         assert.equal(await edge.statusOf(path, { method, headers }), status)
+      }
       assert.equal(await visit(), own)
     }
     servers[own].stop()

@@ -130,8 +130,9 @@ test('a route that keeps paths gets empty and dot segments, and other routes do 
   const strip: Middleware = { kind: 'strip-prefix', prefixes: ['/img'] }
   const images = route(under('/img'), { ...keeps, middlewares: [strip] })
   edge.route({ http: [images, route(hostA, keeps), route('Host(`b.test`)')] })
-  for (const path of ['/b/a//c?d//', '//b', '/b/./c/.', '/b/a/../c', '/../b'])
+  for (const path of ['/b/a//c?d//', '//b', '/b/./c/.', '/b/a/../c', '/../b']) {
     assert.equal((await edge.seen(path)).url, path)
+  }
   assert.equal((await edge.seen('/b//%7e%2f')).url, '/b//~%2F')
   assert.equal((await edge.seen('/img/http://c.test/d')).url, '/http://c.test/d')
   assert.equal((await edge.seen('/b/a//../c', { host: 'b.test' })).url, '/b/c')
@@ -180,8 +181,14 @@ test('no rule that decides on a guard looks beyond the first empty or dot segmen
     '/%2555/./del': 400,
     '/bucket//a': 200,
   })
-  for (const pattern of ['/u/[^/]*/del', '^/x|/u/[^/]*/del', '^/x?u/[^/]*/del', '^/(u)/[^/]*/del'])
+  for (const pattern of [
+    '/u/[^/]*/del',
+    '^/x|/u/[^/]*/del',
+    '^/x?u/[^/]*/del',
+    '^/(u)/[^/]*/del',
+  ]) {
     await check(beside(`PathRegexp(\`${pattern}\`)`), { '/U//del': 400, '/U/x/get': 200 })
+  }
   await check(beside('PathPrefix(`/admin/`)'), { '/ADMIN/.': 400, '/a/.': 200 })
   await check(beside('Path(`/admin/`)'), { '/ADMIN/.': 403, '/a//': 200 })
   await check(beside('PathPrefix(`/a`) && !PathPrefix(`/a/open`)'), {
@@ -202,8 +209,9 @@ test('a kept path keeps its dot segments through a rewrite, unless they leave th
   const leaving = ['/../b', '/a//../../b', '/./../b', '/;a/../b', '/a/..;/../b']
   const refused = Object.fromEntries(leaving.map((path) => [path, 400]))
   await check(keptThrough({ kind: 'add-prefix', path: '/bucket' }), refused)
-  for (const path of ['/a/./b', '/a/../b', '/.'])
+  for (const path of ['/a/./b', '/a/../b', '/.']) {
     assert.equal((await edge.seen(path)).url, `/bucket${path}`)
+  }
   await check(keptThrough({ kind: 'strip-prefix', prefixes: ['/s'] }), {
     '/s/../b': 400,
     '/s./b': 400,

@@ -11,14 +11,16 @@ function sourceOf(client: string, targetPort = 80): string {
 }
 
 test("dials from the client's address", () => {
-  for (const client of ['203.0.113.9', '10.0.15.255', '10.0.32.0', '223.255.255.254'])
+  for (const client of ['203.0.113.9', '10.0.15.255', '10.0.32.0', '223.255.255.254']) {
     assert.equal(sourceOf(client), client)
+  }
 })
 
 test('dials from the gateway if the reply would not pass through it', () => {
   const local = ['127.0.0.1', '0.0.0.0', '10.0.16.0', '10.0.31.255', '172.18.0.7']
-  for (const client of [...local, '224.0.0.1', '255.255.255.255', '::1', '2001:db8::1', ''])
+  for (const client of [...local, '224.0.0.1', '255.255.255.255', '::1', '2001:db8::1', '']) {
     assert.equal(sourceOf(client), 'gateway', client)
+  }
 })
 
 test('dials from the gateway on a port that hides addresses', () => {

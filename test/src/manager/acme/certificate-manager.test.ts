@@ -125,10 +125,11 @@ test('a failed validation says where the name points', async (t) => {
     'a.test': `has no address in DNS, and ${nodes}`,
     'b.test': `points to 2001:db8::1, but ${nodes}`,
     'c.test': 'points to this cluster (127.0.0.2), where the CA must reach ports 80 and 443',
-  }))
+  })) {
     await cluster.waitFor(name, {
       LastError: `${name} ${where}; the CA says: unauthorized: wrong response`,
     })
+  }
 })
 
 test('a name that fails backs off, shows its error, and affects no other name', async (t) => {

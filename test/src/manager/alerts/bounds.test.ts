@@ -50,8 +50,9 @@ test('a large burst fits the limits of Discord and ntfy, and says what is left o
 })
 
 test('a card of many short events fits the 28 KB of Teams', () => {
-  for (const count of [40, 70, 100])
+  for (const count of [40, 70, 100]) {
     assert.ok(render('teams', track(noAlerts, range(0, count))).body.length < 28_000)
+  }
 })
 
 test('Discord shows a name with underscores as it is, and a command as code', () => {

@@ -71,7 +71,7 @@ describe('a writable mount without a backup', () => {
     assert.deepEqual(gapsWith('data:ro'), [])
   })
 
-  for (const listed of ['//srv', 'all'])
+  for (const listed of ['//srv', 'all']) {
     test(`keeps its files beside a dump if it is included by ${listed}`, () => {
       const cluster = started(['data', '/srv'], {
         'mesh.backup.include': listed,
@@ -83,6 +83,7 @@ describe('a writable mount without a backup', () => {
         ['dump', 'pause'],
       )
     })
+  }
 })
 
 describe('an included mount', () => {

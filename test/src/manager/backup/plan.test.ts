@@ -40,8 +40,9 @@ function backedUp(labels: Record<string, string> = {}): BackupCluster {
   cluster.settle(minute)
   assert.deepEqual(cluster.running, ['verify data'])
   cluster.reportRun('data')
-  for (let run = 0; run < 3 && cluster.repository('cluster').Run; run++)
+  for (let run = 0; run < 3 && cluster.repository('cluster').Run; run++) {
     cluster.reportRun('cluster')
+  }
   return cluster
 }
 

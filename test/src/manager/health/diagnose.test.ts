@@ -753,10 +753,12 @@ test('no check of the nodes is ok while one of them is not checked', () => {
 
 test('a check with nothing to check is not ok', () => {
   const rows = rowsOf({})
-  for (const name of ['routes', 'volumes', 'images', 'jobs', 'traffic', 'backups'])
+  for (const name of ['routes', 'volumes', 'images', 'jobs', 'traffic', 'backups']) {
     assert.match(rows[name] ?? '', /^not checked: /, name)
-  for (const name of ['nodes', 'engine', 'kernel', 'cluster-ports', 'clocks', 'disk', 'networks'])
+  }
+  for (const name of ['nodes', 'engine', 'kernel', 'cluster-ports', 'clocks', 'disk', 'networks']) {
     assert.match(rows[name] ?? '', /^ok: /, name)
+  }
 })
 
 const without = (measurement: Measurement): Faults => ({
@@ -775,8 +777,9 @@ test('a measurement that failed, or whose failure another check explains, is not
     ['networks', { isBlocked: (_, to, kind) => to === 'n2' && kind === 'data-path' }],
     ['cluster-ports', { transitions: { n2: 'starting' }, isBlocked: (_, to) => to === 'n2' }],
   ]
-  for (const [name, faults] of gaps)
+  for (const [name, faults] of gaps) {
     assert.match(rowsOf(faults)[name] ?? '', /^partly checked: .*; not checked: .*n[12]/, name)
+  }
 })
 
 const waits = (node: string): Finding => {

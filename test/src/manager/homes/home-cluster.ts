@@ -141,9 +141,9 @@ export class HomeCluster extends FakeCluster {
         const before = this.volumes.get(node)?.get(name)
         let after = before ?? { exists: false, hasData: false }
         if (home === null) after = { ...after, surveys: [...new Set(after.surveys).add(id)] }
-        else if (home === node && body.Setup !== undefined)
+        else if (home === node && body.Setup !== undefined) {
           after = { ...after, exists: true, hasData: true, marker: { id, epoch } }
-        else continue
+        } else continue
         this.setRecord(host, name, after)
         hasProgressed ||= !jsonEqual(before, after)
       }

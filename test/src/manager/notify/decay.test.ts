@@ -39,8 +39,9 @@ function patchRecord(cluster: NotifiedCluster, name: string, fields: Partial<Nod
 }
 
 function patchTasks({ records }: NotifiedCluster, fields: Partial<TaskRecord>): void {
-  for (const [id, { node, record }] of records)
+  for (const [id, { node, record }] of records) {
     records.set(id, { node, record: { ...record, ...fields } })
+  }
 }
 
 const statusOf = (cluster: NotifiedCluster, check: string): string | undefined =>

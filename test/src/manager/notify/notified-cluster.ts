@@ -134,8 +134,9 @@ export class NotifiedCluster extends FakeCluster {
 
   #nodeOf(name: string): NotifierDeps['node'] {
     const requireLeader = async (): Promise<void> => {
-      if (this.leader === null || this.isLeaderStalled)
+      if (this.leader === null || this.isLeaderStalled) {
         throw new MeshError({ code: 'raft/no-leader' })
+      }
     }
     const leader = () => ({
       leader: this.leader === null ? null : idOf(this.leader),

@@ -191,8 +191,9 @@ for (const [name, nodes, links, expected] of partitions) {
 /** A manager, and three outbound-only workers. */
 function createHomes(): FakeCluster {
   const cluster = createCluster(4)
-  for (const name of ['n2', 'n3', 'n4'])
+  for (const name of ['n2', 'n3', 'n4']) {
     cluster.patchNode(name, (node) => ({ ...node, Mesh: { ...node.Mesh, OutboundOnly: true } }))
+  }
   return cluster
 }
 

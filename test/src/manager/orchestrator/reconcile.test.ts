@@ -40,8 +40,9 @@ function applyRandomEvent(cluster: FakeCluster, random: Random): void {
 /** Fails a random running task, if its node is alive. */
 function failOne(cluster: FakeCluster, random: Random): void {
   const task = cluster.running[random.below(Math.max(1, cluster.running.length))]
-  if (task?.node && cluster.members.get(task.node)?.state === 'alive')
+  if (task?.node && cluster.members.get(task.node)?.state === 'alive') {
     cluster.report(task, 'failed')
+  }
 }
 
 /** Advances past every restart delay, eviction rate limit and drain timeout. */

@@ -133,8 +133,9 @@ test('a closed port gets traffic only if it is closed in every task, and is a wa
     toIngressReport(
       listIngressPorts({ table: routes(cluster), bindStates: [] }),
     ).Ports[1]?.Warnings.slice(1)
-  for (const task of cluster.running)
+  for (const task of cluster.running) {
     patchRecord(cluster, task, { targets: { '80-81': '10.0.0.9' } })
+  }
   patchRecord(cluster, cluster.running[0], { closedPorts: '81' })
   assert.deepEqual([targetsOf(cluster, 8080).length, targetsOf(cluster, 8081).length], [2, 1])
   assert.deepEqual(warnings(), ['target port 81 is closed in 1 of 2 tasks'])

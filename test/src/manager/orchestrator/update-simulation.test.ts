@@ -90,8 +90,9 @@ function applyRandomEvent(cluster: FakeCluster, random: Random): void {
 
 function failOne(cluster: FakeCluster, random: Random): void {
   const task = cluster.running[random.below(Math.max(1, cluster.running.length))]
-  if (task?.node && cluster.members.get(task.node)?.state === 'alive')
+  if (task?.node && cluster.members.get(task.node)?.state === 'alive') {
     cluster.report(task, 'failed')
+  }
 }
 
 /** Whether a task runs according to its node. Tasks of a node that was down are not counted. */

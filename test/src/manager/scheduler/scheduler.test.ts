@@ -199,8 +199,9 @@ test('a node where a service keeps failing is the last one to get its tasks', ()
   cluster.converge()
   for (let round = 0; round < 8; round++) {
     cluster.advance(1000)
-    for (const task of cluster.runnable)
+    for (const task of cluster.runnable) {
       if (task.node === idOf('bad')) cluster.report(task, 'failed')
+    }
     cluster.converge()
   }
   assert.deepEqual(

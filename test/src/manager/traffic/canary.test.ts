@@ -194,8 +194,9 @@ test('a step states no rate that it has not seen, and calls connections by that 
   const cluster = inCanary()
   cluster.run(22, () => cluster.countRequests('stable', 5))
   cluster.run(30, () => {
-    for (const version of ['stable', 'canary'] as const)
+    for (const version of ['stable', 'canary'] as const) {
       cluster.counterOf(version).addOutcome('accepted', 0, 0, 5)
+    }
   })
   assert.match(cluster.decisions[1] ?? '', /no traffic for the new version, so nothing was judged$/)
   assert.match(

@@ -100,8 +100,9 @@ export class TrafficCluster extends FakeCluster {
         nodes.map((node) => [node, this.alterReport(node, this.#reportOf(node, isFresh))]),
       )
       const input = { view, reports: needed === 'none' ? null : all, isFresh, nowMs }
-      for (const change of this.controller.decide({ ...input, monotonicMs: nowMs }))
+      for (const change of this.controller.decide({ ...input, monotonicMs: nowMs })) {
         this.apply([change])
+      }
       this.converge()
     }
   }

@@ -67,8 +67,9 @@ test("loads a manager's data directory of 0.6", async (t) => {
   t.after(() => storage.close())
   const state = new StateMachine()
   const entries = storage.entries(1, storage.lastIndex() + 1, Infinity)
-  for (const entry of typeof entries === 'string' ? assert.fail(entries) : entries)
+  for (const entry of typeof entries === 'string' ? assert.fail(entries) : entries) {
     state.apply(entry)
+  }
   assertContent(state.catalog)
   assert.deepEqual([state.catalog.list('node').length, state.catalog.list('task').length], [2, 4])
 })

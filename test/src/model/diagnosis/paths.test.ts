@@ -28,8 +28,9 @@ function createCluster(outboundOnly: readonly string[], ...paths: string[]): Fak
       unreachablePeers: own.flatMap(([, to = '', relay]) => (relay ? [] : to)),
     })
   }
-  for (const name of outboundOnly)
+  for (const name of outboundOnly) {
     cluster.patchNode(name, (node) => ({ ...node, Mesh: { ...node.Mesh, OutboundOnly: true } }))
+  }
   return cluster
 }
 

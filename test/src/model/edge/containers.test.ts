@@ -86,8 +86,9 @@ class Site extends FakeCluster {
     )
     const records = (this.listings.get(idOf(node))?.records ?? new Map()) as Map<string, unknown>
     records.clear()
-    for (const [id, record] of listing.records)
+    for (const [id, record] of listing.records) {
       records.set(id, decodeEdgeContainerRecord(record as unknown as Json) ?? assert.fail(id))
+    }
     this.listings.set(idOf(node), { ...listing, records } as typeof listing)
     return this
   }
@@ -375,8 +376,9 @@ test('in constraints case counts and a pattern is not anchored, as in Traefik 3.
   assert.equal(meets('Label(`zone`, `public`) && !Label(`Zone`, `public`)'), true)
   assert.equal(meets('Label(`zone`, `Public`) || LabelRegex(`zone`, `^ub`)'), false)
   assert.equal(meets('LabelRegex("zone", "ub") && Label(`none`, ``)'), true)
-  for (const text of ['Tag(`a`)', 'Label(`a`)', 'LabelRegex(`a`, `(`)', 'Label(`a`, `b`) &&'])
+  for (const text of ['Tag(`a`)', 'Label(`a`)', 'LabelRegex(`a`, `(`)', 'Label(`a`, `b`) &&']) {
     assert.equal(typeof meets(text), 'string', text)
+  }
 })
 
 test('the records of a node that is not chosen have no effect', () => {

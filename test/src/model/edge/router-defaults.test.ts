@@ -124,8 +124,9 @@ test('after the import of a Traefik 3, a v2 rule opens nothing and loses no guar
   assert.match(problemsOf(compile(template)), /v2 rule; rewrite the rule, or set ruleSyntax=v2/)
   assert.deepEqual(matcherOf(template, { 'r.a.ruleSyntax': 'v2' }), expanded)
   assert.deepEqual(matcherOf(template, {}, ''), expanded)
-  for (const rule of ['Host(`a.test`, `b.test`)', 'Headers(`X-A`, `b`)'])
+  for (const rule of ['Host(`a.test`, `b.test`)', 'Headers(`X-A`, `b`)']) {
     assert.deepEqual(routesOf(compile(rule)), [])
+  }
   const guard = { 'r.a.middlewares': 'login@file' }
   assert.deepEqual(routesOf(compile(template, guard)), ['a web,websecure plain 503'])
   assert.deepEqual(matcherOf(template, guard), expanded)

@@ -89,13 +89,15 @@ test('warns of a router that needs a certificate because of another, and of one 
 
 test('a newer stack requires a certificate for an older site only if that allows it', () => {
   const b = router('b', '/b', 'two')
-  for (const a of [router('a', '/'), router('a', '/', 'one'), { 'r.a.rule': 'Host(`a.test`)' }])
+  for (const a of [router('a', '/'), router('a', '/', 'one'), { 'r.a.rule': 'Host(`a.test`)' }]) {
     assert.deepEqual(statesOf({ a, b }), ['a forward', 'b none'])
+  }
   const locked = compileLabels({ a: router('a', '/'), b }, { Dynamic })
   assert.match(problemsOf(locked), /give a the label mesh.route.share-with=b/)
   const shared = { ...router('a', '/'), 'mesh.route.share-with': 'b' }
-  for (const a of [shared, router('a', '/', 'two')])
+  for (const a of [shared, router('a', '/', 'two')]) {
     assert.deepEqual(statesOf({ a, b }), ['a forward', 'b forward'])
+  }
 })
 
 test("only the same CAs lead another stack to a protected route's tasks", () => {
@@ -126,8 +128,9 @@ test('reports a route to the same tasks without a certificate, unless it names i
   assert.match(conflictsOf({ 'mesh.route': `b.test:${taskPort}` }).join(), gap)
   assert.match(conflictsOf(router('b', '/', undefined, 'b.test')).join(), gap)
   assert.match(conflictsOf(redirect, ['10.0.0.1']).join(), gap)
-  for (const more of [redirect, router('b', '/', 'open', 'b.test'), router('b', '/b')])
+  for (const more of [redirect, router('b', '/', 'open', 'b.test'), router('b', '/b')]) {
     assert.deepEqual(conflictsOf(more), [])
+  }
 })
 
 test('reports a name that a router takes out of a protected wildcard or pattern', () => {

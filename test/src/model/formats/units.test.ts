@@ -41,6 +41,7 @@ test('accepts days only on request', () => {
 test('parses sizes as powers of 1024, and rejects malformed and unsafe ones', () => {
   const sizes = ['512', '16k', '1.5gb', '64 MiB', '1p'].map(parseByteSize)
   assert.deepEqual(sizes, [512, 2 ** 14, 1.5 * 2 ** 30, 2 ** 26, 2 ** 50])
-  for (const text of ['', 'k', '-1', '1q', '1e3', '8p'])
+  for (const text of ['', 'k', '-1', '1q', '1e3', '8p']) {
     assert.equal(parseByteSize(text), null, text)
+  }
 })

@@ -260,8 +260,9 @@ test('mesh.reschedule is a duration or none', () => {
     ['0s', '1m30s', 'none'].map((value) => parseReschedule(value).rescheduleMs),
     [0, 90_000, Infinity],
   )
-  for (const value of ['-1s', '5', 'false', ''])
+  for (const value of ['-1s', '5', 'false', '']) {
     assert.match(parseReschedule(value).problems[0]?.text ?? '', /must be none, or a duration/)
+  }
 })
 
 test('every duration accepts days, and the longest fits a date and the nanoseconds of the engine', () => {
@@ -279,8 +280,9 @@ test('every duration accepts days, and the longest fits a date and the nanosecon
 
 test('a row accepts each value that it lists, and its parent is a label', () => {
   for (const [label, { values, parse, parent }] of labelTable) {
-    for (const value of typeof values === 'string' ? [] : values)
+    for (const value of typeof values === 'string' ? [] : values) {
       assert.notEqual(parse(value), null, label)
+    }
     assert.ok(parent === undefined || labelTable.has(parent.replace(/=.*/, '')), label)
   }
 })

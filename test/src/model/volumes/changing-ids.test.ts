@@ -13,8 +13,9 @@ function find(mount: Partial<Mount>, { Mode = {}, Env = [] as string[] } = {}): 
 }
 
 test('finds the id of a node or of the service in a name that holds data', () => {
-  for (const Source of ['d-{{.Node.ID}}', '{{.Service.ID}}', 'd-{{slice .Task.Slot 0 8}}'])
+  for (const Source of ['d-{{.Node.ID}}', '{{.Service.ID}}', 'd-{{slice .Task.Slot 0 8}}']) {
     assert.deepEqual(find({ Source }, { Mode: { Global: {} } }), [Source])
+  }
   assert.equal(find({ Source: 'd-{{.Task.Slot}}' }, { Mode: { ReplicatedJob: {} } }).length, 1)
   const path = '/srv/{{.Node.ID}}'
   assert.deepEqual(find({ Type: 'bind', Source: path }), [path])
@@ -25,6 +26,7 @@ test('finds the id of a node or of the service in a name that holds data', () =>
 })
 
 test('accepts a name that stays, and a volume that ends with its task', () => {
-  for (const Source of ['d-{{.Task.Slot}}', '{{.Node.Hostname}}', '{{.Node.ID}}-{{.Task.ID}}'])
+  for (const Source of ['d-{{.Task.Slot}}', '{{.Node.Hostname}}', '{{.Node.ID}}-{{.Task.ID}}']) {
     assert.deepEqual(find({ Source }), [], Source)
+  }
 })

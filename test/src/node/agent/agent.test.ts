@@ -206,8 +206,9 @@ test('a task that ended before is not run again by a new daemon', async () => {
 
 test('reports the end of a task again to a cluster that has gone back to an earlier catalog', async () => {
   const fixture = await startAgent()
-  for (const State of ['shutdown', 'running', 'running'] as const)
+  for (const State of ['shutdown', 'running', 'running'] as const) {
     await fixture.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State } })
+  }
   assert.deepEqual(fixture.states, ['shutdown'])
   assert.deepEqual(fixture.engine.calls, [])
 })

@@ -16,8 +16,9 @@ test("a pack and its new folders belong to the repository's owner", async () => 
   if (process.getuid?.() === 0) await chown(root.path, 61_100, 61_100)
   await write(root.path, 'data/ab/abc')
   assert.equal(await readFile(join(root.path, 'data/ab/abc'), 'utf8'), 'pack')
-  for (const path of ['data', 'data/ab', 'data/ab/abc'])
+  for (const path of ['data', 'data/ab', 'data/ab/abc']) {
     assert.equal((await stat(join(root.path, path))).uid, (await stat(root.path)).uid)
+  }
 })
 
 test('a pack is refused if it is incomplete, exists already, or lies behind a link', async () => {

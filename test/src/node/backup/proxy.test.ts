@@ -107,8 +107,9 @@ test('a worker reads and adds files, and can neither replace nor delete one', as
   const before = new Map(setup.files)
   for (const path of before.keys()) {
     const statuses = []
-    for (const method of ['GET', 'HEAD', 'POST', 'DELETE', 'PUT'])
+    for (const method of ['GET', 'HEAD', 'POST', 'DELETE', 'PUT']) {
       statuses.push(await statusOf(session, method, path))
+    }
     assert.deepEqual(statuses, [200, 200, 403, 403, 403], path)
   }
   const name = nameOf(1)
@@ -123,8 +124,9 @@ test('a worker reads and adds files, and can neither replace nor delete one', as
   assert.equal(await statusOf(session, 'POST', `/snapshots/${name}`, 'x'.repeat(5000)), 403)
   assert.deepEqual(setup.files, before)
   setup.files.set('/other/config', 'private')
-  for (const path of ['/other/config', '/other/', '/'])
+  for (const path of ['/other/config', '/other/', '/']) {
     assert.equal(await statusOf(session, 'GET', path), 404)
+  }
   for (const type of ['data', 'index', 'snapshots']) {
     assert.equal(await statusOf(session, 'POST', `/${type}/${name}`), 200)
     assert.equal(setup.files.get(`/${type}/${name}`), content)
@@ -183,8 +185,9 @@ test('access ends with the run, and the locks of the worker are removed', async 
   setup.clock.advance(1000)
   await closeOf(session)
   await waitFor('the lock is removed', () => !setup.files.has(`/locks/${nameOf(2)}`))
-  for (const use of ['add', 'read', 'repair'])
+  for (const use of ['add', 'read', 'repair']) {
     await assert.rejects(setup.open(use), /no run or restore/)
+  }
 })
 
 test('a manager without a leader stops serving', async () => {
@@ -217,8 +220,9 @@ test('a worker cannot take over a lock that another party has added after the li
   const session = await setup.open()
   assert.equal(await statusOf(session, 'POST', `/locks/${nameOf(1)}`), 200)
   setup.files.set(`/locks/${old}`, 'old')
-  for (const method of ['POST', 'DELETE'])
+  for (const method of ['POST', 'DELETE']) {
     assert.equal(await statusOf(session, method, `/locks/${old}`), 403, method)
+  }
   session.destroy()
   await waitFor('its own lock is removed', () => !setup.files.has(`/locks/${nameOf(1)}`))
   assert.equal(setup.files.get(`/locks/${old}`), 'old')

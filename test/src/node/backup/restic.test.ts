@@ -132,8 +132,9 @@ test('both passes of a prune share one cache, which is then removed', async (t) 
 
 test('a restore first tries to repair the index, but not on a read-only target', async (t) => {
   const calls = fakeRestic(t, '[ "$2" != rebuild-index ]')
-  for (const isReadOnly of [true, false])
+  for (const isReadOnly of [true, false]) {
     await resticOf({ ...repository, isReadOnly }).copyFile('a', 'file', new PassThrough())
+  }
   assert.deepEqual(calls().match(/dump|rebuild-index/g), ['dump', 'rebuild-index', 'dump'])
 })
 

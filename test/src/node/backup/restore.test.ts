@@ -36,8 +36,9 @@ async function isRestored(name: string, type: keyof typeof create): Promise<bool
 test('a restore takes only a real folder _data or a regular file dump', async () => {
   const accepted = []
   for (const name of ['_data', 'dump', 'other']) {
-    for (const type of ['folder', 'file', 'link'] as const)
+    for (const type of ['folder', 'file', 'link'] as const) {
       if (await isRestored(name, type)) accepted.push(`${type} ${name}`)
+    }
   }
   assert.deepEqual(accepted, ['folder _data', 'file dump'])
 })

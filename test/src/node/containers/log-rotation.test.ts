@@ -19,6 +19,7 @@ test('limits a json-file log without a size, and keeps its other options', () =>
 test('leaves a log alone if the service or the engine sets a size or another driver', () => {
   assert.equal(withLogLimits(null, json({ 'max-size': '1g' })), null)
   assert.equal(withLogLimits(null, { Name: 'journald' }), null)
-  for (const driver of [json({ 'max-size': '1g' }), { Name: 'none' }])
+  for (const driver of [json({ 'max-size': '1g' }), { Name: 'none' }]) {
     assert.equal(withLogLimits(driver, json()), driver)
+  }
 })

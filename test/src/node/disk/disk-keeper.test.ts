@@ -24,11 +24,12 @@ class FakeStorage implements EngineStorage {
 
   /** Gives a name to an image, and takes it from any other. */
   tag(id: string, name: string): void {
-    for (const [other, names] of this.names)
+    for (const [other, names] of this.names) {
       this.names.set(
         other,
         names.filter((one) => one !== name),
       )
+    }
     this.names.set(id, [...(this.names.get(id) ?? []), name])
   }
 

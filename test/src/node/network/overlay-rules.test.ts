@@ -28,8 +28,9 @@ test("with mesh.prefer=local, a VIP leads to this node's ready tasks while it ha
     return rules['ip mesh']?.chains['vip_10_0_1_2']?.rules.join().match(/10\.0\.1\.\d/g)
   }
   assert.deepEqual(targetsWith('ready'), ['10.0.1.3'])
-  for (const state of ['starting', 'draining', 'down'] as const)
+  for (const state of ['starting', 'draining', 'down'] as const) {
     assert.deepEqual(targetsWith(state), ['10.0.1.4'], state)
+  }
 })
 
 const rulesAt = (state: EndpointState) =>

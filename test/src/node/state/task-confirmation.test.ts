@@ -57,13 +57,15 @@ class Observer {
   }
 
   receive(epoch: number, key: string, value: Json): void {
-    for (const listener of this.#onRecords)
+    for (const listener of this.#onRecords) {
       listener([{ node: peer, epoch, version: 1, key, value }])
+    }
   }
 
   receiveTask(epoch: number): void {
-    for (const [id, { record }] of this.#cluster.records)
+    for (const [id, { record }] of this.#cluster.records) {
       this.receive(epoch, `task/${id}`, toJson(record))
+    }
   }
 }
 
@@ -126,8 +128,9 @@ test('a node publishes each of its own incarnations once', () => {
 })
 
 test('a node that refutes many suspicions publishes few incarnations, and the last one', () => {
-  for (let incarnation = 1; incarnation <= 50; incarnation++)
+  for (let incarnation = 1; incarnation <= 50; incarnation++) {
     observer.setMember('alive', incarnation, self)
+  }
   observer.clock.advance(10_000)
   assert.deepEqual(observer.published, [1, 2, 3, 4, 50])
 })

@@ -97,8 +97,9 @@ test('without the memory controller, CPU is measured, and memory is that of the 
     'sys/fs/cgroup/cpuacct/abc/cpuacct.usage': '2000000\n',
     'sys/fs/cgroup/cpuacct/abc/cgroup.procs': '7\n8\n',
   })
-  for (const pid of [7, 8])
+  for (const pid of [7, 8]) {
     assert.deepEqual(readContainer(pid, 'abc', root.path), { cpuMs: 2, memoryBytes: 4096 })
+  }
   const stats = { cpu_stats: { cpu_usage: { total_usage: 2e6 } }, memory_stats: {} }
   assert.equal(parseEngineStats(stats)?.cpuMs, 2)
 })

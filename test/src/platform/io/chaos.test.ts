@@ -145,8 +145,9 @@ test(
     assert.ok(Buffer.concat(received).equals(payload))
     assert.deepEqual([traffic.bytesIn, traffic.bytesOut], [payload.length, payload.length])
     assert.equal(copied.size, 2)
-    for (const bytes of copied.values())
+    for (const bytes of copied.values()) {
       assert.ok(bytes < payload.length / 10, `${bytes} were copied`)
+    }
     loop.stop()
     task.close()
   },
@@ -165,8 +166,9 @@ test('a connection that is idle after a bulk transfer holds no pipe', { skip }, 
       const socket = connect({ host, port })
       socket.write(payload)
       let received = 0
-      while (received < payload.length)
+      while (received < payload.length) {
         received += ((await once(socket, 'data')) as [Buffer])[0].length
+      }
       return socket
     }),
   )

@@ -30,8 +30,9 @@ function start(pass: ControllerPass = () => {}, clock = new FakeClock()) {
   const spec = { name: 'volumes', kinds: ['volume'], resyncMs, pass: counted }
   const controller = new Controller(spec, { node: { watchCatalog }, clock, log })
   const remove = (kind: string, reset = false): void => {
-    for (const listener of listeners)
+    for (const listener of listeners) {
       listener({ index: 1, reset, upserts: [], removals: [{ kind, id: 'x' }] })
+    }
   }
   return { controller, clock, seen, remove, listeners }
 }

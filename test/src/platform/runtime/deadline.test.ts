@@ -62,6 +62,7 @@ test('work that has ended leaves no timer and no listener', async () => {
   )
   clock.advance(1000)
   assert.equal(signals.length, 3)
-  for (const signal of signals)
+  for (const signal of signals) {
     assert.deepEqual([signal.aborted, getEventListeners(signal, 'abort')], [false, []])
+  }
 })

@@ -65,8 +65,9 @@ export function healthOfService(
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
   if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
   const isFailing = failingSlots(service, tasks, nowMs).length > 0
-  if (running === 0 && desired > 0)
+  if (running === 0 && desired > 0) {
     return { tone: 'bad', text: isFailing ? 'Failing' : 'Not running' }
+  }
   if (update === 'paused') return { tone: 'warn', text: 'Update paused' }
   if (update === 'rollback_paused') return { tone: 'warn', text: 'Rollback paused' }
   if (isFailing) return { tone: 'bad', text: 'Failing' }

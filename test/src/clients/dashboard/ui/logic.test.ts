@@ -161,8 +161,9 @@ test('a canary that waits and a rollback are warnings', () => {
   for (const fields of [
     { UpdateStatus },
     { Traffic: { CanaryPercent: 10, IsCanaryHeld: true as const } },
-  ])
+  ]) {
     assert.equal(healthOfService(service(fields)).tone, 'warn')
+  }
 })
 
 test('a certificate expires soon in its last 14 days, unless its renewal is still ahead', () => {

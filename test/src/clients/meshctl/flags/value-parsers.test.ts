@@ -28,11 +28,13 @@ test('splits shell words and comma-separated fields, honouring quotes', () => {
     ...['a', 'b "c', `d 'e" f`, 'g h', '', 'ijk'],
   ])
   assert.deepEqual(parseWords('x', '  '), [])
-  for (const open of [`'a`, '"a', 'a\\'])
+  for (const open of [`'a`, '"a', 'a\\']) {
     assert.throws(() => parseWords('x', open), /invalid x/, open)
+  }
   assert.deepEqual(splitCsv('x', 'a=1,"b=2,3",,"c""d"'), ['a=1', 'b=2,3', '', 'c"d'])
-  for (const bad of ['a"b"', '"a', '"a"b'])
+  for (const bad of ['a"b"', '"a', '"a"b']) {
     assert.throws(() => splitCsv('x', bad), /invalid x/, bad)
+  }
 })
 
 test('parses durations, sizes and CPUs as Docker does', () => {
@@ -43,8 +45,9 @@ test('parses durations, sizes and CPUs as Docker does', () => {
   assert.equal(parseSizeBytes('x', '1.5GiB'), 1.5 * 1024 ** 3)
   assert.equal(parseSizeBytes('x', '100'), 100)
   assert.equal(parseNanoCpus('x', '.5'), 5e8)
-  for (const bad of ['', '1', '1x', 's', '1s2', '-1s'])
+  for (const bad of ['', '1', '1x', 's', '1s2', '-1s']) {
     assert.throws(() => parseDurationNs('x', bad))
+  }
   for (const bad of ['', 'm', '1q', '-1']) assert.throws(() => parseSizeBytes('x', bad))
   for (const bad of ['', '.', '1e3', '-1']) assert.throws(() => parseNanoCpus('x', bad))
 })

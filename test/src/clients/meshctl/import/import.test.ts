@@ -127,8 +127,9 @@ test('a stack that was deployed to the Swarm again is left to the operator', asy
   const sides = new TwoSides(t)
   await sides.run('shop')
   sides.swarm.put(specOf('shop_db', volume('data')))
-  for (const line of ['shop', 'shop --back'])
+  for (const line of ['shop', 'shop --back']) {
     await assertRefused(sides, line, /started on both sides/)
+  }
 })
 
 test('stacks that share a network, a host or a middleware are named, also through each other', async (t) => {

@@ -63,8 +63,9 @@ class Side {
         Spec.Labels?.['mesh.stopped'] ||
         constraints.includes('node.id==moved') ||
         this.broken.has(ID)
-      )
+      ) {
         continue
+      }
       wanted.set(ID, /hostname==(\w+)/.exec(constraints)?.[1] ?? homeOf(ID) ?? 'n1')
     }
     for (const task of this.tasks) {
@@ -89,10 +90,11 @@ class Side {
     const [, kind, id] = path.split('/')
     if (kind === 'nodes') return this.nodes
     const filters = query?.['filters'] && JSON.stringify(query['filters'])
-    if (kind === 'tasks')
+    if (kind === 'tasks') {
       return [...this.tasks, ...this.fixedTasks].filter(
         (it) => !filters || filters.includes(it.ServiceID),
       )
+    }
     if (kind !== 'services') return []
     if (id === undefined) return [...this.services.values()]
     if (method === 'POST') return this.put(body as ServiceSpec)
@@ -176,22 +178,25 @@ export class TwoSides {
     const running = [...this.swarm.running, ...this.meshd.running].filter((it) =>
       /^shop_(db|files)/.test(it),
     )
-    if (new Set(running).size < running.length || running.some((it) => !it.endsWith('@n2')))
+    if (new Set(running).size < running.length || running.some((it) => !it.endsWith('@n2'))) {
       this.violations.add(running.join())
+    }
   }
 
   #respond(call: ApiCall): unknown {
     const { path, body, isUnversioned } = call
-    if (isUnversioned && path === '/networks')
+    if (isUnversioned && path === '/networks') {
       return [{ Id: 'net', Name: 'back', Driver: 'overlay', Scope: 'swarm', IPAM: {} }]
+    }
     if (isUnversioned && path === '/secrets') return [{ ID: 's', Spec: { Name: 'token' } }]
     if (path === '/images/redis/json') return { Config: { Volumes: { '/data': {} } } }
     if (path === '/configs/static') return { Spec: { Data: btoa(this.staticFile) } }
     if (/^\/containers\/.+\/json/.test(path)) return null
     if (isUnversioned) return this.swarm.respond(call)
     if (path === '/mesh/edge') return this.edge
-    if (path === '/nodes')
+    if (path === '/nodes') {
       return this.meshd.nodes.map((it) => ({ ...it, Mesh: { BridgeSubnets: ['172.18.0.0/16'] } }))
+    }
     if (path === '/mesh/volumes/data/import') this.home ??= (body as { Hostname: string }).Hostname
     if (path !== '/mesh/volumes') return this.meshd.respond(call)
     const Copies = [{ Kind: this.home ? 'live' : 'stray', Unavailable: '' }]

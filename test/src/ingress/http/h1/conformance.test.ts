@@ -405,8 +405,9 @@ test('19: accepts bare LF in a response head, and sends CRLF to the client', asy
 test('19: replaces a reason with a control character, and does not reuse its connection', async () => {
   for (const reason of ['Fine\0', 'Fine\r', 'Fi\x01ne', '\x7f']) {
     const task = await RawTask.serve(proxy, ok.replace('OK', reason))
-    for (let at = 0; at < 2; at++)
+    for (let at = 0; at < 2; at++) {
       assert.match(await sendRaw(proxy, get()), /^HTTP\/1.1 200 OK\r\nContent-Length: 2\r\n.*ok$/s)
+    }
     assert.equal(task.received.length, 2)
   }
 })

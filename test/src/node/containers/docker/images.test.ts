@@ -96,8 +96,9 @@ test('two tasks share one pull, and both receive its progress', async (t) => {
   const done = observers.map((observer) => stub.images.ensure(pullOf('app:1'), observer))
   const { res } = await stub.pull(0)
   await eventually(() => {
-    for (const { progress } of observers)
+    for (const { progress } of observers) {
       assert.deepEqual(progress, ['pulling app:1: 0 of 1 layers'])
+    }
   })
   res.end('{"status":"Pull complete","id":"a"}\n')
   await Promise.all(done)
@@ -202,8 +203,9 @@ test('a tag is pulled although it is present; a digest or an image id is not', a
   const stub = await StubEngine.open(t)
   stub.hasImage = true
   const id = `sha256:${'a'.repeat(64)}`
-  for (const image of [`app:1@${id}`, id, id.slice(7)])
+  for (const image of [`app:1@${id}`, id, id.slice(7)]) {
     await stub.images.ensure(pullOf(image), newObserver())
+  }
   assert.equal(stub.pulls.length, 0)
   const done = stub.images.ensure(pullOf('app:1', 'bWUK'), newObserver())
   const { res, auth } = await stub.pull(0)

@@ -55,6 +55,7 @@ test('keeps the meaning of tail if the first request delivered nothing', () => {
 
 test('a line of many messages is neither repeated nor cut', () => {
   const written = [line(1), ...Array.from({ length: 200 }, () => line(2)), line(3)]
-  for (const deliveredCount of [100, 201, 202])
+  for (const deliveredCount of [100, 201, 202]) {
     assert.equal(readWithResume(written, deliveredCount).length, written.length)
+  }
 })

@@ -56,7 +56,8 @@ test('accepts several clients per iteration under high load', { skip }, async (t
   })
   const clients = highLoadConnections + 200
   for (let count = 0; count < clients; count++) connect(at).on('error', () => {})
-  for (let iterations = 0; iterations < highLoadConnections + 100; iterations++)
+  for (let iterations = 0; iterations < highLoadConnections + 100; iterations++) {
     await nextIteration()
+  }
   assert.equal(accepted, clients)
 })

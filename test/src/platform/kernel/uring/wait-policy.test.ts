@@ -22,8 +22,9 @@ function createPolicy(policy: number) {
   }
   const waitPolicy = new WaitPolicy(Object.assign({ ...calls }, scheduler), 'Seccomp:\t0\n')
   const policyAfter = (iterations: number, completionsEach: number): number => {
-    for (let iteration = 0; iteration < iterations; iteration++)
+    for (let iteration = 0; iteration < iterations; iteration++) {
       waitPolicy.countIteration(completionsEach)
+    }
     waitPolicy.startTick()
     return thread.policy
   }
