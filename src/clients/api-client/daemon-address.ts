@@ -27,7 +27,10 @@ export interface SshAddress {
   readonly path: string
 }
 
-/** What an address may omit. These are the defaults of meshd, and Docker has others. */
+/**
+ * The port and the socket path of an address that omits them. These are meshd's; Docker has other
+ * defaults.
+ */
 const meshdDefaults = { port: 2377, path: '/run/meshd.sock' }
 
 /**
@@ -45,7 +48,10 @@ export function parseDaemonAddress(text: string, defaults = meshdDefaults): Daem
   return tcp === null || tcp.port === 0 ? null : { kind: 'tcp', ...tcp }
 }
 
-/** A name cannot start with a dash, which ssh would read as an option. */
+/**
+ * Matches `ssh://[user@]host[:port][/path]`. A name cannot start with a dash, which ssh would read
+ * as an option.
+ */
 const sshPattern =
   /^ssh:\/\/(\w[\w.@-]*@)?(?:(\w[\w.-]*)|\[([\da-f:.]+)\])(?::(\d{1,5}))?(?:(\/[^:\s]+)|\/)?$/i
 
@@ -61,7 +67,7 @@ function parseSshAddress(text: string, defaultPath: string): SshAddress | null {
   }
 }
 
-/** The inverse of `parseDaemonAddress`, for messages. */
+/** Formats an address as a URL, for messages. It is the inverse of `parseDaemonAddress`. */
 export function formatDaemonAddress(address: DaemonAddress): string {
   if (address.kind === 'unix') return `unix://${address.path}`
   if (address.kind === 'tcp') return `tcp://${formatHostPort(address)}`

@@ -13,7 +13,10 @@ import type { SshTunnel } from './ssh-tunnel.ts'
 const probeTimeoutMs = 5000
 
 const agentOptions = (keepAlive: boolean) => ({ keepAlive, maxSockets: keepAlive ? 4 : Infinity })
-/** Without `servername`, Node derives one with a regular expression that is slow to compile. */
+/**
+ * Agent options that set an empty TLS server name. Without `servername`, Node derives one with a
+ * regular expression that is slow to compile.
+ */
 const unnamed = { servername: '' }
 const plainAgent = (keepAlive: boolean): Agent =>
   new Agent({ ...agentOptions(keepAlive), ...unnamed })
@@ -38,11 +41,17 @@ export class DaemonEndpoint implements Disposable {
     this.#tunnel = tunnel
   }
 
-  /** @throws ClientError if ssh cannot connect. Other addresses are dialled by the first request. */
+  /**
+   * Prepares the connections to `address`. Only an ssh tunnel is opened now; other addresses are
+   * dialled by the first request.
+   *
+   * @throws ClientError if ssh cannot connect.
+   */
   static async open(address: DaemonAddress): Promise<DaemonEndpoint> {
     if (address.kind === 'unix') {
       return new DaemonEndpoint(address, { socketPath: address.path }, plainAgent, null)
     }
+
     if (address.kind === 'ssh') {
       const { openSshTunnel } = await import('./ssh-tunnel.ts')
       const tunnel = await openSshTunnel(address).catch((error: Error) => {
@@ -50,8 +59,10 @@ export class DaemonEndpoint implements Disposable {
       })
       return new DaemonEndpoint(address, { socketPath: tunnel.socketPath }, plainAgent, tunnel)
     }
+
     const { host, port, tls } = address
     if (tls === undefined) return new DaemonEndpoint(address, { host, port }, plainAgent, null)
+
     const https = await import('node:https')
     // Otherwise Node would verify the certificate against the Host header.
     const servername = isIP(host) === 0 ? host : ''
@@ -108,6 +119,7 @@ export class DaemonEndpoint implements Disposable {
         'the connection was closed; a manager needs a certificate (--tls-dir)',
       )
     }
+
     if (code === 'EACCES' && address.kind === 'unix') {
       const hint =
         'use sudo, or join the group meshd (`sudo usermod -aG meshd $USER`) and log in again'
@@ -131,6 +143,7 @@ export class DaemonEndpoint implements Disposable {
 export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promise<DaemonEndpoint> {
   const [only] = addresses
   if (only !== undefined && addresses.length === 1) return DaemonEndpoint.open(only)
+
   const reasons: string[] = []
   let fallback: DaemonEndpoint | null = null
   for (const address of addresses) {
@@ -148,6 +161,7 @@ export async function selectEndpoint(addresses: readonly DaemonAddress[]): Promi
     }
     if (endpoint !== fallback) endpoint?.[Symbol.dispose]()
   }
+
   if (fallback !== null) return fallback
   throw new ClientError({
     kind: 'unreachable',

@@ -9,9 +9,15 @@ import type { DaemonAddress } from './daemon-address.ts'
 import { formatQuery, type QueryValues } from './endpoint-call.ts'
 import { selectEndpoint, type DaemonEndpoint } from './endpoint.ts'
 
-/** Longer than the API waits for a leader, so that its more specific error comes first. */
+/**
+ * Default for how long the daemon may stay silent on a read. It is longer than the API waits for a
+ * leader, so that the API's more specific error comes first.
+ */
 const idleTimeoutMs = 30_000
-/** Longer than an overloaded manager waits for a read and then for a commit, so that it gives the cause. */
+/**
+ * Default for how long the daemon may stay silent on a write. It is longer than an overloaded
+ * manager waits for a read and then for a commit, so that the manager can give the cause.
+ */
 const writeTimeoutMs = 120_000
 const keepAliveDelayMs = 10_000
 const maxResponseBytes = 256 * 1024 * 1024
@@ -48,7 +54,7 @@ export interface HttpStream {
 export class HttpClient implements Disposable {
   readonly #addresses: readonly DaemonAddress[]
   #selected: Promise<DaemonEndpoint> | null = null
-  /** The value of `#selected`, once it has one. */
+  /** The endpoint in use: what `#selected` has resolved to, or null until then. */
   #current: DaemonEndpoint | null = null
   #isDisposed = false
 
@@ -87,9 +93,11 @@ export class HttpClient implements Disposable {
     const options = { ...targetOf(call), headers: headersFor(), signal, timeout }
     const fail = (error: Error): ClientError =>
       signal?.aborted === true ? endpoint.toClientError(error) : this.#onFailure(endpoint, error)
+
     const req = endpoint.request('stream', options, resolve)
     req.on('timeout', () => req.destroy(timeoutError(timeout ?? 0)))
     req.on('error', (error) => reject(fail(error))).end()
+
     const res = await promise
     const status = res.statusCode ?? 0
     if (status !== 200) throw this.#onRefusal(endpoint, status, await readAll(res))
@@ -102,6 +110,7 @@ export class HttpClient implements Disposable {
     const endpoint = await this.#endpoint()
     const { promise, resolve, reject } = Promise.withResolvers<Socket>()
     const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
+
     const headers = { ...headersFor(), connection: 'Upgrade', upgrade: protocol }
     const options = { ...targetOf({ method: 'POST', path }), headers, timeout: idleTimeoutMs }
     const req = endpoint.request('stream', options, (res) => {
@@ -110,6 +119,7 @@ export class HttpClient implements Disposable {
         fail,
       )
     })
+
     req.once('upgrade', (_res, socket, head) => {
       socket
         .setTimeout(0)
@@ -141,7 +151,10 @@ export class HttpClient implements Disposable {
     ))
   }
 
-  /** A single address is opened again only if its ssh has ended, because ssh may prompt. */
+  /**
+   * Converts a connection error, and drops the endpoint so that the next call selects again. A
+   * single address is dropped only if its ssh has ended, because a new ssh may prompt.
+   */
   #onFailure(endpoint: DaemonEndpoint, error: Error): ClientError {
     if (this.#addresses.length > 1 || endpoint.hasLostTunnel) this.#drop(endpoint)
     return endpoint.toClientError(error)
@@ -164,6 +177,7 @@ export class HttpClient implements Disposable {
     const { timeoutMs = isRead ? idleTimeoutMs : writeTimeoutMs } = call
     const { promise, resolve, reject } = Promise.withResolvers<{ status: number; text: string }>()
     const fail = (error: Error): void => reject(this.#onFailure(endpoint, error))
+
     const body =
       call.body instanceof Uint8Array || call.body === undefined
         ? call.body
@@ -176,10 +190,12 @@ export class HttpClient implements Disposable {
     const req = endpoint.request('call', options, (res) => {
       readAll(res).then((text) => resolve({ status: res.statusCode ?? 0, text }), fail)
     })
+
     req.on('error', fail)
     // A long wait would otherwise not notice that the daemon's machine has lost power.
     req.on('socket', (socket) => socket.setKeepAlive?.(true, keepAliveDelayMs))
     req.on('timeout', () => req.destroy(timeoutError(timeoutMs, isRead)))
+
     if (call.upload === undefined) {
       req.end(body)
       return promise
@@ -236,7 +252,7 @@ export async function readAll(res: Readable): Promise<string> {
   return body.toString('utf8')
 }
 
-/** Converts an error response. */
+/** Converts the status and body of an error response to a `ClientError`. */
 export function toClientError(status: number, text: string): ClientError {
   const message = `the daemon responded with status ${status}`
   const parts = parseErrorBody(text)

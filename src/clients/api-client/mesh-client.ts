@@ -61,7 +61,11 @@ export class MeshClient implements Disposable {
   /** The transport, for callers that are loaded on demand or that pass responses on unread. */
   readonly http: HttpClient
 
-  /** @param addresses - They are tried in order. */
+  /**
+   * Creates a client that connects at its first call.
+   *
+   * @param addresses - The daemons to try, in order.
+   */
   constructor(...addresses: readonly DaemonAddress[]) {
     this.http = new HttpClient(addresses)
   }

@@ -16,7 +16,10 @@ export interface SshTunnel extends Disposable {
 const readyMarker = 'meshctl-tunnel-ready'
 const maxOutputLength = 4096
 
-/** The arguments of ssh up to the remote command. A shared connection would keep the login's former groups. */
+/**
+ * Returns the arguments of ssh up to the remote command. Connection sharing is off, because a
+ * shared connection would keep the login's former groups.
+ */
 export const sshArguments = ({ destination, port }: SshAddress): string[] => [
   '-T',
   '-oConnectTimeout=10',
@@ -45,6 +48,7 @@ export function openSshTunnel(address: SshAddress): Promise<SshTunnel> {
     ...sshArguments(address),
     `echo ${readyMarker}; exec cat >/dev/null`,
   ])
+
   let output = ''
   let errors = ''
   const tunnel: SshTunnel = {
@@ -57,11 +61,14 @@ export function openSshTunnel(address: SshAddress): Promise<SshTunnel> {
       rmSync(directory, { recursive: true, force: true })
     },
   }
+
+  // The tunnel is up once the remote command has printed the marker.
   return new Promise((resolve, reject) => {
     const fail = (reason: string): void => {
       tunnel[Symbol.dispose]()
       reject(new Error(reason))
     }
+
     child.stderr.on(
       'data',
       (chunk) => (errors = `${errors}${String(chunk)}`.slice(-maxOutputLength)),

@@ -51,7 +51,11 @@ export class TaskSession implements Disposable {
     this.closed = new Promise((resolve) => void this.#session.once('close', resolve))
   }
 
-  /** @param port - The task's port that `connect` reaches, or null for a session for `exec`. */
+  /**
+   * Opens a session to a running task by upgrading an API connection.
+   *
+   * @param port - The task's port that `connect` reaches, or null for a session for `exec`.
+   */
   static async open(
     http: HttpClient,
     task: RunningTaskName,
@@ -70,6 +74,7 @@ export class TaskSession implements Disposable {
     let trailers: IncomingHttpHeaders = {}
     stream.once('trailers', (received: IncomingHttpHeaders) => (trailers = received))
     await this.#accepted(stream, 'cannot run the command in')
+
     return {
       openStdin: () => this.#request('/stdin'),
       resize: (size) => {
@@ -84,6 +89,7 @@ export class TaskSession implements Disposable {
         } catch {
           throw this.#lost()
         }
+
         const { [exitCodeTrailer]: code, [errorTrailer]: reason } = trailers
         if (code !== undefined) return Number(code)
         if (reason === undefined) throw this.#lost()
@@ -128,6 +134,7 @@ export class TaskSession implements Disposable {
     })
     if (status === undefined) throw this.#lost()
     if (status === 200) return
+
     // The task's node has written the response, and a worker can write anything.
     const sent = refusalOf(toClientError(status, await readAll(stream.end()).catch(() => '')))
     const what = `${action} task ${this.task.Name}`
