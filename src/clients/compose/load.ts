@@ -27,11 +27,14 @@ export interface LoadOptions {
   readonly workingDirectory: string
   readonly env: Readonly<Record<string, string | undefined>>
   readonly readFile: ReadFile
-  /** The default is `COMPOSE_PROJECT_NAME`, then `name`, then the first file's folder. */
+  /**
+   * The project's name. The default is `COMPOSE_PROJECT_NAME`, then `name`, then the first file's
+   * folder.
+   */
   readonly name?: string | undefined
-  /** Read instead of the `.env` beside the first file. */
+  /** Files of variables for interpolation, read instead of the `.env` beside the first file. */
   readonly envFiles?: readonly string[] | undefined
-  /** The default is `COMPOSE_PROFILES`. `*` selects all. */
+  /** The active profiles. The default is `COMPOSE_PROFILES`. `*` selects all. */
   readonly profiles?: readonly string[] | undefined
   readonly isSwarmCompatible?: boolean
   readonly skipsInterpolation?: boolean
@@ -47,7 +50,10 @@ export function loadProject(options: LoadOptions, diagnostics: Diagnostics): Com
   return diagnostics.errors.every((it) => options.isHarmless?.(it)) ? (project ?? null) : null
 }
 
-/** Bounds `include` and `extends`, which could otherwise read a file an exponential number of times. */
+/**
+ * Most file reads for one project. It bounds `include` and `extends`, which could otherwise read a
+ * file an exponential number of times.
+ */
 const maxFileReads = 2000
 
 const wholeFile = (file: string): SourcePosition => ({ file, line: 0, key: '' })
@@ -68,6 +74,8 @@ class ProjectLoader {
     const cwd = { directory: workingDirectory, home: env['HOME'] ?? '/' }
     const files = this.#options.files.map((file) => (file === '-' ? file : resolvePath(file, cwd)))
     const [first = '-'] = files
+
+    // Variables come from the shell, then from the env files. The project's name is a variable too.
     const shell: FileScope = {
       ...cwd,
       directory: first === '-' ? workingDirectory : directoryOf(first),
@@ -81,11 +89,13 @@ class ProjectLoader {
       ...shell,
       lookup: (key) => (key === 'COMPOSE_PROJECT_NAME' ? name : lookup(key)),
     }
+
     const model = this.#loadFiles(files, scope, [], null)
     if (this.#diagnostics.hasErrors) return null
     if (Object.keys(model.services ?? {}).length === 0) {
       reject(wholeFile(first), 'no services are defined')
     }
+
     const profiles = this.#options.profiles ?? lookup('COMPOSE_PROFILES')?.split(',') ?? []
     const extensions = Object.fromEntries(this.#extensions)
     return finishProject(model, {
@@ -99,7 +109,10 @@ class ProjectLoader {
     })
   }
 
-  /** `docker stack` reads no `.env`, so the first use of a variable from it gets a warning. */
+  /**
+   * Returns the lookup of variables for interpolation: the shell's, then the env files'.
+   * `docker stack` reads no `.env`, so the first use of a variable from that file gets a warning.
+   */
   #projectVariables(shell: FileScope, cwd: Pick<FileScope, 'directory' | 'home'>): VariableLookup {
     const given = this.#options.envFiles?.map((file) => resolvePath(file, cwd))
     if (given !== undefined) return this.#withEnvFiles(given, shell, null)
@@ -114,7 +127,10 @@ class ProjectLoader {
     }
   }
 
-  /** Adds the variables of `files`, by default of `.env`, below those of `scope`. */
+  /**
+   * Returns a lookup that tries the variables of `scope` first, and then the env `files`, by
+   * default `.env`.
+   */
   #withEnvFiles(
     files: readonly string[] | undefined,
     scope: FileScope,
@@ -142,7 +158,11 @@ class ProjectLoader {
     return (name || folder).toLowerCase().replace(/^[^a-z0-9]+|[^a-z0-9_-]/g, '')
   }
 
-  /** @param chain - The files that include these. */
+  /**
+   * Loads `files` with their `include` and `extends`, and merges them in order.
+   *
+   * @param chain - The files that include these files, to detect a cycle.
+   */
   #loadFiles(
     files: readonly string[],
     scope: FileScope,
@@ -184,10 +204,12 @@ class ProjectLoader {
   ): ComposeService {
     const { extends: base, ...service } = entryOf(source.model.services, name) ?? {}
     if (base === undefined) return service
+
     const at = positionOf(service, 'extends')
     const id = `${source.file}#${name}`
     if (chain.includes(id)) reject(at, `the service ${name} extends itself`)
     const baseName = base.service ?? reject(at, 'needs a service')
+
     let baseSource = source
     if (base.file !== undefined) {
       const scope = { ...source.scope, directory: directoryOf(base.file) }
@@ -198,6 +220,7 @@ class ProjectLoader {
     if (entryOf(baseSource.model.services, baseName) === undefined) {
       reject(at, `${base.file ?? 'this file'} has no service ${baseName}`)
     }
+
     const inherited = this.#extend(baseSource, baseName, [...chain, id])
     return serviceShape.merge(inherited, service, mergeScope(source.scope, false))
   }

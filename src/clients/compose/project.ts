@@ -56,6 +56,8 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
   const isActive = ({ profiles: own = [] }: ComposeService): boolean =>
     own.length === 0 || profiles.includes('*') || own.some((each) => profiles.includes(each))
   const active = all.filter(([, service]) => isActive(service))
+
+  // Entries that only inactive services use are left out.
   const named = <T extends ComposeVolume>(kind: ResourceKind, entries?: Record<string, T>) => {
     const [used, declared] = [active, all].map((services) => usedKeys(services, kind))
     const kept = Object.entries(entries ?? {}).filter(
@@ -63,6 +65,7 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     )
     return Object.fromEntries(kept.map(([key, entry]) => [key, withName(entry, key, name)]))
   }
+
   const project: ComposeProject = {
     name,
     directory: scope.directory,
@@ -76,10 +79,12 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     configs: named('configs', model.configs),
     extensions,
   }
+
   for (const service of Object.values(project.services)) {
     checkReferences(service, project, scope.diagnostics)
     checkDependencies(service, project, model, scope.diagnostics)
   }
+
   const services = Object.values(project.services).map((service) => {
     const { build: _, ...rest } = service
     return context.builds ? rest : service
@@ -88,7 +93,10 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
   return project
 }
 
-/** As in Compose, an image that is built and has no name gets that of its service. */
+/**
+ * Gives a service that is built and has no `image` the image name `PROJECT-SERVICE`, as Compose
+ * does.
+ */
 function withImage(service: ComposeService, key: string, context: ProjectContext): ComposeService {
   if (!context.builds || service.build === undefined || service.image) return service
   return { ...service, image: `${context.name}-${key}`.toLowerCase() }
@@ -100,7 +108,7 @@ function withName<T extends ComposeVolume>(entry: T, key: string, project: strin
   return { ...entry, name: name || (external ? key : `${project}_${key}`) }
 }
 
-/** Returns the keys of a service's networks. One without any is on `default`. */
+/** Returns the keys of a service's networks. A service that lists none is on `default`. */
 export function networkKeysOf(service: ComposeService): readonly string[] {
   const keys = Object.keys(service.networks ?? {})
   return keys.length === 0 ? ['default'] : keys
@@ -126,6 +134,7 @@ export const usedKeys = (
 
 function finishService(service: ComposeService, context: ProjectContext): ComposeService {
   const { env_file: envFiles = [], label_file: labelFiles = [], ...rest } = service
+
   // As in Compose, a value in an env file can refer to the service's own variables.
   const lookup = (name: string) =>
     context.scope.lookup(name) ?? entryOf(service.environment, name) ?? undefined
@@ -141,6 +150,7 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
       if (typeof content === 'string') reject(at, `cannot read ${path}: ${content}`)
       readEnvFile({ path, text: new TextDecoder().decode(content), syntax }, scope, into)
     })
+
   const variables = new Map<string, string>()
   for (const file of envFiles) {
     const { path = '', required = true, format } = file
@@ -148,8 +158,10 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
       read(variables, path, format || 'service', positionOf(file))
     }
   }
+
   const labels = new Map<string, string>()
   for (const path of labelFiles) read(labels, path, 'compose', positionOf(service, 'label_file'))
+
   const isOnDefault = Object.keys(service.networks ?? {}).length === 0 && !service.network_mode
   return {
     ...rest,
@@ -164,7 +176,10 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
   }
 }
 
-/** `docker stack` replaces an empty value with the shell's variable of the same name. */
+/**
+ * Replaces each empty value with the shell's variable of the same name, as `docker stack` does.
+ * Outside the Swarm-compatible mode, it only warns of the difference.
+ */
 function withShellValues(
   environment: Readonly<Record<string, string | null>>,
   service: ComposeService,
@@ -195,7 +210,10 @@ function checkReferences(
   }
 }
 
-/** `docker stack` accepts a dependency on an undefined service, so that is only a warning. */
+/**
+ * Reports each required `depends_on` whose service is not active. `docker stack` accepts a
+ * dependency on an undefined service, so that is only a warning.
+ */
 function checkDependencies(
   { depends_on: dependencies = {} }: ComposeService,
   project: ComposeProject,

@@ -7,7 +7,7 @@ import type { Shape } from './shape.ts'
 /** The keys of `build` as the files have them, with an absolute `context`. */
 export interface BuildSection {
   readonly keys: JsonObject
-  /** The default of `context`. */
+  /** The folder that relative paths start from, which is the default of `context`. */
   readonly directory: string
 }
 
@@ -21,7 +21,10 @@ export const withBuildDefaults = ({ keys, directory }: BuildSection): JsonObject
   ...keys,
 })
 
-/** An argument without a value takes that of the project's variable, or else is left out. */
+/**
+ * The shape of the key `build`. A build argument without a value takes the value of the project's
+ * variable, or else is left out.
+ */
 export const build: Shape<BuildSection> = {
   read(value, scope) {
     const written = anything.read(value, scope)

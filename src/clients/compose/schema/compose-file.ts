@@ -94,7 +94,10 @@ const deploy = struct({
 
 const loggingKeys = struct({ driver: text, options: pairs })
 
-/** The options of one driver do not apply to another. */
+/**
+ * The shape of the key `logging`. A later file with another driver replaces it whole, because the
+ * options of one driver do not apply to another.
+ */
 const logging: typeof loggingKeys = {
   ...loggingKeys,
   merge: (earlier, later, scope) =>
@@ -249,7 +252,10 @@ export const serviceShape: FullShape<ComposeService> = {
 
 const externalName = struct({ name: text })
 
-/** `true`, or the older form `{name: NAME}`, which is read as that name. */
+/**
+ * The shape of the key `external`: a boolean, or the older form `{name: NAME}`, which is read as
+ * that name.
+ */
 const external: Shape<boolean | string> = {
   read: (value, scope) =>
     value.kind === 'mapping'

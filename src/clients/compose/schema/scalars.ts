@@ -160,7 +160,10 @@ const variables = dictionary<string | null>(
   }),
 )
 
-/** Like `pairs`. A name alone takes its value from the project's variables, or else is null. */
+/**
+ * The shape of environment variables: a mapping, or a list of `name=value`. A name alone takes its
+ * value from the project's variables, or else is null.
+ */
 export const environment: typeof variables = {
   ...variables,
   read(value, scope) {

@@ -12,17 +12,30 @@ export type FileScope = VariableScope & PathBase
 
 /** The context of a merge. */
 export interface MergeScope extends Pick<VariableScope, 'diagnostics' | 'isSwarmCompatible'> {
-  /** Whether `docker stack` has this kind of merge. It has none for `extends` and `include`. */
+  /**
+   * Whether two files are merged, the only merge that `docker stack` has too. False for `extends`
+   * and `include`.
+   */
   readonly isBetweenFiles: boolean
 }
 
-/** One kind of value. */
+/** How one kind of value in a Compose file is read, merged and printed. */
 export interface Shape<T> {
-  /** @throws InvalidValueError if the value does not have this shape. */
+  /**
+   * Converts a YAML value to the value of this shape.
+   *
+   * @throws InvalidValueError if the value does not have this shape.
+   */
   read(value: YamlValue, scope: FileScope): T
-  /** Without it, the later value replaces the earlier one. */
+  /**
+   * Combines the values of an earlier and a later file. Without this method, the later value
+   * replaces the earlier value.
+   */
   merge?(earlier: T, later: T, scope: MergeScope): T
-  /** The form of `docker compose config`; undefined omits the key. Without it, zero is omitted. */
+  /**
+   * Returns the value as `docker compose config` prints it; undefined omits the key. Without this
+   * method, a zero or empty value is omitted.
+   */
   print?(value: T): Json | undefined
   /** Set for a key that has no effect: why, or what to use instead. */
   readonly ignoredReason?: string
@@ -35,7 +48,10 @@ interface KeyPosition extends TaggedPosition {
   readonly ignoredReason?: string | undefined
 }
 
-/** Mappings carry their positions under a symbol, so that a spread keeps them. */
+/**
+ * The key under which a mapping carries its source positions. It is a symbol property, so that a
+ * spread keeps the positions.
+ */
 const positions = Symbol('positions')
 
 interface Positions {
@@ -75,7 +91,7 @@ export function warnOfIgnoredKeys(value: unknown, diagnostics: Diagnostics): voi
   }
 }
 
-/** Whether a value switches its key off. */
+/** Whether a value is an empty string, an empty list or false, which switches its key off. */
 export const isEmpty = (value: unknown): boolean =>
   value === '' || value === false || (Array.isArray(value) && value.length === 0)
 
@@ -85,7 +101,7 @@ export function printValue<T>(shape: Shape<T>, value: T): Json | undefined {
   return isEmpty(value) || value === 0 ? undefined : (value as Json)
 }
 
-/** A shape that defines all three operations. */
+/** A shape that has `merge` and `print` as well as `read`. */
 export interface FullShape<T> extends Shape<T> {
   merge(earlier: T, later: T, scope: MergeScope): T
   print(value: T): Json | undefined
@@ -129,6 +145,7 @@ function readMapping(
 ): Mapping {
   if (value.kind === 'null') return located({}, value.at)
   if (value.kind !== 'mapping') reject(value.at, 'must be a mapping')
+
   const keys = new Map<string, KeyPosition>()
   const entries: [string, unknown][] = []
   for (const [key, entry] of value.entries) {
@@ -154,6 +171,7 @@ function mergeMappings(
     if (at.tag !== undefined) merged.delete(key)
     keys.set(key, at)
   }
+
   for (const [key, value] of Object.entries(later)) {
     const shape = shapeOf(key)
     const old = merged.get(key)
@@ -168,6 +186,7 @@ function mergeMappings(
     }
     merged.set(key, value)
   }
+
   return located(Object.fromEntries(merged), positionOf(later), keys)
 }
 
@@ -184,9 +203,15 @@ function printMapping(value: Mapping, shapeOf: (key: string) => Shape<unknown> |
 
 /** How the items of a list are told apart. */
 interface ListOptions<T> {
-  /** An item replaces an earlier one with the same key. The default key is the whole item. */
+  /**
+   * Returns an item's key, by default the whole item. An item replaces an earlier item with the
+   * same key.
+   */
   readonly keyOf?: (item: T) => string
-  /** The key by which `docker stack` merges two files, if it has another. */
+  /**
+   * Returns the key by which `docker stack` merges the items of two files, if it differs from
+   * `keyOf`.
+   */
   readonly swarmKeyOf?: (item: T) => string
   /** Whether a single item may be written without a list. */
   readonly allowsSingle?: boolean
@@ -200,6 +225,7 @@ export function listOf<T>(
   const unique = (items: readonly T[]): T[] => [
     ...new Map(items.map((each) => [keyOf(each), each])).values(),
   ]
+
   return {
     read(value, scope) {
       if (value.kind !== 'list' && allowsSingle !== true) reject(value.at, 'must be a list')
@@ -209,8 +235,10 @@ export function listOf<T>(
         kept.flatMap((entry) => scope.diagnostics.attempt(() => item.read(entry, scope)) ?? []),
       )
     },
+
     merge(earlier, later, { isBetweenFiles, isSwarmCompatible, diagnostics }) {
       if (swarmKeyOf === undefined || !isBetweenFiles) return unique([...earlier, ...later])
+
       const kept = earlier.filter((old) => {
         const successor = later.find((each) => swarmKeyOf(each) === swarmKeyOf(old))
         if (successor === undefined || later.some((each) => keyOf(each) === keyOf(old))) return true
@@ -222,6 +250,7 @@ export function listOf<T>(
       })
       return unique([...kept, ...later])
     },
+
     print: (items) =>
       items.length === 0 ? undefined : items.map((each) => item.print?.(each) ?? (each as Json)),
   }

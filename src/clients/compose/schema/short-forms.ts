@@ -185,6 +185,7 @@ function expandMount(short: string, at: SourcePosition, scope: FileScope): Compo
     reject(at, 'expected [SOURCE:]TARGET[:OPTIONS]')
   }
   if (target === undefined) return { type: 'volume', target: source, volume: {} }
+
   const options = flags.split(',')
   const common = { source, target, read_only: options.findLast((o) => /^r[ow]$/.test(o)) === 'ro' }
   const propagation = propagations.find((each) => options.includes(each))
@@ -192,6 +193,7 @@ function expandMount(short: string, at: SourcePosition, scope: FileScope): Compo
   if (selinux && /^[./~]/.test(source)) {
     scope.diagnostics.warn(at, `ignored: the option ${selinux}, which relabels files`)
   }
+
   const bind = { ...(propagation && { propagation }), ...(selinux && { selinux }) }
   if (/^[./~]/.test(source)) return { ...common, type: 'bind', bind }
   const volume = { nocopy: options.includes('nocopy') }
@@ -321,7 +323,10 @@ function namesOrDictionary<T>(item: Shape<T>): FullShape<Readonly<Record<string,
   return { ...shape, read: (value, scope) => shape.read(pairsAsMapping(value), scope) }
 }
 
-/** `depends_on`. */
+/**
+ * The shape of a service's `depends_on`: a list of services, or a mapping with the condition of
+ * each.
+ */
 export const dependencies = namesOrDictionary<ShapeValue<typeof dependency>>({
   ...dependency,
   read: (value, scope) => ({

@@ -17,15 +17,20 @@ export interface ImageBuild {
   readonly image: string
   /** The arguments of `docker build`, without `--platform`. */
   readonly args: readonly string[]
-  /** Those that the file names, such as `linux/arm64`. */
+  /** The platforms that the Compose file names, such as `linux/arm64`. */
   readonly platforms: readonly string[]
   /** An inline Dockerfile, for standard input. */
   readonly input: string | undefined
-  /** The values of build secrets, which must stay out of the arguments. */
+  /**
+   * Environment variables with the values of build secrets, which must stay out of the arguments.
+   */
   readonly env: Readonly<Record<string, string>>
 }
 
-/** Keys whose value, or each entry of it, becomes one flag. */
+/**
+ * The flag of `docker build` for each key of `build`. It is passed once for each entry of the key's
+ * value.
+ */
 const flagsByKey: Readonly<Record<string, string>> = {
   additional_contexts: '--build-context',
   args: '--build-arg',
@@ -78,6 +83,7 @@ function toBuild(
   if (image.includes('@')) {
     reject(positionOf(service, 'image'), 'a built image cannot have a digest')
   }
+
   const keys = withBuildDefaults(service.build)
   const flags = Object.entries(keys).flatMap(([key, value]) => {
     const flag = entryOf(flagsByKey, key)
@@ -87,6 +93,7 @@ function toBuild(
     if (flag === undefined) return []
     return entriesOf(value).map((entry) => `${flag}=${flagValueOf(key, entry, project, at)}`)
   })
+
   const [context = '.'] = entriesOf(keys['context'])
   const [input] = entriesOf(keys['dockerfile_inline'])
   const file = input === undefined ? dockerfileOf(service.build.keys, context) : ['--file=-']
@@ -100,7 +107,7 @@ function toBuild(
   }
 }
 
-/** A mapping gives `name=value` for each of its values. */
+/** Flattens a value to a list of strings. A mapping gives `name=value` for each of its values. */
 function entriesOf(value: Json | undefined): string[] {
   if (value === undefined || value === null || value === '') return []
   if (typeof value !== 'object') return [String(value)]
@@ -123,7 +130,10 @@ function flagValueOf(key: string, entry: string, project: ComposeProject, at: So
   return `${name}=${resolvePath(value, { directory: project.directory, home: '/' })}`
 }
 
-/** Compose looks for it in the context, and `docker build` in the working directory. */
+/**
+ * Returns the `--file` flag, if a Dockerfile is named. The path is resolved here, because Compose
+ * looks for it in the context, and `docker build` in the working directory.
+ */
 const dockerfileOf = (written: JsonObject, context: string): string[] =>
   entriesOf(written['dockerfile']).map((file) => {
     const base = { directory: context, home: '/' }

@@ -54,9 +54,11 @@ export function toContainerSpec(
     Options: service.dns_opt,
   })
   const added = capabilities(service.cap_add)
+
   const mounts = (service.volumes ?? []).map((mount) => toMount(mount, project))
   const isFree = ({ Target }: Mount): boolean =>
     !mounts.some((mount) => cleanPath(mount.Target) === cleanPath(Target))
+
   return compact<ContainerSpec>({
     Image: service.image,
     Labels: withNamespace(project, service.labels),
@@ -143,6 +145,7 @@ function toMount(mount: ComposeMount, project: ComposeProject): Mount {
   }
   if (!/^(?:\/|\{\{)/.test(target)) reject(at, 'the target must be an absolute path')
   if (type === 'tmpfs' && source) reject(at, 'a tmpfs has no source')
+
   const common = compact<Mount>({
     Type: type,
     Source: source,
@@ -155,6 +158,7 @@ function toMount(mount: ComposeMount, project: ComposeProject): Mount {
     const Mode = project.isSwarmCompatible ? undefined : tmpfs?.mode
     return { ...common, ...(tmpfs && { TmpfsOptions: compact({ SizeBytes: tmpfs.size, Mode }) }) }
   }
+
   const BindOptions = compact<NonNullable<Mount['BindOptions']>>({
     Propagation: bind?.propagation,
     CreateMountpoint: bind?.create_host_path || undefined,
@@ -165,7 +169,10 @@ function toMount(mount: ComposeMount, project: ComposeProject): Mount {
   return Object.keys(BindOptions).length === 0 ? common : { ...common, BindOptions }
 }
 
-/** Each node creates a named volume from these options when a task first needs it. */
+/**
+ * Returns the name and the options of a mount's named volume. Each node creates the volume from
+ * these options when a task first needs it.
+ */
 function volumeSource({ source, volume }: ComposeMount, project: ComposeProject): Partial<Mount> {
   const declared = source ? entryOf(project.volumes, source) : undefined
   if (declared === undefined) return {}
@@ -182,7 +189,7 @@ function volumeSource({ source, volume }: ComposeMount, project: ComposeProject)
   }
 }
 
-/** Every tmpfs mount of an engine has these options. */
+/** The options that every tmpfs mount of an engine has anyway, so they get no warning. */
 const defaultTmpfsOptions = ['', 'rw', 'noexec', 'nosuid', 'nodev']
 
 function tmpfsMounts(service: ComposeService, diagnostics: Diagnostics): Mount[] {
@@ -190,6 +197,7 @@ function tmpfsMounts(service: ComposeService, diagnostics: Diagnostics): Mount[]
   return (service.tmpfs ?? []).map((entry) => {
     const [Target = '', written = ''] = entry.split(':')
     if (!Target.startsWith('/')) reject(at, `${Target} must be an absolute path`)
+
     const options = written.split(',')
     let TmpfsOptions: Mount['TmpfsOptions'] = {}
     for (const option of options) {
@@ -202,6 +210,7 @@ function tmpfsMounts(service: ComposeService, diagnostics: Diagnostics): Mount[]
         diagnostics.warn(at, `ignored: ${option}; a tmpfs takes size, mode, ro and exec`)
       }
     }
+
     return {
       Type: 'tmpfs',
       Target,

@@ -37,10 +37,13 @@ const systemPaths = [
   '/var/spool/cron',
 ]
 
-/** So many stacks mount these that a warning would hide the others. */
+/**
+ * Host paths whose mounts get no warning. So many stacks mount them that a warning would hide the
+ * other warnings.
+ */
 const commonPaths = new Set(['/run/docker.sock', '/etc/localtime', '/etc/timezone'])
 
-/** Disks and memory, or all devices. */
+/** Matches the device paths of disks and memory, and `/dev` as a whole. */
 const rawDevice =
   /^\/dev$|^\/dev\/(?:k?mem|port|disk\/|block\/|mapper\/|dm-|md|(?:[shv]|xv)d[a-z]|nvme|mmcblk)/
 
@@ -91,6 +94,7 @@ export function warnOfHostAccess(
       diagnostics.warn(positionOf(written), `the service can ${access} ${path} of its node`)
     }
   }
+
   const label = (name: string): string => spec.Labels?.[containerLabelPrefix + name] ?? ''
   const privileges = [
     ...CapabilityAdd.filter((name) => hostCapabilities.test(name)).map(
@@ -104,6 +108,7 @@ export function warnOfHostAccess(
     ...(label('pid') === 'host' ? ['access to all its processes'] : []),
     ...(label('privileged') === 'true' ? ['privileged mode'] : []),
   ]
+
   if (privileges.length > 0) {
     diagnostics.warn(
       positionOf(service),

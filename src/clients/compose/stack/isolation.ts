@@ -71,8 +71,10 @@ export function withIsolation(
     }
   }
   if (project.isSwarmCompatible) return rest
+
   checkAttachments(service, project, diagnostics)
   if (!service.network_mode) return rest
+
   if (Object.keys(service.networks ?? {}).length > 0) {
     diagnostics.error(positionOf(service, 'network_mode'), 'cannot be combined with networks')
   }
@@ -107,7 +109,10 @@ function asJob(name: string, service: ComposeService, readFile: ReadFile): strin
   return `; add the job ${jobs.join(' and ')} with the environment, volumes, secrets, networks and depends_on of ${name}, and give ${name} \`${waitFor(steps.length - 1)}\``
 }
 
-/** A fixed address is only a warning, unless another setting of the project relies on it. */
+/**
+ * Reports network attachments that cannot be honoured: `gw_priority`, and a fixed address that
+ * another setting of the project relies on. Any other fixed address is only a warning.
+ */
 function checkAttachments(
   { networks = {} }: ComposeService,
   { services, configs }: ComposeProject,

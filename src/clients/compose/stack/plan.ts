@@ -32,29 +32,37 @@ export interface DeployedNetwork {
 export interface DeployedData {
   readonly kind: DataKind
   readonly name: string
-  /** Names are found without regard to case, but a reference must have the stored one. */
+  /**
+   * The name as the cluster spells it. Names are found without regard to case, but a reference must
+   * have the stored spelling.
+   */
   readonly storedName: string
   /** The version that services are to use. Empty if it is not created yet. */
   readonly id: string
   readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
-  /** It would get new content, but another stack or a user has created it. */
+  /** Whether the object would get new content, although another stack or a user has created it. */
   readonly isForeign?: boolean
 }
 
-/** What a plan depends on. */
+/** The current state of the cluster, with which a plan compares the stack. */
 export interface DeployedState {
   /** All services, also those of other stacks. */
   readonly services: readonly DeployedService[]
   readonly networks: readonly DeployedNetwork[]
-  /** Those that the stack names. An external one that does not exist is absent. */
+  /**
+   * The secrets and configs that the stack names. An external object that does not exist is absent.
+   */
   readonly data: readonly DeployedData[]
 }
 
 /** What happens to one service of the stack. */
 export interface ServiceStep extends StackService {
-  /** `rerun` is for an unchanged job whose last run failed, or preceded a rotation. */
+  /**
+   * What the deployment does with the service. `rerun` is for an unchanged job whose last run
+   * failed, or preceded a rotation.
+   */
   readonly action: 'create' | 'update' | 'rerun' | 'keep'
-  /** Empty for `create`. */
+  /** The id of the existing service. Empty for `create`. */
   readonly id: string
   readonly changes: readonly SpecChange[]
 }
@@ -84,6 +92,7 @@ export function planDeployment(
     options.prunes ? others.filter((each) => !orphans.includes(each)) : others,
     diagnostics,
   )
+
   for (const { kind, name, spec, at } of stack.data) {
     const stored = state.data.find((each) => each.kind === kind && each.name === name)
     if (stored?.isForeign === true) {
@@ -99,6 +108,7 @@ export function planDeployment(
       )
     }
   }
+
   return {
     orphans,
     networks: stack.networks.filter((network) => isToBeCreated(network, stack, state, diagnostics)),
@@ -125,6 +135,7 @@ function isToBeCreated(
     }
     return false
   }
+
   const current = named.find(({ Scope }) => Scope === 'swarm')
   if (current === undefined && named.length > 0) {
     diagnostics.error(
@@ -133,6 +144,8 @@ function isToBeCreated(
     )
   }
   if (current === undefined) return true
+
+  // An existing network is never changed, so only report how it differs.
   const subnets = current.IPAM?.Config?.map(({ Subnet }) => Subnet) ?? []
   const isSame =
     Boolean(current.Internal) === Boolean(spec.Internal) &&
@@ -171,6 +184,7 @@ function checkPorts(
       }
     }
   }
+
   for (const { spec, at } of stack.services) {
     for (const { PublishedPort, Protocol, PublishMode } of spec.EndpointSpec?.Ports ?? []) {
       const port = `${PublishedPort}/${Protocol || 'tcp'}`
@@ -183,8 +197,9 @@ function checkPorts(
 }
 
 /**
- * Makes a service that takes over a port from another one of the stack wait for that one's update.
- * That is impossible if the other one waits for it, as when two services swap their ports.
+ * Returns the stack's services with added dependencies: a service that takes over a port waits for
+ * the update of the port's holder. It is an error if the holder already waits for that service, as
+ * when two services swap their ports.
  */
 function withPortOrder(
   { services }: Stack,
@@ -199,6 +214,7 @@ function withPortOrder(
     }
     return reached.has(second)
   }
+
   const holders = portHolders(deployed.filter(({ Spec }) => awaited.has(Spec.Name)))
   return services.map((service) => {
     const { Name } = service.spec
@@ -231,6 +247,7 @@ function planService(
   const current = state.services.find(({ Spec }) => Spec.Name === Name)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
+
   const remedy = `remove it first with \`meshctl service rm ${Name}\``
   if (current.Spec.Labels?.[namespaceLabel] !== stack.name) {
     diagnostics.error(
@@ -243,6 +260,7 @@ function planService(
       `the mode of ${Name} cannot change from ${modeOf(current.Spec)} to ${modeOf(spec)}; ${remedy}`,
     )
   }
+
   const changes = specChanges(
     withNetworkNames(comparableSpec(current, spec), state.networks),
     withNetworkNames(spec, state.networks),
@@ -253,7 +271,10 @@ function planService(
   return { ...service, spec, action, id: current.ID, changes }
 }
 
-/** The API shows the current count of a service that sleeps or scales, which is no difference. */
+/**
+ * Returns the deployed spec with the replica count to compare with `wanted`. The API shows the
+ * current count of a service that sleeps or scales, which is no difference.
+ */
 function comparableSpec({ Spec, Traffic }: DeployedService, wanted: ServiceSpec): ServiceSpec {
   const stored = Traffic?.SpecReplicas ?? Spec.Mode?.Replicated?.Replicas
   if (stored === undefined) return Spec

@@ -27,11 +27,13 @@ export function routeLabelsOf(
     }
     return other === undefined
   })
+
   if (entries.length === 0) return {}
   if (isSwarmCompatible) {
     diagnostics.warn(at, 'as with docker stack, traefik.* has an effect only under deploy.labels')
     return {}
   }
+
   const own = Object.fromEntries(entries)
   const labels = { ...own, ...service.deploy?.labels }
   if (declaresRoutes(labels) && read('a', labels).routers.some((it) => it.hasDefaultRule)) {
@@ -53,17 +55,19 @@ function read(name: string, labels: Readonly<Record<string, string>>): Declarati
 export interface MissingPort {
   readonly label: string
   readonly transport: 'tcp' | 'udp'
-  /** A router of the service's labels needs the port. */
+  /** Whether a router in the service's labels needs the port. */
   readonly isRouted: boolean
 }
 
 /**
- * Lists the Traefik services without a port. One that no label declares is named `SERVICE-PROJECT`,
- * as under Compose. Labels that are all under `deploy` keep the edge's own default, the only published port.
+ * Lists the Traefik services without a port. A Traefik service that no label declares is named
+ * `SERVICE-PROJECT`, as under Compose. Labels that are all under `deploy` keep the edge's own
+ * default, the only published port.
  */
 export function missingPortsOf(written: ComposeService, spec: ServiceSpec): MissingPort[] {
   const { Name, Labels: labels = {} } = spec
   if (!declaresRoutes(labels)) return []
+
   const stack = labels[namespaceLabel] ?? ''
   const { routers, backends } = read(`${Name.slice(stack.length + 1)}-${stack}`, labels)
   const hasRouters = Object.keys(labels).some((label) => /^traefik\.\w+\.routers\./i.test(label))
@@ -78,15 +82,16 @@ export function missingPortsOf(written: ComposeService, spec: ServiceSpec): Miss
           (it) => it.protocol === backend.protocol && it.backend.split('@')[0] === backend.name,
         ),
     }))
+
   if (Object.keys(written.labels ?? {}).some(isTraefikLabel)) return missing
   return written.ports?.length ? [] : missing.filter(({ isRouted }) => isRouted)
 }
 
 /**
- * Returns the lowest container port that the image or the file exposes or publishes. Traefik 3.7 takes
- * a port of either transport, which cannot work.
+ * Returns the lowest container port of `transport` that the image or the file exposes or publishes.
+ * Traefik 3.7 takes a port of either transport, which cannot work.
  *
- * @param exposed - Those of the image, such as `80/tcp`.
+ * @param exposed - The ports that the image exposes, such as `80/tcp`.
  */
 export function lowestPortOf(
   { expose = [], ports = [] }: ComposeService,

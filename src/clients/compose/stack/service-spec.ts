@@ -50,11 +50,13 @@ export function toServiceSpec(
     const remedy = service.build ? '; deploy with --build, or add the key image' : ''
     reject(positionOf(service), `needs an image that the nodes can pull${remedy}`)
   }
+
   const Mode = toMode(service, isAwaited)
   const isJob = Mode.ReplicatedJob !== undefined || Mode.GlobalJob !== undefined
   if (isJob && deploy.update_config !== undefined) {
     diagnostics.warn(positionOf(deploy, 'update_config'), 'ignored: a job has no rolling updates')
   }
+
   const ports = toPorts(service)
   const { privileges, labels } = toContainerOptions(service, context)
   const spec = compact<ServiceSpec>({
@@ -86,11 +88,12 @@ export function toServiceSpec(
     RollbackConfig: toUpdateConfig(deploy.rollback_config),
     EndpointSpec: compact({ Mode: deploy.endpoint_mode || undefined, Ports: ports.configs }),
   })
+
   warnOfMisplacedLabel(service, diagnostics)
   return spec
 }
 
-/** `docker stack` accepts these keys and drops them. */
+/** The service keys that meshd honours, while `docker stack` accepts and drops them. */
 const extraKeys = [
   'container_name',
   'devices',
@@ -184,6 +187,7 @@ function toRestartPolicy(
       Window: policy.window,
     })
   }
+
   // As in Compose, a failure then ends the deployment instead of being retried without limit.
   if (!service.restart) return isAwaited ? { Condition: 'none' } : undefined
   const at = positionOf(service, 'restart')
@@ -197,6 +201,7 @@ function toRestartPolicy(
       MaxAttempts: Number(attempts) || undefined,
     })
   }
+
   if (isAwaited) return { Condition: 'none' }
   if (project.isSwarmCompatible) return undefined
   diagnostics.warnOfDifference(at, 'docker stack restarts the tasks in spite of this')
@@ -214,7 +219,10 @@ function toPlacement({ deploy, platform }: ComposeService): TaskSpec['Placement'
   })
 }
 
-/** With `restart: "no"` a task may be meant to exit, which would pause the update. */
+/**
+ * Returns the update config of a service that has none. With `restart: "no"` it continues on
+ * failure, because a task may be meant to exit, which would pause the update.
+ */
 function defaultUpdate(
   { restart, deploy }: ComposeService,
   { isSwarmCompatible }: ComposeProject,
@@ -268,6 +276,8 @@ function toPorts(service: ComposeService): {
       return { port, address: entry.host_ip, at }
     })
   })
+
+  // A port that is published on several addresses is one port. Labels carry the addresses.
   const unique = new Map<string, PortConfig>()
   for (const { port, at } of entries) {
     const id = `${port.PublishedPort ?? `:${port.TargetPort}`}/${port.Protocol}`
@@ -281,10 +291,12 @@ function toPorts(service: ComposeService): {
       reject(at, 'with endpoint_mode dnsrr, a port needs mode: host')
     }
   }
+
   const result = addressLabels(entries)
   if (result.kind === 'refused') {
     reject(entries.find((each) => each === result.port)?.at ?? positionOf(service), result.problem)
   }
+
   const configs = [...unique.values()].sort(
     (a, b) => (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0),
   )
@@ -303,6 +315,7 @@ function toContainerOptions(
     reject(positionOf(service, 'security_opt'), `cannot read ${file}: ${content}`)
   })
   const { privileges, rest } = splitSecurityOptions(options)
+
   const requests = [
     ...(service.gpus ?? []),
     ...(service.deploy?.resources?.reservations?.devices ?? []),

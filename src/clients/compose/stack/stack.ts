@@ -27,14 +27,14 @@ export interface Stack {
   readonly isSwarmCompatible: boolean
   readonly networks: readonly StackNetwork[]
   readonly data: readonly StackData[]
-  /** Each comes after its dependencies. */
+  /** The services, each after its dependencies. */
   readonly services: readonly StackService[]
 }
 
 /** A network that a service of the stack uses. */
 export interface StackNetwork {
   readonly name: string
-  /** Null for an external network. */
+  /** The spec to create the network from. Null for an external network. */
   readonly spec: NetworkSpec | null
   readonly at: SourcePosition
 }
@@ -43,7 +43,7 @@ export interface StackNetwork {
 export interface StackData {
   readonly kind: DataKind
   readonly name: string
-  /** Null for an external one. */
+  /** The spec to create the object from, with its content. Null for an external object. */
   readonly spec: DataSpec | null
   readonly at: SourcePosition
 }
@@ -59,10 +59,10 @@ export interface StackService {
 
 /** What must hold before a service is created or updated. */
 export interface ServiceDependency {
-  /** The name in the cluster. */
+  /** The name in the cluster of the service to wait for. */
   readonly service: string
   readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
-  /** If not, its failure does not hold back the dependent service. */
+  /** Whether a failure of that service holds back the dependent service. */
   readonly isRequired: boolean
 }
 
@@ -73,6 +73,7 @@ export function toStack(context: ConversionContext): Stack | null {
     ([key, service]) => [key, withIsolation(key, service, context)] as const,
   )
   const byKey = new Map(services)
+
   const dependencies = orderServices(project, diagnostics)
   const awaited = new Set(
     [...dependencies.values()]
@@ -80,6 +81,7 @@ export function toStack(context: ConversionContext): Stack | null {
       .filter(({ condition }) => condition === 'service_completed_successfully')
       .map(({ service }) => service),
   )
+
   const attached = services.filter(([, service]) => !service.network_mode)
   const usedNetworks = [...usedKeys(attached, 'networks')]
     .sort()
@@ -87,6 +89,7 @@ export function toStack(context: ConversionContext): Stack | null {
   const networks = usedNetworks.flatMap(
     (network) => diagnostics.attempt(() => toNetwork(network, context)) ?? [],
   )
+
   checkNames(
     'network',
     usedNetworks.map((network) => ({ name: network.name, at: positionOf(network) })),
@@ -97,6 +100,7 @@ export function toStack(context: ConversionContext): Stack | null {
     services.map(([key, each]) => ({ name: `${project.name}_${key}`, at: positionOf(each) })),
     diagnostics,
   )
+
   const stack: Stack = {
     name: project.name,
     isSwarmCompatible: project.isSwarmCompatible,
@@ -113,6 +117,7 @@ export function toStack(context: ConversionContext): Stack | null {
     }),
   }
   if (diagnostics.hasErrors) return null
+
   const specs = stack.services.map(({ spec }) => spec)
   const labelled = stack.services.map((it) => ({ ...it, spec: withVolumePeers(it.spec, specs) }))
   return { ...stack, services: labelled }
@@ -158,6 +163,7 @@ function toNetwork(
   const name = clusterName(network.name)
   const at = positionOf(network)
   if (network.external || predefinedNetworks.includes(name)) return { name, spec: null, at }
+
   const problem = validateServiceName(name)
   if (problem !== null) reject(at, problem)
   if (!project.isSwarmCompatible) checkBridgeOptions(network, diagnostics)
@@ -172,6 +178,7 @@ function toNetwork(
       `create the ${driver} network on each node, and declare it as external`,
     )
   }
+
   const blocks = ipam?.config?.map(({ subnet, gateway, ip_range }) =>
     compact<IpamConfig>({ Subnet: subnet, Gateway: gateway, IPRange: ip_range }),
   )
@@ -187,8 +194,9 @@ function toNetwork(
 }
 
 /**
- * As with `docker stack`, an unused one is created too. If that is impossible, it is skipped. A secret
- * that only builds read stays on the operator's machine.
+ * Converts the project's secrets or configs. As with `docker stack`, an unused object is created
+ * too, or skipped if that is impossible. A secret that only builds read stays on the operator's
+ * machine.
  */
 function toDataObjects(kind: DataKind, context: ConversionContext): StackData[] {
   const { project, diagnostics } = context

@@ -4,7 +4,7 @@
 export interface SourcePosition {
   /** An absolute path, or `-` for standard input. */
   readonly file: string
-  /** Starts at 1. 0 means the whole file. */
+  /** The line number, from 1. 0 means the whole file. */
   readonly line: number
   /** The path of the key, such as `services.web.ports[0]`. Empty if there is none. */
   readonly key: string
@@ -15,7 +15,10 @@ export interface Diagnostic extends SourcePosition {
   readonly message: string
 }
 
-/** Ends the reading of one value. `Diagnostics.attempt` catches it. */
+/**
+ * Thrown for an invalid value in a Compose file, to end the reading of that value.
+ * `Diagnostics.attempt` catches it.
+ */
 export class InvalidValueError extends Error {
   override readonly name = 'InvalidValueError'
   readonly at: SourcePosition
@@ -26,7 +29,7 @@ export class InvalidValueError extends Error {
   }
 }
 
-/** Rejects the value at a position. */
+/** Throws an `InvalidValueError` for the value at a position. */
 export function reject(at: SourcePosition, message: string): never {
   throw new InvalidValueError(at, message)
 }

@@ -4,14 +4,15 @@ import { Diagnostics, reject, type SourcePosition } from './diagnostics.ts'
 import { substitute, type VariableScope } from './interpolate.ts'
 
 /**
- * `raw` takes every value as written. `compose` has quotes, comments and variables. `lenient` is
- * the same, but skips a malformed line with a warning. `service` is for an `env_file` without a format, which both tools read: it warns where they differ.
+ * How an env file is parsed. `raw` takes every value as written. `compose` has quotes, comments and
+ * variables. `lenient` is the same, but skips a malformed line with a warning. `service` is for an
+ * `env_file` without a format, which both tools read: it warns where they differ.
  */
 export type EnvFileSyntax = 'raw' | 'compose' | 'lenient' | 'service'
 
 interface Assignment {
   readonly name: string
-  /** Undefined for a name alone that is not set in the environment. */
+  /** The variable's value. Undefined for a name alone that is not set in the environment. */
   readonly value: string | undefined
   readonly lineCount: number
 }
@@ -50,6 +51,7 @@ function readAssignment(
 ): Assignment {
   const raw = readRaw(lines[0] ?? '', scope)
   if (syntax === 'raw') return raw ?? reject(at, 'expected NAME=value')
+
   if (syntax === 'lenient') {
     const diagnostics = new Diagnostics()
     const entry = diagnostics.attempt(() => readQuoted(lines, at, scope))
@@ -58,8 +60,10 @@ function readAssignment(
     }
     return entry ?? { name: '', value: undefined, lineCount: 1 }
   }
+
   if (syntax === 'compose' || raw === null) return readQuoted(lines, at, scope)
   if (scope.isSwarmCompatible) return raw
+
   // Its messages are dropped: in `pa$sword`, the name of the unset variable is part of a password.
   const diagnostics = new Diagnostics()
   const entry = diagnostics.attempt(() => readQuoted(lines, at, { ...scope, diagnostics }))
@@ -94,11 +98,13 @@ function readQuoted(
   const [, name, rest] = assignmentStart.exec(lines[0] ?? '') ?? []
   if (name === undefined) reject(position, 'expected NAME=value')
   if (rest === undefined) return { name, value: scope.lookup(name), lineCount: 1 }
+
   const at = { ...position, key: name }
   if (!/^["']/.test(rest)) {
     const [text = ''] = rest.split(' #')
     return { name, value: substitute(text.trimEnd(), at, scope), lineCount: 1 }
   }
+
   const [all, double, single = ''] = quotedValue.exec([rest, ...lines.slice(1)].join('\n')) ?? []
   if (all === undefined) reject(at, 'the quote is not closed, or text follows it')
   const value =

@@ -30,7 +30,10 @@ export function interpolate(text: string, at: SourcePosition, scope: VariableSco
 }
 
 const maxNesting = 32
-/** Variables of an env file can refer to each other, and so double in size with each line. */
+/**
+ * Longest value after substitution, in characters. Bounded, because variables of an env file can
+ * refer to each other, and so double in size with each line.
+ */
 const maxResultLength = 2 * 1024 * 1024
 const expressionStart = /\$(?:\$|([a-z_]\w*)|\{)/i
 const bracedExpression = /^([a-z_]\w*)(?:(:?)([-+?])(.*))?$/is
@@ -67,7 +70,10 @@ export function substitute(
   return result + rest
 }
 
-/** If the braces are not balanced, the last one closes the expression. */
+/**
+ * Returns the index of the brace that closes an open `${`, or -1. If the braces are not balanced,
+ * the last closing brace counts.
+ */
 function closingBrace(text: string): number {
   let open = 1
   for (const { 0: brace, index } of text.matchAll(/[{}]/g)) {
@@ -99,8 +105,8 @@ const swarmBody = String.raw`[a-z_]\w*(?::?[-?][^}]*)?`
 const swarmExpression = new RegExp(String.raw`\$(?:(\$)|(${swarmBody})|\{(${swarmBody})\}|)`, 'gi')
 
 /**
- * The reading of `docker stack`, or null if that is an error. It has no nesting, and looks for each
- * operator anywhere in the expression.
+ * Substitutes variables as `docker stack` does, or returns null where that is an error. It has no
+ * nesting, and looks for each operator anywhere in the expression.
  */
 function substituteAsSwarm(text: string, lookup: VariableLookup): string | null {
   let isValid = true

@@ -87,8 +87,9 @@ function parse(text: string): ParsedFile {
 const maxReindentedLines = 200
 
 /**
- * Go accepts any indentation inside brackets and quotes, and YAML does not. This indents such lines,
- * which changes neither values nor line numbers. Returns null if that does not help.
+ * Parses a file again after indenting its lines inside brackets and quotes, where Go accepts any
+ * indentation and YAML does not. That changes neither values nor line numbers. Returns null if it
+ * does not help.
  */
 function reindent(original: string): ParsedFile | null {
   let text = original
@@ -151,7 +152,10 @@ class TreeBuilder {
     return this.#targets.get(node) ?? reject(at, `the anchor &${node.source} is not defined above`)
   }
 
-  /** The mapping's own keys win over merged ones, and an earlier merged mapping over a later one. */
+  /**
+   * Builds a mapping's entries, with its merge keys (`<<`) resolved. Its own keys win over merged
+   * keys, and an earlier merged mapping wins over a later mapping.
+   */
   #entries(node: YAMLMap, parent: SourcePosition, depth: number): Map<string, YamlValue> {
     const entries = new Map<string, YamlValue>()
     for (const pair of node.items) {
@@ -163,6 +167,7 @@ class TreeBuilder {
         entries.set(name, this.build(pair.value, at, depth + 1))
         continue
       }
+
       const at = this.#positionOf(pair.key, parent, parent.key)
       const value = this.#resolve(pair.value, at)
       for (const item of isSeq(value) ? value.items : [value]) {
@@ -194,7 +199,10 @@ class TreeBuilder {
 const integerPattern = /^([-+]?)(0x[\da-f]+|0b[01]+|0o?[0-7]+|0|[1-9]\d*)$/i
 const floatPattern = /^[-+]?(?:\.\d+|\d+(?:\.\d*)?)(?:e[-+]?\d+)?$/i
 
-/** Returns null for a string. Dates are strings too. */
+/**
+ * Reads an unquoted scalar as null, a boolean or a number. Returns null for a string. Dates are
+ * strings too.
+ */
 function resolvePlain(source: string): Pick<YamlScalar, 'kind' | 'text'> | null {
   if (/^(?:|~|null|Null|NULL)$/.test(source)) return { kind: 'null', text: '' }
   if (/^(?:true|True|TRUE|false|False|FALSE)$/.test(source)) {
@@ -211,7 +219,7 @@ function resolvePlain(source: string): Pick<YamlScalar, 'kind' | 'text'> | null 
   return isFloat ? { kind: 'float', text: formatFloat(Number(plain)) } : null
 }
 
-/** Go's `%v`. */
+/** Formats a float as Go's `%v` does. */
 function formatFloat(value: number): string {
   const [mantissa, exponent = ''] = value.toExponential().split('e')
   if (Number(exponent) >= -4 && Number(exponent) < 6) return String(value)
