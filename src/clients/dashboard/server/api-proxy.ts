@@ -15,7 +15,7 @@ import { listSpecFields } from '#model/spec-changes.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 
-/** An id or a name. It cannot hold a slash, a dot or an escape. */
+/** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
 const name = String.raw`\w[\w-]*`
 const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.join('|')})$`)
 
@@ -45,7 +45,10 @@ const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
 const specPath = anyOf(`services/(${name})/spec`)
 const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
 
-/** More than two heartbeats of the watch stream. After it, the next manager is tried. */
+/**
+ * How long the watch stream may stay silent before the next manager is tried. It is more than two
+ * heartbeats.
+ */
 const watchTimeoutMs = 12_000
 
 /** How the dashboard reaches the cluster. */
@@ -70,6 +73,7 @@ export async function proxyApiCall(
   const { client } = options
   const path = target.pathname.slice('/api'.length)
   const query = Object.fromEntries(target.searchParams)
+
   const [, service, action] = actionPaths.exec(path) ?? []
   if (req.method === 'POST' && service !== undefined && action !== undefined) {
     if (options.isReadOnly) {
@@ -80,10 +84,13 @@ export async function proxyApiCall(
     const { Warnings } = await changeService(client, service, action, Replicas)
     return sendValue(res, 200, { Warnings } satisfies WriteResult)
   }
+
   if (req.method === 'GET') {
     const call = { method: 'GET', path, query } as const
     // Like the watch stream, these reads must work without a quorum.
     const read = { ...call, query: { ...query, stale: '1' } }
+
+    // Endpoints with handling of their own.
     if (path === '/mesh/whoami') return sendValue(res, 200, await readIdentity(options))
     if (path === '/mesh/edge') {
       // The other settings include the dynamic configuration, which may hold password hashes.
@@ -98,6 +105,8 @@ export async function proxyApiCall(
       const { Spec } = await client.call('GET /services/{}', specOf)
       return sendValue(res, 200, listSpecFields(Spec))
     }
+
+    // Documents and streams that are passed on.
     if (documentPaths.test(path)) return sendValue(res, 200, await client.http.call(read))
     if (logPaths.test(path)) return relay(client, read, res)
     if (path === '/events') return relay(client, { ...call, query: ofCluster(query) }, res)
@@ -105,6 +114,7 @@ export async function proxyApiCall(
       return relay(client, { ...call, timeoutMs: watchTimeoutMs }, res)
     }
   }
+
   throw refusal(404, 'not-found', `the dashboard does not offer ${req.method} ${target.pathname}`)
 }
 
@@ -118,7 +128,10 @@ export async function readIdentity({ client, isReadOnly }: ProxyOptions): Promis
   return { User, Role: isReadOnly ? 'reader' : Role }
 }
 
-/** Leaves out the engine's events, which hold the labels of containers and the commands of execs. */
+/**
+ * Restricts an events query to the cluster's events. The engine's events hold the labels of
+ * containers and the commands of execs.
+ */
 function ofCluster(query: Record<string, string>): Record<string, string> {
   const filters = parseJsonObject(query['filters'] ?? '{}')
   if (filters === null) throw refusal(400, 'bad-request', 'filters must be a JSON object')
@@ -136,7 +149,10 @@ async function relay(client: MeshClient, call: ApiCall, res: ServerResponse): Pr
   await pipeline(chunks, res)
 }
 
-/** The daemon checks the user's role, and records the write in its audit log. */
+/**
+ * Scales, restarts, rolls back, promotes or wakes a service. The daemon checks the user's role, and
+ * records the write in its audit log.
+ */
 function changeService(
   client: MeshClient,
   reference: string,

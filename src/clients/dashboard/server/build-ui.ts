@@ -7,7 +7,7 @@ import { productRoot } from '#platform/runtime/paths.ts'
 const sourceFolder = join(productRoot, 'src/clients/dashboard/ui')
 
 export interface UiBundle {
-  /** By file name, such as `main.js`. */
+  /** The content of each built file by its name, such as `main.js`. */
   readonly files: ReadonlyMap<string, Uint8Array>
   /** The source files, relative to the checkout. */
   readonly inputs: readonly string[]

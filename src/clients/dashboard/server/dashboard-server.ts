@@ -35,9 +35,9 @@ const securityHeaders = new Map([
 ])
 
 export interface DashboardOptions extends ProxyOptions {
-  /** 0 takes any free port. */
+  /** The loopback port to listen on. 0 takes any free port. */
   readonly port: number
-  /** Called after a browser has signed in, with the address for the next one. */
+  /** Called after a browser has signed in, with the address for the next sign-in. */
   readonly onSignIn: (nextAddress: string) => void
 }
 
@@ -65,6 +65,7 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
       if (!sessions.has(session)) throw unauthorized('this browser is not signed in')
       return proxyApiCall(options, target, req, res)
     }
+
     if (req.method === 'POST' && target.pathname === '/session') {
       const { Token } = await readFields(req)
       const Session = typeof Token === 'string' ? sessions.signIn(Token) : null
@@ -72,6 +73,7 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
       options.onSignIn(address())
       return sendValue(res, 200, { Session } satisfies SignInResult)
     }
+
     if (req.method === 'GET' || req.method === 'HEAD') return files.send(target.pathname, res)
     throw refusal(405, 'method-not-allowed', `${req.method} is not allowed on ${target.pathname}`)
   }
@@ -82,6 +84,7 @@ export async function startDashboard(options: DashboardOptions): Promise<Dashboa
   })
   server.maxConnections = maxConnections
   await once(server.listen({ host, port: options.port }), 'listening')
+
   const { port } = server.address() as AddressInfo
   const address = (): string => `http://${host}:${port}/#token=${sessions.token}`
   return {

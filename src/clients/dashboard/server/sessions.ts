@@ -1,11 +1,14 @@
 import { hash, randomBytes } from 'node:crypto'
 
-/** A further sign-in ends the oldest session. */
+/** Most browser sessions at a time. A further sign-in ends the oldest session. */
 const maxSessions = 32
 
 const generateSecret = (): string => randomBytes(24).toString('base64url')
 
-/** Secrets are compared by their digests, so the time of a comparison reveals nothing. */
+/**
+ * Returns the SHA-256 of a secret. Secrets are compared by their digests, so the time of a
+ * comparison reveals nothing.
+ */
 const digestOf = (secret: string): string => hash('sha256', secret)
 
 /**

@@ -21,7 +21,11 @@ export class UiFiles {
   #files: Promise<UiBundle['files']> | null =
     builtDashboard === null ? null : Promise.resolve(readFolder(builtDashboard))
 
-  /** @throws ClientError 404 if there is no such file. */
+  /**
+   * Responds with the file at the URL path `path`. `/` is `index.html`.
+   *
+   * @throws ClientError 404 if there is no such file.
+   */
   async send(path: string, res: ServerResponse): Promise<void> {
     if (this.#files === null || (builtDashboard === null && path === '/')) {
       this.#files = import('./build-ui.ts').then(async ({ buildUi }) => (await buildUi()).files)

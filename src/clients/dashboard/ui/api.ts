@@ -9,7 +9,10 @@ import type { ProxiedRead } from '../server/api-proxy.ts'
 
 const sessionKey = 'meshd.session'
 const requestTimeoutMs = 20_000
-/** The watch stream has a heartbeat every 5 s. */
+/**
+ * How long a stream with heartbeats may stay silent before it counts as lost. The watch stream has
+ * a heartbeat every 5 s.
+ */
 const maxSilenceMs = 15_000
 
 /** Whether the proxy rejected the session, so that the user needs a new address. */
@@ -27,7 +30,11 @@ export async function redeemToken(Token: string): Promise<void> {
   isSignedOut.value = false
 }
 
-/** @throws Error with a message for the user, if the request fails or its status is not 2xx. */
+/**
+ * Sends a request with the session's token: a POST if it has a `body`, or else a GET.
+ *
+ * @throws Error with a message for the user, if the request fails or its status is not 2xx.
+ */
 async function send(path: string, signal: AbortSignal, body?: object): Promise<Response> {
   const authorization = `Bearer ${localStorage.getItem(sessionKey) ?? ''}`
   const options =
@@ -57,7 +64,10 @@ export async function getText(
   return (await send(`/api${path}`, bounded)).text()
 }
 
-/** The proxy passes on only a part of the edge's settings. */
+/**
+ * The response of an endpoint as the browser gets it. The proxy passes on only a part of the edge's
+ * settings.
+ */
 export type ProxiedResponse<Name extends ProxiedRead> = Name extends 'GET /mesh/edge'
   ? EdgeSummary
   : ResponseOf<Name>
@@ -98,6 +108,7 @@ export async function readStream(
     clearTimeout(timer)
     if (hasHeartbeat) timer = setTimeout(() => closing.abort(), maxSilenceMs)
   }
+
   try {
     expectData()
     const { body } = await send(`/api${path}`, AbortSignal.any([signal, closing.signal]))

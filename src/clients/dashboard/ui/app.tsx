@@ -19,6 +19,7 @@ export function App(): JSX.Element {
   const main = useRef<HTMLElement>(null)
   const shown = useRef<PageLocation | null>(null)
   const current = page.value
+
   useEffect(() => {
     const section = sections.find(({ name }) => name === current?.section)
     document.title = `${current?.service ?? section?.title ?? 'Dashboard'} · meshd`
@@ -29,6 +30,7 @@ export function App(): JSX.Element {
     }
     shown.current = current
   }, [current])
+
   return (
     <>
       <header class="top-bar">
@@ -58,6 +60,7 @@ export function App(): JSX.Element {
 function SessionState(): JSX.Element {
   const isDark = theme.value === 'dark'
   const { User, Role } = caller.value ?? {}
+
   return (
     <div class="session">
       <span role="status">
@@ -101,6 +104,7 @@ function Content(): JSX.Element {
       </Empty>
     )
   }
+
   if (cluster.value === null || page.value === null) {
     if (error === null) return <Loading what="the cluster" />
     return (
@@ -109,6 +113,7 @@ function Content(): JSX.Element {
       </Empty>
     )
   }
+
   return (
     <>
       {error !== null && (

@@ -25,6 +25,7 @@ export function repeatWhileVisible({ delayMs, run, onError }: Repetition): () =>
     }
     if (!signal.aborted) timer = setTimeout(() => void attempt(signal), delayMs)
   }
+
   const pause = (): void => {
     controller.abort()
     clearTimeout(timer)
@@ -35,6 +36,7 @@ export function repeatWhileVisible({ delayMs, run, onError }: Repetition): () =>
     controller = new AbortController()
     void attempt(controller.signal)
   }
+
   document.addEventListener('visibilitychange', restart)
   restart()
   return () => {

@@ -11,7 +11,7 @@ import { repeatWhileVisible } from './polling.ts'
 
 const state = signal(emptyCluster)
 
-/** Null until the first snapshot has arrived. */
+/** The summary of the cluster from the watch stream. Null until the first snapshot has arrived. */
 export const cluster = computed(() => state.value.cluster)
 export const nodesById = computed(() => state.value.nodes)
 export const servicesById = computed(() => state.value.services)
@@ -33,7 +33,10 @@ export const connectionError = signal<string | null>(null)
 export const caller = signal<CallerIdentity | null>(null)
 export const page = signal<PageLocation | null>(null)
 
-/** Null while unknown, so that old rates are never shown as current. */
+/**
+ * The cluster's latest traffic and resource usage. Null while unknown, so that old rates are never
+ * shown as current.
+ */
 export const stats = signal<ClusterStats | null>(null)
 export const statsError = signal<string | null>(null)
 export const statsByServiceId = computed(
@@ -43,7 +46,10 @@ export const statsByServiceId = computed(
 /** Returns a node's name, or the start of its id if it was removed. */
 export const nameOfNode = (id: string): string => nodesById.value.get(id)?.Name ?? id.slice(0, 12)
 
-/** Keeps the signals above current. Returns a function that stops. */
+/**
+ * Starts the watch stream and the polling of stats, which keep this module's signals current.
+ * Returns a function that stops both.
+ */
 export function followCluster(): () => void {
   const stopWatch = repeatWhileVisible({
     delayMs: 1000,

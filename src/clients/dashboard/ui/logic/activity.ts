@@ -11,7 +11,10 @@ export interface EventEntry extends HealthLabel {
 
 const maxEvents = 100
 
-/** The task states that are worth a line. Those between creation and `running` are not. */
+/**
+ * The tone and the verb of each task state that is worth a line. The states between creation and
+ * `running` are not.
+ */
 const taskOutcomes = new Map<string | undefined, readonly [Tone, string]>([
   ['running', ['good', 'started']],
   ['complete', ['idle', 'completed']],

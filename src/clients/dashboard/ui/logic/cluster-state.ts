@@ -8,7 +8,7 @@ import type {
   WatchEvent,
 } from '#model/cluster/watch.ts'
 
-/** The objects by id. */
+/** The browser's copy of the cluster, with its objects by id. */
 export interface WatchedCluster {
   readonly cluster: ClusterSummary | null
   readonly nodes: ReadonlyMap<string, NodeSummary>

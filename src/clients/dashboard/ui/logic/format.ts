@@ -18,7 +18,7 @@ export function formatLatency(ms: Measured): string {
   return ms < 1000 ? `${formatNumber(ms)} ms` : `${formatNumber(ms / 1000)} s`
 }
 
-/** Formats a share from 0 to 1. One that is not zero is never shown as `0%`. */
+/** Formats a share from 0 to 1 as a percentage. A share that is not zero is never shown as `0%`. */
 export function formatPercent(share: Measured): string {
   if (!isKnown(share)) return unknown
   return share > 0 && share < 0.0001 ? '<0.01%' : `${formatNumber(share * 100)}%`

@@ -37,7 +37,10 @@ const jobStates = {
   replaced: { tone: 'idle', text: 'Replaced' },
 } as const
 
-/** Allows for a browser whose clock differs from the cluster's. */
+/**
+ * How late a job's run may be before it is shown as overdue. It allows for a browser whose clock
+ * differs from the cluster's.
+ */
 const overdueAfterMs = 5 * 60_000
 
 /** Whether the next run of a job should have started by `nowMs`. */
@@ -54,16 +57,19 @@ export function healthOfService(
   const update = service.UpdateStatus?.State
   if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
   if (service.Traffic?.IsAsleep) return { tone: 'idle', text: 'Asleep' }
+
   if (isOverdue(service, nowMs)) return { tone: 'bad', text: 'Overdue' }
   if (Job?.Failed !== undefined) return jobStates.failed
   if (Job?.Skipped !== undefined) return { tone: 'warn', text: 'Skips runs' }
   if (Job?.State === 'running' && running === 0) return { tone: 'warn', text: 'Waiting' }
   if (Job !== undefined) return jobStates[Job.State]
+
   if (service.Traffic?.IsCanaryHeld) return { tone: 'warn', text: 'Canary waits' }
   const canaryPercent = service.Traffic?.CanaryPercent
   if (canaryPercent !== undefined) return { tone: 'busy', text: `Canary ${canaryPercent}%` }
   if (update === 'updating') return { tone: 'busy', text: 'Updating' }
   if (update === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
+
   const isFailing = failingSlots(service, tasks, nowMs).length > 0
   if (running === 0 && desired > 0) {
     return { tone: 'bad', text: isFailing ? 'Failing' : 'Not running' }
@@ -87,7 +93,10 @@ export const hasEnded = ({ State }: TaskSummary): boolean => endStates.has(State
 export const isWanted = ({ DesiredState }: TaskSummary): boolean =>
   DesiredState !== 'shutdown' && DesiredState !== 'remove'
 
-/** Returns the state of a task. One on a node that is down keeps its last state in the API. */
+/**
+ * Returns the state of a task. It needs the `node`, because a task on a node that is down keeps its
+ * last state in the API.
+ */
 export function healthOfTask(task: TaskSummary, node: NodeSummary | undefined): HealthLabel {
   const { State: text } = task
   if (text === 'failed' || text === 'rejected') return { tone: 'bad', text }

@@ -7,7 +7,10 @@ export interface ListedLabelProblem extends Pick<ApiRouter, 'ServiceID' | 'Servi
   readonly routes: readonly string[]
 }
 
-/** Lists each problem once. The API repeats that of a middleware for every route that uses it. */
+/**
+ * Lists each problem in the routers' labels once. The API repeats a middleware's problem for every
+ * route that uses it.
+ */
 export function listLabelProblems(routers: readonly ApiRouter[]): ListedLabelProblem[] {
   const problems = new Map<string, ListedLabelProblem>()
   for (const { ServiceID, ServiceName, Name, Problems } of routers) {

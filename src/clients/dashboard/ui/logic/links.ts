@@ -41,7 +41,10 @@ export function routeLink(router: ApiRouter, edge: EdgeSummary | undefined): End
   return href === undefined ? { text } : { text, href }
 }
 
-/** The rule of a `mesh.route` label is `HOST[/PREFIX]`. Any other is in Traefik's syntax. */
+/**
+ * Returns the first host and path of a router's rule. The rule of a `mesh.route` label is
+ * `HOST[/PREFIX]`. Any other rule is in Traefik's syntax.
+ */
 function siteOfRouter({ Name = '', Rule = '' }: ApiRouter): { host: string; path: string } {
   if (Name.endsWith('@mesh')) {
     const [host = '', ...segments] = Rule.split('/')

@@ -4,7 +4,7 @@ import { bySlotThenNewest } from './tiles.ts'
 
 export interface ServiceOnNetwork {
   readonly service: ServiceSummary
-  /** Absent with the endpoint mode `dnsrr`. */
+  /** The service's virtual IP on the network. Absent with the endpoint mode `dnsrr`. */
   readonly virtualIp: string | undefined
   /** The addresses of its tasks, by slot. */
   readonly addresses: readonly string[]

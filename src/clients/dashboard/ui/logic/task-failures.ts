@@ -3,16 +3,19 @@ import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 
 /** A slot whose tasks end by themselves. */
 export interface FailingSlot {
-  /** The latest task that did. */
+  /** The slot's latest task that ended by itself. */
   readonly failed: TaskSummary
-  /** Its successor, unless the orchestrator has given up. */
+  /** The task that replaces `failed`, unless the orchestrator has given up. */
   readonly current: TaskSummary | undefined
 }
 
-/** A task that runs for this long after repeated failures counts as recovered. */
+/** How long a task must run after repeated failures to count as recovered. */
 const recoveryMs = 60_000
 
-/** A service's task that exits with 0 is restarted too. */
+/**
+ * Whether a task has ended by itself. An exit with 0 counts, because a service's task is restarted
+ * then too.
+ */
 const hasExited = ({ State }: TaskSummary): boolean =>
   State === 'failed' || State === 'rejected' || State === 'complete'
 
@@ -27,12 +30,14 @@ export function failingSlots(
 ): FailingSlot[] {
   if (service.IsStopped || service.Mode.endsWith('-job')) return []
   if (!tasks.some(hasExited)) return []
+
   const isDegraded = service.RunningTasks < service.DesiredTasks
   const slots = Map.groupBy(tasks, ({ Slot, NodeID }) => Slot ?? NodeID)
   return [...slots.values()].flatMap((slot) => {
     const [newest, ...earlier] = slot.toSorted((a, b) => b.CreatedAtMs - a.CreatedAtMs)
     if (newest === undefined) return []
     if (hasExited(newest)) return isDegraded ? { failed: newest, current: undefined } : []
+
     const [failed, before] = earlier
     if (failed === undefined || !hasExited(failed)) return []
     if (newest.DesiredState === 'shutdown' || newest.DesiredState === 'remove') return []

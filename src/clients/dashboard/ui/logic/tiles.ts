@@ -5,12 +5,15 @@ import { hasEnded, isWanted } from './health.ts'
 /** The key of the tasks that have no node. */
 export const unscheduled = ''
 
-/** The stylesheet defines them, with the most distinct ones first. */
+/**
+ * The CSS classes of the services' colours. The stylesheet defines them, with the most distinct
+ * colours first.
+ */
 const colorClasses = Array.from({ length: 10 }, (_, at) => `color-${at}`)
 
 /**
- * Gives each service a colour class. A service keeps its `earlier` one, and a new service gets the
- * first of the least used.
+ * Gives each service a colour class, by service id. A service keeps its `earlier` colour, and a new
+ * service gets the first of the least used colours.
  */
 export function assignColors(
   services: readonly ServiceSummary[],

@@ -5,7 +5,10 @@ import type { ServiceStats, TrafficRates } from '#model/stats/stats-api.ts'
 export const activityOf = (traffic: TrafficRates): number =>
   traffic.Http?.RequestsPerSecond ?? traffic.Connections
 
-/** Sums the trends of the HTTP services. Those of the others are in bytes, not in requests. */
+/**
+ * Sums the request trends of the HTTP services, point by point. The trends of other services are in
+ * bytes, and are left out.
+ */
 export function sumRequestTrends(services: readonly ServiceStats[]): number[] {
   const sums: number[] = []
   for (const { Traffic, Trend } of services) {

@@ -5,7 +5,9 @@ import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { Health, Panel, RelativeTime, Table, type TableColumn } from './elements.tsx'
 
-/** Renders nothing in a cluster without a floating address. */
+/**
+ * The panel with the table of floating addresses. It renders nothing in a cluster that has none.
+ */
 export function AddressPanel(): JSX.Element | null {
   const rows = usePolled(3000, 'GET /mesh/addresses').data ?? []
   if (rows.length === 0) return null

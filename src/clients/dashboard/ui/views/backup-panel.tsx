@@ -42,9 +42,13 @@ export function BackupNotices(): JSX.Element {
 
 const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
 
-/** The table of all repositories. Those with a problem come first. The mounts that no backup holds follow. */
+/**
+ * The panel of backups: a table of all repositories, with problems first, and a table of the mounts
+ * that no backup holds.
+ */
 export function BackupPanel(): JSX.Element {
   const gaps = usePolled(5000, 'GET /mesh/backups/gaps').data ?? []
+
   return (
     <Panel title="Backups">
       <Loaded from={useBackups()} what="the backups">

@@ -13,7 +13,10 @@ import { ErrorRate, NoServices, ServiceTable, StatsNotice, useRouting } from './
 
 const maxListedServices = 8
 
-/** The page. Its parts read their own signals, so new rates do not render the tiles again. */
+/**
+ * The overview page: the cluster's totals, its nodes and its busiest services. Its parts read their
+ * own signals, so new rates do not render the tiles again.
+ */
 export function ClusterPage(): JSX.Element {
   const managers = nodes.value.filter(({ Role }) => Role === 'manager').length
   const workers = nodes.value.length - managers
@@ -37,11 +40,13 @@ const needsAttention = (service: ServiceSummary): boolean =>
 function Totals(): JSX.Element {
   const ready = nodes.value.filter(({ State }) => State === 'ready').length
   const notReady = nodes.value.length - ready
+
   const lasting = services.value.filter((service) => !isJobService(service))
   const running = lasting.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
   const desired = lasting.reduce((sum, { DesiredTasks }) => sum + DesiredTasks, 0)
   const unhealthy = services.value.filter(needsAttention).length
   const traffic = stats.value === null ? undefined : sumTraffic(stats.value.Services)
+
   return (
     <div class="card figures totals">
       <Figure

@@ -23,7 +23,7 @@ import type { TableColumn } from './elements.tsx'
 import { NotifyPanel } from './notify-panel.tsx'
 import { SettingsPanel } from './settings-panel.tsx'
 
-/** The doctor takes up to 20 s. */
+/** Timeout of the request for the doctor's report, which takes up to 20 s. */
 const timeoutMs = 45_000
 const findingsPerPage = 20
 
@@ -38,6 +38,7 @@ const partial: HealthLabel = { tone: 'idle', text: 'Partly checked' }
 export function DoctorPage(): JSX.Element {
   const [result, setResult] = useState<Polled<DoctorReport> & { atMs?: number }>({})
   const [isRunning, setRunning] = useState(true)
+
   useEffect(() => {
     const closed = new AbortController()
     const check = async (): Promise<void> => {
@@ -52,12 +53,14 @@ export function DoctorPage(): JSX.Element {
     if (isRunning) void check()
     return () => closed.abort()
   }, [isRunning])
+
   const { data, atMs = 0 } = result
   const checked = data?.Nodes.filter(({ IsChecked }) => IsChecked).length
   const note =
     data === undefined
       ? 'Checks every node, and changes nothing'
       : `${checked} of ${countOf(data.Nodes.length, 'node')} checked at ${formatClock(atMs)}`
+
   return (
     <>
       <PageHeader title="Doctor" note={note}>

@@ -34,7 +34,7 @@ export function Notice(props: Parent & { tone: Tone; title: string; isAlert?: bo
   )
 }
 
-/** A message of the API, whose commands are in backticks. */
+/** Renders a message of the API, with the commands in backticks set as code. */
 export const WithCode = ({ text }: { text: string }): JSX.Element => (
   <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>
 )
@@ -149,7 +149,7 @@ export function Endpoint({ link: { text, href } }: { link: EndpointLink }): JSX.
   )
 }
 
-/** A time relative to now, with the exact one as its tooltip. */
+/** A time relative to now, with the exact time as its tooltip. */
 export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
   <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>
 )
@@ -170,7 +170,10 @@ export const EventList = (props: { label: string; entries: readonly EventEntry[]
 
 export interface TableColumn<Row> {
   readonly title: string
-  /** `number` aligns right, `wide` hides the column on a phone, `wrap` allows line breaks. */
+  /**
+   * CSS classes of the column: `number` aligns right, `wide` hides it on a phone, and `wrap` allows
+   * line breaks.
+   */
   readonly class?: string
   readonly cell: (row: Row) => ComponentChildren
 }
@@ -186,6 +189,7 @@ export function Table<Row>(props: {
 }): JSX.Element {
   const { columns, rows, pageSize = 50 } = props
   const [limit, setLimit] = useState(pageSize)
+
   return (
     <>
       <div class="scroller" role="group" aria-label={props.label} tabIndex={0}>

@@ -5,7 +5,10 @@ import { countOf, formatSize } from '../logic/format.ts'
 import { usePolled } from '../polling.ts'
 import { Panel, RelativeTime, Status, Table, type TableColumn } from './elements.tsx'
 
-/** Shows nothing in a cluster that uses only registries. */
+/**
+ * The panel with the table of pushed images. It renders nothing in a cluster that uses only
+ * registries.
+ */
 export function ImagePanel(): JSX.Element | null {
   const images = usePolled(15_000, 'GET /mesh/images', { query: { copies: true } }).data ?? []
   if (images.length === 0) return null

@@ -29,6 +29,7 @@ export function IngressPage(): JSX.Element {
   const ingress = usePolled(3000, 'GET /mesh/ingress')
   const certificates = usePolled(10_000, 'GET /mesh/certificates')
   const routing = useRouting()
+
   const reports = nodes.value.flatMap(
     ({ ID }) => ingress.data?.find(({ NodeID }) => NodeID === ID) ?? [],
   )
@@ -38,6 +39,7 @@ export function IngressPage(): JSX.Element {
     constraints === ''
       ? 'Every node serves these ports and routes.'
       : `Every node serves the published ports, and nodes with ${constraints} serve the edge.`
+
   return (
     <>
       <PageHeader
@@ -116,12 +118,17 @@ function Ports(props: { reports: readonly ApiIngress[]; hasEdgeNodes: boolean })
       </Empty>
     )
   }
+
   const byNode = reports.map(({ NodeName, Ports, Error }) => ({
     name: NodeName,
     ports: indexOf(Ports),
     isLeftOut: hasEdgeNodes && !Error && Ports.every(({ ServiceID }) => ServiceID !== ''),
   }))
-  /** A line for each state, because a column for each node fits neither a phone nor a large cluster. */
+
+  /**
+   * Renders a line for each state of a port, with the nodes in that state. A column for each node
+   * would fit neither a phone nor a large cluster.
+   */
   const statesOf = (row: ApiIngressPort): JSX.Element[] => {
     const states = byNode
       .filter(({ isLeftOut }) => !isLeftOut || row.ServiceID !== '')
@@ -137,6 +144,7 @@ function Ports(props: { reports: readonly ApiIngress[]; hasEdgeNodes: boolean })
       ))
     })
   }
+
   const columns: TableColumn<ApiIngressPort>[] = [
     { title: 'Port', cell: (port) => <b>{keyOfPort(port)}</b> },
     serviceColumn,
@@ -177,12 +185,14 @@ function Routes(props: {
       </Empty>
     )
   }
+
   const byNode = props.reports.map(({ NodeName, Routes = [], Error }): TableColumn<ApiRouter> => {
     const requests = new Map(Routes.map(({ Name, Requests }) => [Name, Requests]))
     const cell = ({ Name = '', Protocol }: ApiRouter): string =>
       formatNumber(Error === undefined && Protocol === 'http' ? (requests.get(Name) ?? 0) : null)
     return { title: NodeName, class: 'number', cell }
   })
+
   const columns: TableColumn<ApiRouter>[] = [
     {
       title: 'Route',

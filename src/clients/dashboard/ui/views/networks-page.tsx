@@ -56,6 +56,7 @@ function NetworkPanel({ network }: { network: NetworkSummary }): JSX.Element {
     services.value,
     tasksByServiceId.value,
   )
+
   const facts = (
     <>
       {network.Internal && <span class="badge">internal</span>}
@@ -67,6 +68,7 @@ function NetworkPanel({ network }: { network: NetworkSummary }): JSX.Element {
       </span>
     </>
   )
+
   return (
     <Panel title={Name} aside={facts}>
       {members.length > 0 && (

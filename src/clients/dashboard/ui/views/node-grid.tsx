@@ -19,12 +19,16 @@ import {
 } from '../store.ts'
 import { Bar, Health, Status } from './elements.tsx'
 
-/** If a node has more tasks, all tiles are squares without a name. */
+/**
+ * Most tasks on one node for which tiles show names. If a node has more tasks, all tiles are
+ * squares without a name.
+ */
 const maxNamedTiles = 24
 const maxAnimatedTiles = 100
 /**
- * The browser lays out and paints only the groups that changed. Each number of columns in the
- * stylesheet divides this one, so the groups have full rows.
+ * Number of tiles in one container element. The browser lays out and paints only the groups that
+ * changed. Each number of columns in the stylesheet divides this number, so the groups have full
+ * rows.
  */
 const tilesPerGroup = 120
 
@@ -36,7 +40,10 @@ const tiles = computed(() =>
   ),
 )
 
-/** The ids of the tasks that replace a failed one and have not recovered, as text, so that equal lists compare equal. */
+/**
+ * The ids of the tasks that replace a failed task and have not recovered. They are joined by
+ * commas, so that equal lists compare equal.
+ */
 const failingTasks = computed(() => {
   const slots = services.value.flatMap((service) =>
     failingSlots(service, tasksByServiceId.value.get(service.ID) ?? [], Date.now()),
@@ -46,7 +53,7 @@ const failingTasks = computed(() => {
   return slots.flatMap(({ current }) => current?.ID ?? []).join()
 })
 
-/** The nodes, and a card for the tasks that wait for one. */
+/** A card for each node, and a card for the tasks that wait for a node. */
 export function NodeGrid(): JSX.Element {
   const placed = tiles.value
   const [tracker] = useState(() => new MoveTracker())
@@ -146,9 +153,13 @@ function Resources({ node, tasks }: { node: NodeSummary; tasks: readonly TaskSum
   )
 }
 
-/** The tiles of a card are one tab stop, and the arrow keys move between them. */
+/**
+ * The tiles of one card, a tile for each task. Together they are one tab stop, and the arrow keys
+ * move between them.
+ */
 function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boolean }) {
   if (tasks.length === 0) return <p class="tiles note">No tasks</p>
+
   const serviceOf = servicesById.value
   const nodeOf = nodesById.value
   const colorOf = colors.value
@@ -172,6 +183,7 @@ function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boo
       />
     )
   }
+
   const groups = Array.from({ length: Math.ceil(tasks.length / tilesPerGroup) }, (_, at) =>
     tasks.slice(at * tilesPerGroup, (at + 1) * tilesPerGroup),
   )
@@ -188,7 +200,10 @@ type TileProps = Record<'id' | 'service' | 'name' | 'slot' | 'state' | 'class', 
   readonly isTabStop: boolean
 }
 
-/** A class, so that the thousands of tiles that an event does not change are skipped. */
+/**
+ * The tile of one task, which links to its service. It is a class component, so that the thousands
+ * of tiles that an event does not change are not rendered again.
+ */
 class Tile extends Component<TileProps> {
   override shouldComponentUpdate(next: TileProps): boolean {
     return (Object.keys(next) as (keyof TileProps)[]).some((key) => next[key] !== this.props[key])

@@ -8,7 +8,9 @@ import type { TableColumn } from './elements.tsx'
 
 const useNotifications = () => usePolled(5000, 'GET /mesh/notifications')
 
-/** A notice for each receiver that fails, because that cannot report itself. */
+/**
+ * A notice for each receiver of notifications that fails, because no notification can report that.
+ */
 export function ReceiverNotices(): JSX.Element {
   const failing = (useNotifications().data?.Receivers ?? []).filter(({ Failure }) => Failure)
   return (
@@ -22,7 +24,9 @@ export function ReceiverNotices(): JSX.Element {
   )
 }
 
-/** The table of receivers, and that of the alerts if there are any. */
+/**
+ * The panel of notifications: a table of the receivers, and a table of the alerts if there are any.
+ */
 export function NotifyPanel(): JSX.Element {
   return (
     <Panel title="Notifications">

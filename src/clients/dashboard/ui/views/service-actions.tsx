@@ -30,7 +30,10 @@ const actions = {
 
 type ActionName = keyof typeof actions
 
-/** The buttons. A reader gets none; the server enforces that too. */
+/**
+ * The buttons that scale, restart, wake, promote or roll back a service. A user with the role
+ * `reader` gets none; the server enforces that too.
+ */
 export function ServiceActions({ service }: { service: ServiceSummary }): JSX.Element | null {
   const [open, setOpen] = useState<ActionName | null>(null)
   if ((caller.value?.Role ?? 'reader') === 'reader') return null
@@ -65,11 +68,13 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
   const [replicas, setReplicas] = useState(String(service.DesiredTasks))
   const [isSending, setIsSending] = useState(false)
   const [result, setResult] = useState<{ error?: string; warnings?: readonly string[] }>({})
+
   useLayoutEffect(() => {
     dialog.current?.showModal()
     dialog.current?.querySelector('input')?.select()
   }, [])
   const close = (): void => dialog.current?.close()
+
   const send = async (): Promise<void> => {
     setIsSending(true)
     try {
@@ -84,12 +89,14 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
     }
     setIsSending(false)
   }
+
   const isDone = result.warnings !== undefined
   const onSubmit = (event: Event): void => {
     event.preventDefault()
     if (isDone) close()
     else if (!isSending) void send()
   }
+
   return (
     <dialog class="card" ref={dialog} aria-labelledby="action-title" onClose={props.onClose}>
       <form onSubmit={onSubmit}>

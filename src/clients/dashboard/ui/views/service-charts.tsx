@@ -45,7 +45,10 @@ interface ChartProps {
   readonly minTop: number
 }
 
-/** Requests, latency and errors for HTTP; connections and bytes for TCP and UDP. */
+/**
+ * The charts of a service's traffic: requests, latency and errors for HTTP, or connections and
+ * bytes for TCP and UDP.
+ */
 export function ServiceCharts(props: ServiceChartsProps) {
   if (props.current?.Traffic !== null) return <TrafficCharts {...props} />
   return (
@@ -69,6 +72,7 @@ function TrafficCharts({ id, current, marks = [] }: ServiceChartsProps) {
         const bytes = { ...shared, format: formatThroughput, color: '--teal', minTop: 1024 }
         const latency = { ...shared, format: formatLatency, color: '--teal', minTop: 1 }
         const share = { ...shared, format: formatPercent, color: '--bad', minTop: 0.01 }
+
         if (Http === null) {
           const series = (key: 'Connections' | `${'Received' | 'Sent'}BytesPerSecond`) => ({
             current: now?.[key],
@@ -82,6 +86,7 @@ function TrafficCharts({ id, current, marks = [] }: ServiceChartsProps) {
             </div>
           )
         }
+
         const series = (key: keyof typeof Http) => ({
           current: now?.Http?.[key],
           values: Http[key],
@@ -105,6 +110,8 @@ function Chart(props: ChartProps): JSX.Element {
   const marks = useRef(props.marks)
   marks.current = props.marks
   const [pointed, setPointed] = useState<number | null>(null)
+
+  // The plot reads its colours once, so a new theme needs a new plot.
   useEffect(() => {
     const element = container.current as HTMLElement
     const options = plotOptions(props, element, setPointed, () => marks.current)
@@ -119,11 +126,13 @@ function Chart(props: ChartProps): JSX.Element {
       created.destroy()
     }
   }, [theme.value])
+
   useEffect(() => {
     const endSeconds = Date.now() / 1000
     const times = values.map((_, at) => endSeconds - (values.length - 1 - at) * stepSeconds)
     plot.current?.setData([times, [...values]])
   }, [values, theme.value])
+
   const known = [...values, props.current ?? null].filter((value) => value !== null)
   const peak = `15-minute peak: ${format(known.length === 0 ? null : Math.max(...known))}`
   const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
@@ -133,6 +142,7 @@ function Chart(props: ChartProps): JSX.Element {
   const title = pointed === null ? undefined : props.marks.findLast(isNear)?.text
   const value =
     format === formatPercent ? <ErrorRate share={props.current} /> : format(props.current)
+
   return (
     <div class="card chart" title={title}>
       <Figure label={label} value={value} note={note} />
@@ -154,6 +164,7 @@ function plotOptions(
     font: `11px ${style.fontFamily}`,
     ticks: { show: false },
   }
+
   const timeAxis: uPlot.Axis = {
     ...axis,
     size: 24,
@@ -168,6 +179,7 @@ function plotOptions(
     values: (_, ticks) => ticks.map(format),
     ...(format === formatThroughput && { incrs: binarySteps }),
   }
+
   const fill = `color-mix(in srgb, ${stroke} 12%, transparent)`
   return {
     width: element.clientWidth,

@@ -15,16 +15,20 @@ import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
 
 const maxLines = 500
 const renderIntervalMs = 250
-/** A service's log opens a stream to each task. With more tasks, the user chooses one. */
+/**
+ * Most tasks whose logs are followed together, because a service's log opens a stream to each task.
+ * With more tasks, the user chooses a single task.
+ */
 const maxFollowedTasks = 100
 const maxListedTasks = 500
 
 type NumberedLine = ShownLogLine & { readonly number: number }
 
-/** The panel. */
+/** The panel with a service's live log, a choice of task and a text filter. */
 export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element {
   const [chosenId, setChosenId] = useState('')
   const [filter, setFilter] = useState('')
+
   const listed = tasks
     .filter(({ NodeID }) => NodeID !== undefined)
     .sort(bySlotThenNewest)
@@ -33,6 +37,7 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
   const task = listed.find(({ ID }) => ID === chosenId) ?? (canFollowAll ? undefined : listed[0])
   const path = task === undefined ? `/services/${service.ID}` : `/tasks/${task.ID}`
   const tail = task === undefined ? Math.ceil(maxLines / Math.max(tasks.length, 1)) : maxLines
+
   const controls = (
     <>
       <select
@@ -56,6 +61,7 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
       />
     </>
   )
+
   return (
     <Panel title="Logs" aside={controls}>
       {(canFollowAll || task !== undefined) && (
@@ -65,7 +71,10 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
   )
 }
 
-/** A slot has several tasks in its history, so the name alone does not tell them apart. */
+/**
+ * Returns a task's name with its state and time of creation. A slot has several tasks in its
+ * history, so the name alone does not tell them apart.
+ */
 function describeTask(service: ServiceSummary, task: TaskSummary): string {
   const { text } = healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))
   return `${nameOfTask(service, task)} (${text}, ${formatClock(task.CreatedAtMs)})`
@@ -84,6 +93,7 @@ function useLog(path: string, tail: number): Polled<readonly NumberedLine[]> {
         setLog({ data: [...lines] })
       }, renderIntervalMs)
     }
+
     const run = (signal: AbortSignal): Promise<void> => {
       const decoder = new LogFrameDecoder()
       const received: NumberedLine[] = []
@@ -99,6 +109,7 @@ function useLog(path: string, tail: number): Polled<readonly NumberedLine[]> {
       const reader = { hasHeartbeat: false, onOpen: showSoon, onChunk }
       return readStream(`${path}/logs?${query}`, signal, reader)
     }
+
     const onError = (error: string): void => setLog(({ data }) => ({ data, error }))
     const stop = repeatWhileVisible({ delayMs: 5000, run, onError })
     return () => {
@@ -115,6 +126,7 @@ function LogView(
   const log = useLog(props.path, props.tail)
   const view = useRef<HTMLDivElement>(null)
   const isAtEnd = useRef(true)
+
   // New lines scroll the view, unless the user has scrolled up to read.
   useLayoutEffect(() => {
     if (isAtEnd.current) view.current?.scrollTo(0, view.current.scrollHeight)
@@ -123,11 +135,13 @@ function LogView(
     const { scrollHeight, scrollTop, clientHeight } = currentTarget as HTMLElement
     isAtEnd.current = scrollHeight - scrollTop - clientHeight < 24
   }
+
   const sourceOf = ({ taskId }: ShownLogLine): string => {
     const task = tasksById.peek().get(taskId)
     return task === undefined ? taskId.slice(0, 12) : nameOfTask(props.service, task)
   }
   const wanted = props.filter.toLowerCase()
+
   return (
     <Loaded from={log} what="the log">
       {(lines) => {

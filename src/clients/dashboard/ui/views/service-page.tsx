@@ -47,6 +47,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
   const problems = (routing.routers.data ?? [])
     .filter(({ ServiceID }) => ServiceID === service.ID)
     .flatMap(({ Problems }) => Problems)
+
   const facts = (
     <div class="facts">
       <Health of={currentHealthOf(service)} />
@@ -68,6 +69,7 @@ function ServiceDetails({ service }: { service: ServiceSummary }): JSX.Element {
   )
   const Charts = service.Traffic === undefined ? ServiceCharts : ControlledTraffic
   const title = <span class={`service-link ${colors.value.get(service.ID)}`}>{service.Name}</span>
+
   return (
     <>
       <PageHeader title={title} note={facts}>

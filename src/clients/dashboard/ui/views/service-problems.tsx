@@ -21,7 +21,7 @@ function listNames(all: readonly string[]): string {
 const nodesOf = (tasks: readonly TaskSummary[]): string =>
   listNames(tasks.map(({ NodeID = '' }) => nameOfNode(NodeID)))
 
-/** The errors of the tasks that fail. */
+/** A notice with the errors of the service's failing tasks, grouped by cause. */
 export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element | null {
   const slots = failingSlots(service, tasks, Date.now())
   if (slots.length === 0) return null
@@ -52,7 +52,10 @@ const causeOf = (task: TaskSummary): string | undefined => {
   return nodesById.value.get(task.NodeID ?? '')?.State === 'down' ? 'the node is down' : task.Err
 }
 
-/** The other tasks that have a node, and wait for it or report an error. */
+/**
+ * A notice about the scheduled tasks whose node is down or that report an error, except for the
+ * tasks that `WhyFailing` shows.
+ */
 export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | null {
   const failing = new Set(failingSlots(service, tasks, Date.now()).map(({ current }) => current))
   const stuck = tasks.filter((task) => causeOf(task) !== undefined && !failing.has(task))
@@ -70,7 +73,7 @@ export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | n
   )
 }
 
-/** The published ports that a node cannot open. */
+/** A notice about the service's published ports that a node cannot open. */
 export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): JSX.Element | null {
   const { data = [] } = usePolled(10_000, 'GET /mesh/ingress')
   const problems = data.flatMap(({ NodeName, Ports }) =>

@@ -6,7 +6,10 @@ import { useRepeated } from '../polling.ts'
 import { networks } from '../store.ts'
 import { Loaded, Panel, Table, type TableColumn } from './elements.tsx'
 
-/** A row for each field. Unlike the rest of the page, it needs a quorum. */
+/**
+ * The panel with a service's spec, a row for each field. Unlike the rest of the page, it needs a
+ * quorum.
+ */
 export function SpecPanel({ id }: { id: string }): JSX.Element {
   const fields = useRepeated(
     5000,

@@ -48,6 +48,7 @@ export function ServiceTable(props: {
   const statsOf = statsByServiceId.value
   const colorOf = colors.value
   const trafficOf = ({ ID }: ServiceSummary) => statsOf.get(ID)?.Traffic
+
   const columns: TableColumn<ServiceSummary>[] = [
     {
       title: 'Service',
@@ -86,6 +87,7 @@ export function ServiceTable(props: {
     rate('p95', (service) => formatLatency(trafficOf(service)?.Http?.P95Ms)),
     rate('Errors', (service) => <ErrorRate share={trafficOf(service)?.Http?.ErrorRate} />),
   ]
+
   const { label, services } = props
   return <Table label={label} class="services" columns={columns} rows={services} keyOf={idOf} />
 }
@@ -136,6 +138,7 @@ export function Endpoints(props: { service: ServiceSummary; routing: PolledRouti
     const task = tasksByServiceId.value.get(service.ID)?.find(({ State }) => State === 'running')
     return nodesById.value.get(task?.NodeID ?? '')?.PublishAddr
   }
+
   const all = [
     ...(routing.routers.data ?? [])
       .filter(
@@ -148,10 +151,12 @@ export function Endpoints(props: { service: ServiceSummary; routing: PolledRouti
       portLink(port, port.Mode === 'host' ? taskNode() : anyNode?.PublishAddr),
     ),
   ]
+
   // Traefik's labels often declare one router for HTTP and one for HTTPS.
   const links = [...Map.groupBy(all, ({ text }) => text).values()].flatMap(
     (same) => same.find(({ href }) => href?.startsWith('https:')) ?? same.slice(0, 1),
   )
+
   return (
     <span class="endpoints">
       {links.slice(0, max).map((link) => (

@@ -84,7 +84,9 @@ export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | u
   )
 }
 
-/** During a canary, a column says which tasks have the new version. */
+/**
+ * Returns the column that says which tasks have the new version, or no column unless a canary runs.
+ */
 function versionColumns({ Traffic }: ServiceSummary): TableColumn<TaskSummary>[] {
   const version = Traffic?.CanaryVersion
   if (version === undefined) return []
@@ -106,6 +108,7 @@ function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[]
     column('CPU', (id) => formatPercent(byId.get(id)?.Usage?.Cpus)),
     column('Memory', (id) => formatSize(byId.get(id)?.Usage?.MemoryBytes)),
   ]
+
   const total = load?.Services[0]?.Traffic
   if (!total) return usage
   const share = column(total.Http === null ? 'Connections' : 'Requests/s', (id) => {
@@ -117,6 +120,7 @@ function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[]
       </span>
     )
   })
+
   const details =
     total.Http === null
       ? [

@@ -94,7 +94,10 @@ const connectionColumns: readonly TableColumn<VersionRow>[] = [
   shareColumn('Refused', 'Refused', 'Connections'),
 ]
 
-/** It has columns only for the kinds of traffic that the ingress has seen. */
+/**
+ * The table that compares the traffic of a canary's old and new version. It has columns only for
+ * the kinds of traffic that the ingress has seen.
+ */
 function Versions({ rows }: { rows: readonly VersionRow[] }) {
   const columns = [
     ...versionColumns,

@@ -13,6 +13,7 @@ export function ServicesPage(): JSX.Element {
   const routing = useRouting()
   const [filter, setFilter] = useState('')
   const [limit, setLimit] = useState(stacksPerPage)
+
   const all = services.value
   const matching = all.filter(({ Name, Image, Stack = '' }) =>
     `${Name} ${Image} ${Stack}`.toLowerCase().includes(filter.trim().toLowerCase()),
@@ -21,6 +22,7 @@ export function ServicesPage(): JSX.Element {
     ([a], [b]) => Number(a === undefined) - Number(b === undefined),
   )
   const stackCount = new Set(all.flatMap(({ Stack }) => Stack ?? [])).size
+
   return (
     <>
       <PageHeader

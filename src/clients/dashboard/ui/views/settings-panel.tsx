@@ -4,10 +4,10 @@ import type { ApiSetting } from '#model/responses/settings.ts'
 import { usePolled } from '../polling.ts'
 import { Loaded, Notice, Panel, Table, type TableColumn } from './elements.tsx'
 
-/** Each request asks every node. */
+/** Interval between reads of the settings. It is long, because each request asks every node. */
 const pollMs = 60_000
 
-/** Needs the role `admin`. */
+/** The panel with the cluster's settings that are not a default. It needs the role `admin`. */
 export function SettingsPanel(): JSX.Element {
   const polled = usePolled(pollMs, 'GET /mesh/settings')
   return (

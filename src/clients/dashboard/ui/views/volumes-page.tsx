@@ -46,6 +46,7 @@ function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
     ...all.flatMap(({ Problems }) => Problems),
     ...checkTransfers(kept, Date.now()).map(toApiFinding),
   ].toSorted((left, right) => left.Severity.localeCompare(right.Severity))
+
   return (
     <>
       {issues.slice(0, maxNotices).map(({ Severity, Problem, Remedy }) => (
