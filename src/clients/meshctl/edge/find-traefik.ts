@@ -26,9 +26,9 @@ import { containerFiles, mountedFiles, type ConfigFiles, type ConfigMount } from
 
 /** A Traefik with the means to read its files. */
 export interface FoundTraefik extends TraefikDeployment {
-  /** Such as `container traefik`. */
+  /** What messages call this Traefik, such as `container traefik`. */
   readonly name: string
-  /** It is a service of a real Swarm, whose other services the edge cannot serve yet. */
+  /** Whether it is a service of a real Swarm, whose other services the edge cannot serve yet. */
   readonly isInSwarm?: boolean
   readonly workingDirectory: string
   readonly files: ConfigFiles
@@ -61,8 +61,11 @@ const isFile = (word: string): boolean =>
   word === '-' || /\.ya?ml$/i.test(word) || (existsSync(word) && !statSync(word).isDirectory())
 
 /**
- * @param words - Compose files, which the name of one of their services may follow, or the name of a
- *   container or a service.
+ * Finds the Traefik that the command line names: in Compose files, on the engine, or in the
+ * cluster.
+ *
+ * @param words - Compose files, which the name of one of their services may follow, or the name of
+ *   a container or a service.
  * @throws CommandError if there is no such Traefik.
  */
 export async function findTraefik(
@@ -73,11 +76,14 @@ export async function findTraefik(
   const [name, ...others] = words.filter((word) => !isFile(word))
   if (others.length > 0) throw usageError('name only one Traefik')
   if (words.some(isFile)) return fromFiles(io, engine, words.filter(isFile), name)
+
+  // Try a container, then a service of the engine's Swarm, then a service of the cluster.
   const id = encodeURIComponent(name ?? '')
   const reasons = new Set<string>()
   const orNull = (error: unknown): null => (reasons.add(toCommandError(error).text.what), null)
   const container = await get<ContainerInspectInfo>(engine, `/containers/${id}/json`).catch(orNull)
   if (container !== null) return fromContainer(engine, container)
+
   const inSwarm = await get<ApiService>(engine, `/services/${id}`).catch(orNull)
   if (inSwarm !== null) {
     const found = await fromService(engine, unmarked(inSwarm), (path) => get(engine, path))
@@ -85,6 +91,7 @@ export async function findTraefik(
     const own = await client.call('GET /services/{}', inSwarm.ID).catch(orNull)
     return { ...found, isInSwarm: own === null }
   }
+
   const service = await client.call('GET /services/{}', name ?? '').catch(orNull)
   if (service !== null) {
     return fromService(engine, service, (path) =>
@@ -93,6 +100,7 @@ export async function findTraefik(
         : client.call('GET /networks/{}', posix.basename(path)),
     )
   }
+
   throw new CommandError(exitCodes.notFound, {
     what: `there is no file, container or service ${name}`,
     why: [...reasons].join('; '),
@@ -117,7 +125,7 @@ export async function findNodeOf(
   return node?.Description.Runtime === 'docker' && other === undefined ? node.ID : null
 }
 
-/** Clients reach every port of a container on such a network. */
+/** Whether a network driver lets clients reach every port of a container, published or not. */
 const isOpenNetwork = (driver: string | undefined): boolean =>
   /^(?:host|macvlan|ipvlan)$/.test(driver ?? '')
 /** Whether an image is Traefik's official one, from any registry. */
@@ -141,7 +149,10 @@ async function containerByLabels(
   return null
 }
 
-/** Reads the mounts on this machine, and asks Traefik's container for the rest. Without a container, the first error stands. */
+/**
+ * Returns a reader of Traefik's files, which reads the mounts on this machine and asks Traefik's
+ * container for the rest. Without a container, the first error stands.
+ */
 function filesOf(
   engine: HttpClient,
   image: string,
@@ -176,6 +187,7 @@ async function fromContainer(
       `name the service ${service}`,
     )
   }
+
   const areOpen = await Promise.all(
     Object.keys(NetworkSettings.Networks ?? {}).map((name) => isOpenOnEngine(engine, name)),
   )
@@ -188,6 +200,7 @@ async function fromContainer(
       address: HostIp,
     })),
   )
+
   return {
     name: `container ${Name.slice(1)}`,
     image: Config.Image,
@@ -203,7 +216,11 @@ async function fromContainer(
   }
 }
 
-/** @param fetch - Returns a config or a network of the service's cluster, by its path in the API. */
+/**
+ * Describes the Traefik that a service runs.
+ *
+ * @param fetch - Returns a config or a network of the service's cluster, by its path in the API.
+ */
 async function fromService(
   engine: HttpClient,
   { ID, Spec }: ApiService,
@@ -224,11 +241,13 @@ async function fromService(
     const content = Buffer.from(Data, 'base64').toString()
     mounts.push({ target: posix.resolve('/', File?.Name ?? ConfigName), name: ConfigName, content })
   }
+
   const networks = await Promise.all(
     Networks.map(({ Target }) => fetch(`/networks/${Target}`).catch(() => ({ Driver: Target }))),
   )
   const isOpen = networks.some((it) => isOpenNetwork((it as { Driver: string }).Driver))
   const ports = (Spec.EndpointSpec?.Ports ?? []).filter(({ PublishedPort }) => PublishedPort)
+
   const findContainer = () => containerByLabels(engine, [`com.docker.swarm.service.id=${ID}`])
   return {
     name: `service ${Spec.Name}`,
@@ -279,6 +298,8 @@ async function fromFiles(
     const hint = "name the Compose or stack file that defines Traefik, or Traefik's container"
     throw new CommandError(exitCodes.error, { what: what.join('\nerror: '), hint })
   }
+
+  // Choose Traefik's service: by the given name, else by its image, else by the name `traefik`.
   const all = Object.entries(project.services)
   const byImage = all.filter(([, { image = '' }]) => isTraefikImage(image))
   const [found, ...others] =
@@ -293,12 +314,14 @@ async function fromFiles(
     )
   }
   const [key, service] = found
+
   // The other warnings concern the file as a stack.
   for (const warning of diagnostics.warnings) {
     if (warning.key.startsWith(`services.${key}.`) && warning.message.includes('is not set')) {
       io.err(`warning: ${formatDiagnostic(warning, process.cwd())}\n`)
     }
   }
+
   const {
     image = '',
     deploy,
@@ -313,6 +336,7 @@ async function fromFiles(
       return isOpenNetwork(driver) || name === 'host' || (external && isOpenOnEngine(engine, name))
     }),
   )
+
   const findContainer = () =>
     containerByLabels(
       engine,
@@ -320,6 +344,7 @@ async function fromFiles(
       [`com.docker.swarm.service.name=${project.name}_${key}`],
     )
   checkAllFilesNamed(files, await findContainer())
+
   return {
     name: `service ${key} of ${files.join(', ')}`,
     image,
@@ -341,7 +366,10 @@ async function fromFiles(
   }
 }
 
-/** Another file of the project may add a guard, or bind a port to one address. */
+/**
+ * Throws a usage error if Compose reads more files for this Traefik than the operator has named.
+ * Another file of the project may add a guard, or bind a port to one address.
+ */
 function checkAllFilesNamed(files: readonly string[], container: ListedContainer | null): void {
   const [first = ''] = files
   const overrides = ['yaml', 'yml'].map((it) => first.replace(/\.ya?ml$|$/, `.override.${it}`))

@@ -32,7 +32,7 @@ import type { FoundTraefik } from './find-traefik.ts'
 
 /** All that an import would do. `settings` includes the content of the files. */
 export interface ImportPlan extends TraefikTranslation {
-  /** The static file, `its flags` or `its variables`. */
+  /** Where the static configuration comes from: the file's path, `its flags` or `its variables`. */
   readonly source: string
   readonly dynamicFiles: readonly string[]
   readonly certificates: readonly NamedCertificate[]
@@ -43,7 +43,10 @@ const reasonOf = (error: unknown): string => {
   return why?.startsWith('cannot') ? why : [what, why].filter(Boolean).join(': ')
 }
 
-/** As in Traefik, only one source counts: the file, else the flags, else the variables. */
+/**
+ * Reads Traefik's static configuration. As in Traefik, only one source counts: the file, else the
+ * flags, else the variables.
+ */
 export async function readStatic(
   traefik: FoundTraefik,
   notes: string[],
@@ -54,6 +57,8 @@ export async function readStatic(
     ['its flags', flags.filter((flag) => flag !== named)],
     ['its variables', variableEntriesOf(traefik.env)],
   ]
+
+  // The first candidate that exists is the static file.
   let unreadable: CommandError | undefined
   for (const candidate of staticFileCandidates(traefik.env, named?.[1].toString())) {
     const path = posix.resolve(traefik.workingDirectory, candidate)
@@ -74,6 +79,7 @@ export async function readStatic(
     sources.unshift([path, flatten(await parseConfig(path, content))])
     break
   }
+
   const [first, ...ignored] = sources.filter(
     ([name, entries]) => name.startsWith('/') || entries.length > 0,
   )
@@ -88,6 +94,7 @@ export async function readStatic(
       `${traefik.name} has no static configuration of Traefik 2 or 3 in a file, flags or variables`,
     )
   }
+
   for (const [name, entries] of ignored) {
     notes.push(
       `Traefik reads only ${first[0]}, and ignores ${name}: ${entries.map(([path]) => path).join(', ')}`,
@@ -96,7 +103,10 @@ export async function readStatic(
   return { source: first[0], entries: first[1] }
 }
 
-/** Reads the files that the variables `NAME_FILE` of the DNS providers name. */
+/**
+ * Returns Traefik's environment, with each `NAME` of a DNS provider filled in from the file that
+ * `NAME_FILE` names.
+ */
 async function readVariables(traefik: FoundTraefik, notes: string[]): Promise<FoundTraefik['env']> {
   const env = { ...traefik.env }
   for (const [name, path] of Object.entries(traefik.env)) {
@@ -122,6 +132,9 @@ async function readDynamic(traefik: FoundTraefik, { dynamic, notes }: TraefikTra
 const isMisplaced = ([path]: OptionEntry): boolean => /^(?:http|tcp|udp|tls)\./i.test(path)
 
 /**
+ * Reads all files of a Traefik, and translates them to the edge's settings and certificates. It
+ * changes nothing.
+ *
  * @param chosen - The ports that the operator has named for entry points.
  * @throws CommandError if a file cannot be read or is malformed.
  */
@@ -132,6 +145,7 @@ export async function planImport(
   const { files, workingDirectory: directory } = traefik
   const read = (path: string, key: string) =>
     readRequired(files, posix.resolve(directory, path), `cannot read ${key}`)
+
   const early: string[] = []
   const { source, entries } = await readStatic(traefik, early)
   const env = await readVariables(traefik, early)
@@ -142,6 +156,7 @@ export async function planImport(
   )
   const { notes, failures, errors } = translation
   notes.unshift(...early)
+
   const contents = await readDynamic(traefik, translation)
   const misplaced = entries.find(isMisplaced)?.[0]
   if (misplaced !== undefined && !contents.has(source)) {
@@ -154,6 +169,8 @@ export async function planImport(
     { files, env: traefik.env, directory, isImport: true },
     true,
   )
+
+  // Inline the files that the labels and the ACME settings name.
   const { Acme, TraefikLabels: own = {} } = translation.settings
   const labels = new Map(Object.entries(own))
   for (const [label, path] of labels) {
@@ -175,6 +192,8 @@ export async function planImport(
     ...(translation.dynamic && { Dynamic: dynamic.document }),
     ...(Acme && roots.length > 0 && { Acme: { ...Acme, CaPem: roots.join('') } }),
   }
+
+  // Read the result as the edge will, to report what would not work.
   const stored = storedFormOf(settings)
   const file = readDynamicFile(dynamic.document)
   const imported = importedDeclarationsOf(stored)
@@ -191,6 +210,7 @@ export async function planImport(
     )
   }
   errors.push(...[findDefaultsError(stored) ?? []].flat())
+
   const certificates = [...dynamic.certificates]
   for (const [resolver, path] of translation.storages) {
     try {
@@ -203,6 +223,7 @@ export async function planImport(
       )
     }
   }
+
   const plan = {
     ...translation,
     settings,
@@ -214,10 +235,16 @@ export async function planImport(
   return { ...plan, containers: { ExposedByDefault: false, Network: '', Constraints: optIn } }
 }
 
-/** The constraint for the containers or services whose labels Traefik has not read. */
+/**
+ * The constraint that exposes only what has the label `edge=true`. It is set for containers or
+ * services whose labels Traefik has not read.
+ */
 export const optIn = 'Label(`edge`,`true`)'
 
-/** Even without a Docker provider, a stand-alone Traefik reaches `http://app:80` by Docker's DNS. */
+/**
+ * Whether the dynamic `document` dials containers by their names. Even without a Docker provider, a
+ * stand-alone Traefik reaches `http://app:80` by Docker's DNS.
+ */
 async function dialsContainers(traefik: FoundTraefik, document: object): Promise<boolean> {
   const shortName = /"(?:url|address)":"(?:\w+:\/\/)?(?!localhost)[\w-]+(?::\d+)?["/]/i
   const container = shortName.test(JSON.stringify(document)) && (await traefik.findContainer())

@@ -16,7 +16,7 @@ import { optIn, planImport, storedFormOf, type ImportPlan } from './import-plan.
 import { formatDefaults, parseEntryPoint } from './settings-flags.ts'
 
 /**
- * Prints the plan, and applies it unless it has errors.
+ * `edge import`: prints the plan for taking over a Traefik, and applies it unless it has errors.
  *
  * @throws CommandError before any change if the plan has errors, and at the end if a part could not be kept.
  */
@@ -31,9 +31,11 @@ export async function importTraefik(
   const chosen = (flags.texts('entrypoint-add') ?? [])
     .flatMap((list) => list.split(','))
     .map(parseEntryPoint)
+
   using engine = openEngine(io)
   const traefik = await findTraefik(session, engine, words)
   const plan = await planImport(traefik, chosen)
+
   const section = (title: string, lines: readonly string[]): void =>
     io.out(lines.length === 0 ? '' : `${title}\n${lines.map((line) => `  ${line}\n`).join('')}`)
   section(`The edge takes from ${traefik.name}, configured by ${plan.source}:`, describe(plan))
@@ -46,12 +48,14 @@ export async function importTraefik(
       what: [...errors, ...plan.failures, 'nothing was changed'].join('\nerror: '),
     })
   }
+
   if (isDryRun) io.out('This was a dry run, so nothing was changed.\n')
   const whole = isDryRun || !plan.containers ? plan : await withNode(session, engine, traefik, plan)
   // An edge that waits for Traefik's ports would take them at Traefik's next restart, without its sites.
   const opens = traefik.isInSwarm !== true || chosen.length > 0
   const limited = isDryRun ? whole : await withoutNewServices(session, whole, traefik)
   const failures = [...whole.failures, ...(isDryRun ? [] : await apply(session, limited, opens))]
+
   if (failures.length === 0) return
   const hint = 'keep Traefik running until these are solved; the import can be repeated'
   throw new CommandError(exitCodes.error, { what: failures.join('\nerror: '), hint })
@@ -100,6 +104,8 @@ async function withNode(
   // Of a container's networks, Traefik could reach only its own.
   const networks = Object.keys(container?.NetworkSettings?.Networks ?? {})
   const Network = [...new Set([named, ...networks])].filter((it) => it && it !== 'host').join(',')
+
+  // The command that does the same by hand, for the messages below.
   const flags = Object.entries({
     'exposed-by-default': ExposedByDefault,
     network: Network,
@@ -107,6 +113,7 @@ async function withNode(
   }).flatMap(([name, value]) => (value ? ` --containers-opt '${name}=${value}'` : []))
   const Node = await findNodeOf(session, engine, traefik)
   const command = `meshctl edge update --containers-add ${Node ?? 'NODE'}${flags.join('')}`
+
   if (chosen.length > 0 && (container === null || Node === null)) {
     const text = "Traefik's container is on no known node, so the chosen nodes keep their options"
     return (session.io.err(`warning: ${text}\n`), plan)
@@ -118,6 +125,7 @@ async function withNode(
       hint: `to replace them, first run \`meshctl edge update --containers-rm ${chosen[0].Node}\`; to serve both, add this Traefik's guards and files by hand, and run: ${command}`,
     })
   }
+
   if (Node !== null) {
     const Containers = [{ Node, ExposedByDefault, Network, Constraints }]
     return { ...plan, settings: { ...plan.settings, Containers } }
@@ -130,6 +138,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
   const stored = storedFormOf(settings)
   const { Acme, Limits = {}, TraefikLabels = {} } = settings
   const own = Object.keys(TraefikLabels).map((label) => label.split('.').slice(2, 4).join('.'))
+
   const rows = {
     constraint: settings.Constraints?.join(' && '),
     'redirect-https': settings.RedirectHttps,
@@ -159,6 +168,7 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
     'its own labels': [...new Set(own)].join(' '),
     certificates: certificates.map(({ name }) => name).join(' '),
   }
+
   return [
     ...stored.EntryPoints.map(({ Name, Port, Protocol }) =>
       [
@@ -196,19 +206,25 @@ async function saveSettings(
   }
 }
 
-/** The certificates come before the edge opens, so that it orders none of them again. Returns the failures. */
+/**
+ * Stores the plan's settings and certificates, enables the edge if `opens` is set, and returns a
+ * failure for each closed route. The certificates come before the edge opens, so that it orders
+ * none of them again.
+ */
 async function apply(session: Session, plan: ImportPlan, opens: boolean): Promise<string[]> {
   const { client, io } = session
   const warnings = await saveSettings(session, plan)
   // Enabling repeats the warnings about routes, proxies and nodes, and the plan has those of the files.
   for (const text of warnings.filter((it) => it.includes('no longer'))) io.err(`warning: ${text}\n`)
   await addCertificates(session, plan.certificates)
+
   if (!opens) {
     io.out(
       'The settings are saved. Leave Traefik running, and continue with `meshctl import STACK`.\n',
     )
     return []
   }
+
   try {
     const { Trust, ProxyProtocolTrust = [], Constraints } = plan.settings
     const repeated = { Trust, ProxyProtocolTrust, ...(Constraints && { Constraints }) }
@@ -221,6 +237,7 @@ async function apply(session: Session, plan: ImportPlan, opens: boolean): Promis
     )
     return []
   }
+
   const closed = (await client.call('GET /mesh/routes')).filter(({ State }) => State === 'closed')
   if (closed.length + plan.failures.length === 0) {
     io.out(

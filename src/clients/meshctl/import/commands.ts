@@ -10,7 +10,7 @@ Examples:
   meshctl import shop --read-secrets busybox --dry-run
   meshctl import shop --back`
 
-/** Declares `import`. Its code is loaded only when it runs. */
+/** Declares the command `meshctl import`. Its code is loaded only when it runs. */
 export function addImportCommand(program: Command, withSession: WithSession): void {
   program
     .command('import [stack...]')

@@ -32,7 +32,10 @@ import {
 
 /** The time for a change of the routes to reach every node. */
 const propagationMs = 1000
-/** The same tasks must run for this long, so that one that exits soon after its start is noticed. */
+/**
+ * How long the same tasks must run to count as healthy, so that a task that exits soon after its
+ * start is noticed.
+ */
 const monitorMs = 3000
 
 /** What a `Handover` works with. `traefik` is null unless the edge switches hosts for these services. */
@@ -41,7 +44,9 @@ export interface HandoverDeps {
   readonly swarm: SwarmClient
   readonly sides: BothSides
   readonly traefik: SwarmTraefik | null
-  /** A route that the edge cannot serve does not end the move. */
+  /**
+   * Whether `--force` is given, so that a route that the edge cannot serve does not end the move.
+   */
   readonly isForced: boolean
 }
 
@@ -66,13 +71,18 @@ export class Handover {
     this.#monitored = this.#active.flatMap((it) => (it.places.length > 0 ? it.Spec.Name : []))
   }
 
-  /** Starts the services, which exist here, and returns when they are healthy and have their hosts. */
+  /**
+   * Stops the stop-first services in the Swarm, and starts all services in meshd, where they must
+   * exist. Returns when they are healthy and have their hosts.
+   */
   async takeOver(): Promise<void> {
     const { swarm, traefik, session } = this.#deps
     if (this.#active.length === 0) return traefik?.route(this.#names, 'meshd')
+
     const [closed] = await this.#findRouteProblems(false)
     if (closed !== undefined) throw new Error(`${closed}; correct it, or add --force`)
     await swarm.wait('meshd does not find the volumes', () => this.#findMissingHomes())
+
     for (const service of this.#stopFirst) await this.#stopThere(service)
     for (const service of this.#startFirst) await this.#setStopped(service, false)
     await this.#forEachStopped(this.#stopFirst, 'swarm', async (service) => {
@@ -81,6 +91,7 @@ export class Handover {
       await this.#setStopped(service, false)
       session.io.out(`${service.Spec.Name} has stopped in the Swarm, and starts here\n`)
     })
+
     if (traefik === null) return this.#awaitHealthy(monitorMs)
     // While the whole stack still runs in the Swarm, there is no hurry.
     await this.#awaitHealthy(this.#stopFirst.length > 0 ? 0 : monitorMs)
@@ -105,6 +116,7 @@ export class Handover {
       await this.#startThere(service, () => this.#remove(service))
       session.io.out(`${service.Spec.Name} is removed here, and back in the Swarm\n`)
     })
+
     await swarm.wait('the Swarm does not run the services', async () => {
       const tasks = await swarm.get<ApiTask[]>('/tasks')
       return this.#active.flatMap((it) => findShortfall(it, replicasOf(it), tasks))
@@ -115,6 +127,7 @@ export class Handover {
       // The edge ends its connections for these hosts meanwhile.
       await swarm.pause(2 * propagationMs)
     }
+
     for (const service of this.#startFirst) await this.#remove(service)
     await traefik?.route(this.#names, 'meshd')
   }
@@ -138,11 +151,17 @@ export class Handover {
     return this.#deps.swarm.update(ID, (it) => markOf(it) && stoppedSpec(it, phase, places))
   }
 
-  /** @param release - Runs once it is certain that the Swarm can have the data. */
+  /**
+   * Restores the spec of a service that the import has stopped in the Swarm, pinned to the nodes
+   * with its data.
+   *
+   * @param release - Runs once it is certain that the Swarm can have the data.
+   */
   async #startThere(service: MovingService, release?: () => Promise<void>): Promise<void> {
     const { swarm, sides, session } = this.#deps
     const { ID, Spec, places } = service
     if (!markOf(await swarm.get(`/services/${ID}`))) return release?.()
+
     // A drain or a failover may have moved a volume since the plan.
     const volumes = await session.client.call('GET /mesh/volumes')
     const { hosts, obstacles } = locateData(
@@ -152,6 +171,7 @@ export class Handover {
       await session.client.call('GET /nodes'),
     )
     if (obstacles.length > 0) throw new Error(obstacles.join('; '))
+
     await release?.()
     await swarm.update(ID, (current) => {
       if (markOf(current)?.phase !== 'returning') throw changedMeanwhile(service)
@@ -159,7 +179,10 @@ export class Handover {
     })
   }
 
-  /** The API would also take the name for the start of another service's id. */
+  /**
+   * Returns meshd's service of exactly this name, or null. The API would also take the name for the
+   * start of another service's id.
+   */
   async #findHere({ Spec: { Name } }: MovingService): Promise<ApiService | null> {
     const found = await this.#deps.session.client
       .call('GET /services/{}', Name)
@@ -207,6 +230,7 @@ export class Handover {
         here: await session.client.call('GET /nodes'),
       }
       const obstacles: string[] = []
+
       for (const service of waiting) {
         const isUntouched = side === 'both' && !markOf(await swarm.get(`/services/${service.ID}`))
         const there = isUntouched ? [] : await swarm.tasksOf(service.ID)
@@ -222,7 +246,10 @@ export class Handover {
     })
   }
 
-  /** Before anything stops, each volume must be seen on the machine where the Swarm uses it. */
+  /**
+   * Returns an obstacle for each machine on which meshd does not see a service's data. Before
+   * anything stops, each volume must be seen on the machine where the Swarm uses it.
+   */
   async #findMissingHomes(): Promise<string[]> {
     const { session, sides } = this.#deps
     const volumes = await session.client.call('GET /mesh/volumes')
@@ -257,6 +284,7 @@ export class Handover {
     const { client, io } = session
     let stable = { ids: '', sinceMs: io.nowMs() }
     const services = await Promise.all(this.#active.map((it) => this.#findHere(it)))
+
     await swarm.wait(
       'the services did not become healthy here',
       async () => {
@@ -269,6 +297,7 @@ export class Handover {
           ),
           ...(await this.#findRouteProblems(true)),
         ]
+
         const ids =
           obstacles.length > 0
             ? ''
@@ -288,7 +317,10 @@ export class Handover {
 const changedMeanwhile = ({ Spec }: MovingService): Error =>
   new Error(`${Spec.Name} or its tasks were changed during the move`)
 
-/** A side is healthy with as many tasks as the Swarm ran. */
+/**
+ * Returns how many running tasks a service needs to count as healthy on either side: as many as the
+ * Swarm ran.
+ */
 const replicasOf = ({ Spec, places }: MovingService): number =>
   Math.min(Spec.Mode?.Replicated?.Replicas ?? 1, places.length)
 
@@ -309,7 +341,10 @@ function findShortfall(
     : [`${Spec.Name} runs ${running} of ${needed} tasks`, ...errorsOf(tasks)]
 }
 
-/** A node that is down holds up only a service that writes data, until the operator removes the node. */
+/**
+ * Returns an obstacle for each task that may still run. A node that is down holds up only a service
+ * that writes data, until the operator removes the node.
+ */
 const findUnstopped = (
   { Spec }: MovingService,
   tasks: readonly ApiTask[],

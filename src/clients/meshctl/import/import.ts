@@ -43,17 +43,23 @@ export interface ImportFlags extends CredentialFlags {
 /** A move that is being planned. */
 interface StackMove extends HandoverDeps {
   readonly stacks: ReadonlySet<string>
-  /** Those of `stacks` that have yet to change sides. */
+  /** The services of `stacks` that have yet to change sides. */
   readonly services: readonly MovingService[]
-  /** Traefik's own stack is among them, so the move ends with only one of the edge and Traefik. */
+  /**
+   * Whether Traefik's own stack moves too, so that the move ends with only one of the edge and
+   * Traefik.
+   */
   readonly includesTraefik: boolean
   readonly report: MoveReport
 }
 
 /**
+ * `import`: plans the move of stacks from the Swarm to meshd or back, prints the plan, asks, and
+ * performs it.
+ *
  * @param names - Stacks, or services without a stack. Empty: all.
- * @throws CommandError before any change if the plan has obstacles, and with the code `rolledBack` if the
- *   Swarm has got the stacks back.
+ * @throws CommandError before any change if the plan has obstacles, and with the code `rolledBack`
+ *   if the Swarm has got the stacks back.
  */
 export async function importStacks(
   session: Session,
@@ -67,6 +73,7 @@ export async function importStacks(
   const perform = flags.back
     ? planReturn(move)
     : await planTakeOver(move, flags, names.length === 0)
+
   const { steps, notes, risks, obstacles } = move.report
   const print = (title: string, lines: readonly string[]): void =>
     io.out(lines.length === 0 ? '' : [title, ...new Set(lines)].join('\n  ') + '\n')
@@ -74,6 +81,7 @@ export async function importStacks(
   const side = flags.back ? 'the Swarm' : 'meshd'
   print(`To move ${stacks} to ${side}, this will:`, steps)
   print('What will differ:', flags.force ? [...notes, ...risks] : notes)
+
   const errors = [
     ...obstacles,
     ...(flags.force ? [] : risks.map((it) => `${it} (--force accepts this)`)),
@@ -83,6 +91,7 @@ export async function importStacks(
       what: [...new Set(errors), 'nothing was changed'].join('\nerror: '),
     })
   }
+
   if (flags.dryRun) return io.out('This was a dry run, so nothing was changed.\n')
   if (steps.length > 0 && !flags.yes) await confirm(session, 'Continue?')
   await perform().catch((error: unknown) => {
@@ -131,6 +140,7 @@ async function select(
   }
   const stacks = new Set(names.length > 0 ? names : known)
   const report: MoveReport = { steps: [], notes: [], risks: [], obstacles: [] }
+
   // A Traefik that has moved as an ordinary service has no part in it.
   const proxies = there.services.filter(
     (it) => isTraefik(it) && !here.services.some(({ Spec }) => Spec.Name === it.Spec.Name),
@@ -147,6 +157,7 @@ async function select(
   const hasSettings = here.edge.RuleSyntax !== undefined
   const isReplaced = proxy !== undefined && (hasSettings || !isNamed)
   const traefik = isReplaced ? new SwarmTraefik(proxy, session, swarm, sides) : null
+
   const all = there.services
     .filter((it) => !isReplaced || it !== proxy)
     .map((it) => describeService(it, sides, isReplaced))
@@ -154,6 +165,8 @@ async function select(
     (it) =>
       stacks.has(stackOf(it.Spec)) && (flags.back ? (it.phase ?? it.counterpart) : !hasMoved(it)),
   )
+
+  // Decide whether the edge must switch hosts for this move.
   const isRouted = (spec: ServiceSpec): boolean => routedHostsOf(spec, here.edge).length > 0
   const isBehindProxy = services.some(
     ({ Spec }) =>
@@ -165,6 +178,7 @@ async function select(
   // With nothing left to move, an import still repairs the way to Traefik.
   const isRepair = !flags.back && services.length === 0 && Boolean(here.edge.Fallback)
   const usesEdge = isBehindProxy || includesTraefik || isRepair
+
   if (traefik && usesEdge && (services.length > 0 || !flags.back)) await traefik.plan(report)
   if (traefik && usesEdge && !hasSettings) {
     report.obstacles.push(
@@ -174,6 +188,7 @@ async function select(
   if (!flags.back && proxies.length !== 1 && !here.services.some(isTraefik) && isBehindProxy) {
     report.risks.push(`routes may fail, because the Swarm has ${proxies.length} Traefiks, not one`)
   }
+
   const leaving = flags.back ? here.services : all.filter((it) => !hasMoved(it))
   const specs = leaving.map(({ Spec }) => Spec)
   checkLinks(sides, stacks, specs, traefik, report)
@@ -211,12 +226,14 @@ async function planTakeOver(
       report,
     )
   }
+
   const objects = new ObjectImporter(session, sides, flags, report)
   await objects.plan(services, takesAll)
   describeSteps(move, 'in the Swarm', 'here')
   if (includesTraefik) {
     report.steps.push(`let the edge serve every host, and stop ${traefik?.spec.Name}`)
   }
+
   const handover = new Handover(services, move)
   return async () => {
     await traefik?.moveBehindEdge()
@@ -224,6 +241,7 @@ async function planTakeOver(
       services.flatMap((it) => (it.counterpart ? [] : it.Spec.Name)),
       'swarm',
     )
+
     try {
       await objects.create(swarm)
       await handover.takeOver()
@@ -242,6 +260,7 @@ async function planTakeOver(
       ) {
         throw error
       }
+
       session.io.err(formatError(failure))
       // The logs are removed with the services.
       for (const { Spec } of failure.exitCode === exitCodes.notConverged ? services : []) {
@@ -257,6 +276,7 @@ async function planTakeOver(
         what: 'the move failed, and the Swarm runs the services',
       })
     }
+
     if (includesTraefik) await traefik?.retire()
     await handover.finish()
   }
@@ -273,6 +293,7 @@ function planReturn(move: StackMove): () => Promise<void> {
       report.obstacles.push(describeLink(sides.there, stackOf(Spec), `Traefik needs ${Spec.Name}`))
     }
   }
+
   describeSteps(move, 'here', 'in the Swarm')
   if (services.length > 0) {
     report.notes.push(
@@ -283,6 +304,7 @@ function planReturn(move: StackMove): () => Promise<void> {
     report.steps.push(`disable the edge, and give ${traefik?.spec.Name} its ports`)
     report.notes.push(restartNote)
   }
+
   return async () => {
     if (services.length > 0) {
       await traefik?.moveBehindEdge()

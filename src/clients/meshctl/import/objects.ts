@@ -22,7 +22,10 @@ export interface CredentialFlags {
   readonly withRegistryAuth?: boolean
 }
 
-/** `plan` has the cluster validate each object, and collects the writes that `create` performs. */
+/**
+ * Creates in meshd the moving services and the objects that they need. `plan` has the cluster
+ * validate each object, and collects the writes that `create` performs.
+ */
 export class ObjectImporter {
   readonly #session: Session
   readonly #sides: BothSides
@@ -41,7 +44,12 @@ export class ObjectImporter {
     this.#report = report
   }
 
-  /** @param takesAll - Also imports the networks, configs and secrets that no service uses. */
+  /**
+   * Plans the node labels, networks, configs, secrets and services, and adds them to the report. It
+   * writes nothing.
+   *
+   * @param takesAll - Also imports the networks, configs and secrets that no service uses.
+   */
   async plan(services: readonly MovingService[], takesAll: boolean): Promise<void> {
     const { client } = this.#session
     const { there, here } = this.#sides
@@ -49,7 +57,9 @@ export class ObjectImporter {
       ...networksOf(Spec),
       ...referencesOf(Spec.TaskTemplate.ContainerSpec).map(({ id }) => id),
     ])
+
     this.#planNodeLabels()
+
     const networks = there.networks
       .filter((it) => isImported(it) && (takesAll || used.includes(it.Id)))
       .filter(({ Name }) => !here.networks.some((it) => it.Name === Name && it.Scope === 'swarm'))
@@ -64,6 +74,7 @@ export class ObjectImporter {
         )
       }
     }
+
     for (const kind of ['config', 'secret'] as const) {
       const existing = await client.call(`GET /${kind}s`)
       for (const data of there[`${kind}s`].filter(({ ID }) => takesAll || used.includes(ID))) {
@@ -71,6 +82,7 @@ export class ObjectImporter {
         this.#planData(kind, data, same, used.includes(data.ID))
       }
     }
+
     for (const service of services) {
       await this.#planService(
         service,
@@ -108,6 +120,7 @@ export class ObjectImporter {
     const byState = there.nodes.toSorted(
       (left, right) => Number(isReady(left)) - Number(isReady(right)),
     )
+
     for (const [host, { Spec }] of new Map(byState.map((it) => [hostOf(it), it]))) {
       const { Labels = {}, Availability } = Spec
       const member = here.nodes.findLast((it) => hostOf(it) === host)
@@ -116,6 +129,7 @@ export class ObjectImporter {
           `node ${host}: it takes tasks here, although the Swarm has it on ${Availability}`,
         )
       }
+
       if (Object.keys(Labels).every((key) => Object.hasOwn(member?.Spec.Labels ?? {}, key))) {
         continue
       }
@@ -150,6 +164,7 @@ export class ObjectImporter {
       }
       return
     }
+
     const path = folder && join(folder, Spec.Name.replaceAll('/', '_'))
     const value =
       kind === 'secret' && path && existsSync(path) ? readFileSync(path, 'base64') : Spec.Data
@@ -161,6 +176,7 @@ export class ObjectImporter {
         `secret ${Spec.Name} has no value; put a file of that name into the folder of --secrets${other}`,
       )
     }
+
     if (!value) this.#unreadSecrets.push(data)
     this.#add(
       `create ${kind} ${Spec.Name}${value ? '' : ', read by a temporary task of the Swarm'}`,
@@ -179,11 +195,13 @@ export class ObjectImporter {
     const { Spec, places, counterpart: same, phase } = service
     // From the moment that it may have run here, meshd knows its spec and its homes better.
     if (same !== undefined && (phase !== undefined || !isStopped(same.Spec.Labels))) return
+
     const translated = translateService(service, this.#sides)
     const body = { Spec: this.#withDataIds(translated.spec), NewNetworks, ChangedServices: [] }
     const subject = `service ${Spec.Name}`
     await this.#validate(subject, client.call('POST /mesh/services/validate', { body }))
     this.#report.notes.push(...translated.notes.map((text) => `${subject}: ${text}`))
+
     for (const { name, hostname: Hostname } of homesOf(Spec, places)) {
       this.#add(`use volume ${name} on ${Hostname} for ${Spec.Name}`, () =>
         client.call('POST /mesh/volumes/{}/import', name, {
@@ -191,6 +209,7 @@ export class ObjectImporter {
         }),
       )
     }
+
     this.#writes.push(async () => {
       const spec = this.#withDataIds(translated.spec)
       const registryAuth =

@@ -41,21 +41,25 @@ export interface BothSides {
 export interface MoveReport {
   readonly steps: string[]
   readonly notes: string[]
-  /** They end the command, unless it has `--force`. */
+  /** Dangers that end the command, unless it has `--force`. */
   readonly risks: string[]
-  /** They always end the command. */
+  /** Problems that always end the command. */
   readonly obstacles: string[]
 }
 
 /** A service that changes sides. */
 export interface MovingService extends ApiService {
   /**
-   * `start-first` runs on both sides for a moment. `idle` is a job or has ended; any update would run
-   * it again, so the Swarm's service is not changed, and meshd's stays stopped.
+   * Whether the service starts on the new side before or after it stops on the old side.
+   * `start-first` runs on both sides for a moment. `idle` is a job or has ended; any update would
+   * run it again, so the Swarm's service is not changed, and meshd's stays stopped.
    */
   readonly order: 'start-first' | 'stop-first' | 'idle'
   readonly places: readonly TaskPlace[]
-  /** Absent until the import has stopped it in the Swarm. */
+  /**
+   * How far the move has got, from the mark on the Swarm's service. Absent until the import has
+   * stopped the service there.
+   */
   readonly phase: string | undefined
   /** The service of that name in meshd. */
   readonly counterpart: ApiService | undefined
@@ -64,7 +68,11 @@ export interface MovingService extends ApiService {
 const tasksIn = (side: Pick<SwarmState, 'tasks'>, id?: string): ApiTask[] =>
   side.tasks.filter(({ ServiceID }) => ServiceID === id)
 
-/** @param hasEdge - The edge can switch hosts between the two sides. */
+/**
+ * Describes how a service of the Swarm would move: in which order, and where its tasks run.
+ *
+ * @param hasEdge - Whether the edge can switch hosts between the two sides.
+ */
 export function describeService(
   marked: ApiService,
   { there, here }: BothSides,
@@ -74,16 +82,19 @@ export function describeService(
   const { Spec } = service
   const mark = markOf(marked)
   const tasks = tasksIn(there, service.ID)
+
   const hasRun = tasks.some(
     ({ Status: { State } }) => State === 'complete' || (State === 'failed' && !isWriter(Spec)),
   )
   const hasEnded = hasRun && tasks.every((it) => it.DesiredState === 'shutdown')
   const isIdle = mark === undefined && (isJob(Spec.Mode) || hasEnded)
+
   const usesHostPorts =
     Spec.EndpointSpec?.Ports?.some(({ PublishMode }) => PublishMode === 'host') ||
     there.networks.some(({ Id, Driver }) => Driver !== 'overlay' && networksOf(Spec).includes(Id))
   const mayRunTwice =
     hasEdge && routedHostsOf(Spec, here.edge).length > 0 && !isWriter(Spec) && !usesHostPorts
+
   return {
     ...service,
     order: isIdle ? 'idle' : mayRunTwice ? 'start-first' : 'stop-first',
@@ -97,7 +108,10 @@ export function describeService(
 export const hasMoved = ({ order, phase, counterpart }: MovingService): boolean =>
   order === 'idle' ? counterpart !== undefined : phase === 'moved'
 
-/** Requires that every machine is in both clusters, since clients and data may be on any. */
+/**
+ * Reports an obstacle for each ready machine of the Swarm that is not exactly one ready node of
+ * meshd. Clients and data may be on any machine.
+ */
 export function checkNodes({ there, here }: BothSides, { obstacles }: MoveReport): void {
   const hosts = there.nodes.filter(isReady).map(hostOf)
   for (const host of new Set(hosts)) {
@@ -141,6 +155,7 @@ export function checkLinks(
   const { moving = [], staying = [] } = Object.groupBy(specs, (it) =>
     stacks.has(stackOf(it)) ? 'moving' : 'staying',
   )
+
   const isHostless = (spec: ServiceSpec) => routedHostsOf(spec, here.edge).includes(anyHost)
   if (traefik && stacks.has(stackOf(traefik.spec))) {
     for (const spec of staying.filter((it) => routedHostsOf(it, here.edge).length > 0)) {
@@ -161,6 +176,8 @@ export function checkLinks(
     }
   }
   for (const [stack, reason] of linked) obstacles.push(describeLink(there, stack, reason))
+
+  // Traefik's networks link no stacks, but direct traffic on them stops.
   for (const name of exempt.filter((it) => moving.flatMap(namesOf).includes(it))) {
     const others = staying.filter((it) => namesOf(it).includes(name)).map(({ Name }) => Name)
     if (others.length > 0) {
@@ -169,7 +186,11 @@ export function checkLinks(
   }
 }
 
-/** @param imageVolumes - The paths that the service's image declares as volumes. */
+/**
+ * Adds to the report what prevents or endangers the move of one service to meshd.
+ *
+ * @param imageVolumes - The paths that the service's image declares as volumes.
+ */
 export function checkImport(
   { ID, Spec, UpdateStatus, order, places, phase, counterpart }: MovingService,
   { there, here }: BothSides,
@@ -179,6 +200,8 @@ export function checkImport(
   const { Name, Mode } = Spec
   if (phase !== undefined) return
   const refuse = (text: string): void => void obstacles.push(`${Name} ${text}`)
+
+  // The Swarm's tasks must be settled, because they show where the data is.
   const tasks = tasksIn(there, ID)
   const hasData = isWriter(Spec) || localDataOf(Spec).length > 0
   const unsettled = tasks.find(
@@ -189,6 +212,7 @@ export function checkImport(
       `is started on both sides; if the Swarm has the current data, run \`meshctl service rm ${Name}\`, and otherwise \`docker service rm ${Name}\``,
     )
   }
+
   if (
     /^(?:updating|rollback_started)$/.test(UpdateStatus?.State ?? '') &&
     tasks.some((it) => mayRun(it) && !isRunning(it))
@@ -209,6 +233,7 @@ export function checkImport(
   } else if (order !== 'idle' && places.length === 0 && Mode?.Replicated?.Replicas) {
     risks.push(`${Name} has no running task in the Swarm, so its health is not checked here`)
   }
+
   if (counterpart && dataFormOf(counterpart.Spec) !== dataFormOf(Spec)) {
     risks.push(`${Name} exists here with another image or other mounts, and may be replaced`)
   }
@@ -217,6 +242,7 @@ export function checkImport(
       `would start empty, because ${source} holds an id that changes; move the data to a name with {{.Node.Hostname}} or {{.Service.Name}} first`,
     )
   }
+
   for (const { name, hostname } of homesOf(Spec, places)) {
     // A home outlasts `--back`. With several users of the name, only the daemon knows whose home it is.
     const users = there.services.filter((it) =>
@@ -231,6 +257,7 @@ export function checkImport(
       )
     }
   }
+
   const mounts = classifyMounts(Spec)
   if (Mode?.Replicated && mounts.some((it) => it.isPerSlot)) {
     if (places.some(({ slot }, at) => slot !== at + 1)) {
@@ -247,6 +274,7 @@ export function checkImport(
       )
     }
   }
+
   const { Mounts = [] } = Spec.TaskTemplate.ContainerSpec
   const anonymous = [
     ...Mounts.flatMap(({ Type, Source, Target }) => (Type === 'volume' && !Source ? Target : [])),
@@ -259,7 +287,10 @@ export function checkImport(
   }
 }
 
-/** Requires that the Swarm's service would start on all that was written here, and as its only writer. */
+/**
+ * Adds to the report what prevents or endangers the return of one service to the Swarm. It must
+ * start there on all that was written here, and as the only writer.
+ */
 export function checkReturn(
   { Spec, places, phase, order, counterpart }: MovingService,
   { there, here }: BothSides,
@@ -274,6 +305,7 @@ export function checkReturn(
     }
     return
   }
+
   const located = locateData(Spec, places, here.volumes, here.nodes)
   obstacles.push(...located.obstacles)
   for (const host of located.hosts) {
@@ -292,11 +324,13 @@ export function checkReturn(
       `service ${Name}: a constraint keeps it with its data on ${located.hosts.join(', ')}`,
     )
   }
+
   if (counterpart === undefined) return
   for (const { NodeID } of isWriter(Spec) ? tasksIn(here, counterpart.ID).filter(mayRun) : []) {
     const down = here.nodes.find((it) => it.ID === NodeID && !isReady(it))
     if (down) obstacles.push(`${Name} may still run on ${hostOf(down)}, which is down`)
   }
+
   const started = tasksIn(here, counterpart.ID).filter(
     ({ Status }) => Status.ContainerStatus?.ContainerID,
   )
@@ -304,6 +338,7 @@ export function checkReturn(
   if (others.length > 0 && localDataOf(Spec).some((it) => it.class !== 'kept')) {
     risks.push(`${Name} has also written on ${others.join(', ')}, where the Swarm will not run it`)
   }
+
   if (isWriter(counterpart.Spec) && dataFormOf(counterpart.Spec) !== dataFormOf(Spec)) {
     risks.push(
       `${Name} has another image or other mounts here, so the Swarm's may not fit the data; change them there with \`docker service update --detach\``,
@@ -311,7 +346,10 @@ export function checkReturn(
   }
 }
 
-/** What decides which data a service has, and which program reads it. */
+/**
+ * Returns a service's image and mounts as a string to compare. They decide which data it has, and
+ * which program reads the data.
+ */
 function dataFormOf(spec: ServiceSpec): string {
   const mounts = classifyMounts(spec).map(
     ({ source, target, isPerSlot }) =>

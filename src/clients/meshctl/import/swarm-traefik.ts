@@ -28,14 +28,26 @@ import {
 import { hostOf, isReady, type SwarmClient } from './swarm.ts'
 import { hostsIn, isRunning, localDataOf, mayRun, pinTo, placesOf } from './volumes.ts'
 
-/** Behind the edge, port 80 becomes 18080, or the next free one. */
+/**
+ * The base of the ports that Traefik publishes behind the edge: port 80 becomes 18080, or the next
+ * free port.
+ */
 const portOffset = 18_000
-/** The limit on the age and on the idle time of a connection. One that stayed would keep a host with Traefik. */
+/**
+ * The limit on the age and on the idle time of Traefik's connections. A connection that stayed open
+ * would keep a host with Traefik.
+ */
 const keepAliveMs = 4000
-/** A stopping Traefik holds its ports but accepts nothing, so its last requests get only this long. */
+/**
+ * The time that a replaced Traefik container gets for its last requests. It is short, because a
+ * stopping Traefik holds its ports but accepts nothing.
+ */
 const stopSeconds = 1
 
-/** The engine binds a port while it starts a container, and Traefik listens before it has read its routes. */
+/**
+ * The plan's note about the outage while Traefik restarts. The engine binds a port while it starts
+ * a container, and Traefik listens before it has read its routes.
+ */
 export const restartNote =
   'while Traefik restarts, its sites refuse connections and then answer 404, for a few seconds in all'
 
@@ -51,7 +63,7 @@ export function isTraefik({ Spec }: ApiService): boolean {
 
 /** The Swarm's Traefik during a move. `plan` must precede the methods that change something. */
 export class SwarmTraefik {
-  /** As it was before any import. */
+  /** Traefik's service spec as it was before any import. */
   readonly spec: ServiceSpec
   /** How long a connection may still bring Traefik requests for a host that has moved. */
   drainMs = 0
@@ -63,7 +75,10 @@ export class SwarmTraefik {
   readonly #sides: BothSides
   readonly #places: readonly TaskPlace[]
   #imported: ImportPlan | undefined
-  /** Absent if Traefik is behind the edge already. */
+  /**
+   * Traefik's new spec and the edge's fallback, which `moveBehindEdge` applies. Absent if Traefik
+   * is behind the edge already.
+   */
   #change: { readonly spec: ServiceSpec; readonly Fallback: EdgeFallback } | undefined
 
   constructor(service: ApiService, session: Session, swarm: SwarmClient, sides: BothSides) {
@@ -98,6 +113,7 @@ export class SwarmTraefik {
     const found = await findTraefik(this.#session, this.#swarm.engine, [this.#service.ID])
     const { source, entries } = await readStatic(found, [])
     this.#imported = await planImport(found, [])
+
     const phase = markOf(this.#service)?.phase
     const unread = this.#imported.notes.filter((it) =>
       /if a static file is there|ordered anew/.test(it),
@@ -112,6 +128,8 @@ export class SwarmTraefik {
         'if hosts on both sides share a certificate, a browser that goes from one to the other may get 404 for some seconds',
       )
     }
+
+    // Choose a free host port in place of each port that the edge takes.
     const ports = EndpointSpec?.Ports ?? []
     const taken = new Set(
       [...there.services.map(unmarked), ...here.services]
@@ -129,6 +147,8 @@ export class SwarmTraefik {
           : []
       },
     )
+
+    // Find the options that Traefik needs to trust the nodes.
     const hosts = hostsIn(this.#places)
     const servers = here.nodes.filter((it) => isReady(it) && hosts.includes(hostOf(it)))
     // The engine may give a connection from its own machine the address of a bridge.
@@ -142,6 +162,7 @@ export class SwarmTraefik {
       [...sources],
       report,
     )
+
     const isEditable = !source.startsWith('/')
     const options = new OptionReader('', entries)
     const refresh = options.section('providers.swarm')
@@ -151,6 +172,7 @@ export class SwarmTraefik {
     this.refreshMs =
       (isEditable ? 1000 : (options.durationMs(refresh.toLowerCase()) ?? 15_000)) +
       (options.durationMs('providers.providersthrottleduration') ?? 2000)
+
     const Nodes = here.nodes.map(({ ID }) => ID)
     const isTrusted = Nodes.every((id) => here.edge.Fallback?.Nodes.includes(id))
     const isUp = there.tasks.some((it) => it.ServiceID === this.#service.ID && isRunning(it))
@@ -170,6 +192,8 @@ export class SwarmTraefik {
         `${Name} would see the edge in place of its clients, or keep their connections; add the options above to ${source}`,
       )
     }
+
+    // Build Traefik's spec for its time behind the edge.
     const field = source === 'its flags' ? 'Args' : 'Env'
     const added = [...missing].map(([path, value]) =>
       field === 'Args'
@@ -192,6 +216,7 @@ export class SwarmTraefik {
       },
       this.#service,
     )
+
     this.#change = {
       spec: withMark(this.spec, changed, { phase: 'behind-edge', places: this.#places, added }),
       Fallback: {
@@ -201,6 +226,7 @@ export class SwarmTraefik {
         Services: here.edge.Fallback?.Services ?? [],
       },
     }
+
     const to = moved.map(({ port }) => port.PublishedPort).join(', ')
     report.steps.push(
       `give ports ${moved.map(({ from }) => from).join(', ')} to the edge, and restart ${Name} behind it on ${to}${lines && `, with${lines}`}`,
@@ -246,10 +272,12 @@ export class SwarmTraefik {
       'transport.respondingTimeouts.idleTimeout',
       ...(isOld ? [] : ['transport.keepAliveMaxTime']),
     ]
+
     for (const [name, group] of groupEntries(sectionOf(entries, 'entrypoints'))) {
       const options = new OptionReader('', group)
       const port = Number(/:(\d+)(?:\/tcp)?$/i.exec(options.text('address'))?.[1])
       if (!ports.some(({ TargetPort }) => TargetPort === port)) continue
+
       const trusted = options.list('proxyprotocol.trustedips')
       const ranges = trusted.flatMap((it) => parseIpRange(it) ?? [])
       const untrusted = sources.filter((address) => !isInRanges(address, ranges))
@@ -259,6 +287,7 @@ export class SwarmTraefik {
           [...trusted, ...untrusted].join(),
         )
       }
+
       let drainMs = 0
       for (const path of limits) {
         const ms = options.durationMs(path.toLowerCase()) || Infinity
@@ -270,7 +299,10 @@ export class SwarmTraefik {
     return missing
   }
 
-  /** The new tasks start first if they fit beside the current ones, so that the ports close only briefly. */
+  /**
+   * Returns `spec` with an update config that restarts all tasks at once. The new tasks start first
+   * if they fit beside the current tasks, so that the ports close only briefly.
+   */
   #withRestart(spec: ServiceSpec, current: ApiService): ServiceSpec {
     const fits =
       hostPortsOf(spec.EndpointSpec).isDisjointFrom(hostPortsOf(current.Spec.EndpointSpec)) &&
@@ -284,6 +316,7 @@ export class SwarmTraefik {
     const { client, io } = this.#session
     await addCertificates(this.#session, this.#imported?.certificates ?? [])
     if (this.#change === undefined) return this.#awaitTasks(this.#service.Spec)
+
     const { spec, Fallback } = this.#change
     const { Nodes } = await client.call('POST /mesh/edge', { body: {} })
     const unserved = this.#sides.here.nodes.find(
@@ -294,6 +327,7 @@ export class SwarmTraefik {
         `${hostOf(unserved)} runs Traefik, but does not meet the edge's constraints; give it the role and the labels that it has in the Swarm`,
       )
     }
+
     // A node must not pass clients to a Traefik that does not trust it yet.
     const phase = markOf(this.#service)?.phase
     const isBehind = phase === 'behind-edge'
@@ -312,6 +346,7 @@ export class SwarmTraefik {
   #awaitTasks({ Name, TaskTemplate, EndpointSpec }: ServiceSpec): Promise<void> {
     const optionsOf = ({ ContainerSpec: { Args = [], Env = [] } }: typeof TaskTemplate) =>
       [Args, Env].join()
+
     return this.#swarm.wait(`${Name} does not run on its new ports`, async () => {
       const tasks = await this.#swarm.tasksOf(this.#service.ID)
       const ready = this.#sides.there.nodes.filter(isReady)
@@ -324,6 +359,7 @@ export class SwarmTraefik {
           })
           .catch(() => null)
       }
+
       const current = tasks.filter(
         (it) =>
           isRunning(it) &&

@@ -20,11 +20,11 @@ export type SwarmNetwork = ApiNetwork & Pick<NetworkSpec, 'ConfigFrom'>
 /** What an import needs of a Swarm. */
 export interface SwarmState {
   readonly nodes: readonly ApiNode[]
-  /** Those of the Swarm scope, and any other that a service uses. */
+  /** The networks of the Swarm scope, and any other network that a service uses. */
   readonly networks: readonly SwarmNetwork[]
   readonly secrets: readonly ApiData[]
   readonly configs: readonly ApiData[]
-  /** Without the services of plugins, which have no container. */
+  /** The Swarm's services, except those of plugins, which have no container. */
   readonly services: readonly ApiService[]
   readonly tasks: readonly ApiTask[]
 }
@@ -36,6 +36,8 @@ export class SwarmClient implements Disposable {
   readonly #timeoutMs: number
 
   /**
+   * Creates a client for the Docker host `host`, by default the engine that `docker` would use.
+   *
    * @param timeoutMs - The limit of each wait.
    * @throws CommandError (usage) if the host is malformed.
    */
@@ -57,7 +59,11 @@ export class SwarmClient implements Disposable {
     return this.engine.call({ method: 'POST', path, body, query, isUnversioned: true })
   }
 
-  /** @throws CommandError if the engine cannot be reached, or is not a manager. */
+  /**
+   * Reads the Swarm's nodes, networks, services, secrets, configs and tasks.
+   *
+   * @throws CommandError if the engine cannot be reached, or is not a manager.
+   */
   async read(): Promise<SwarmState> {
     const nodes = await this.get<ApiNode[]>('/nodes').catch((error: unknown) => {
       const { exitCode, text } = toCommandError(error)
@@ -68,9 +74,11 @@ export class SwarmClient implements Disposable {
         hint,
       })
     })
+
     const services = (await this.get<ApiService[]>('/services'))
       .filter(({ Spec }) => 'ContainerSpec' in Spec.TaskTemplate && Spec.Name !== readerName)
       .sort((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
+
     const networks = (await this.get<SwarmNetwork[]>('/networks')).filter(
       (it) => it.Scope === 'swarm',
     )
@@ -79,6 +87,7 @@ export class SwarmClient implements Disposable {
     for (const Id of used.difference(new Set(networks.map((it) => it.Id)))) {
       networks.push({ ...(await this.get<SwarmNetwork>(`/networks/${Id}`)), Id })
     }
+
     const secrets = await this.get<ApiData[]>('/secrets')
     const configs = await this.get<ApiData[]>('/configs')
     return { nodes, networks, services, secrets, configs, tasks: await this.get('/tasks') }
@@ -125,7 +134,11 @@ export class SwarmClient implements Disposable {
     if (!hasEnded) await this.pause(0)
   }
 
-  /** @throws CommandError if the operator has interrupted the command. */
+  /**
+   * Sleeps for `ms`.
+   *
+   * @throws CommandError if the operator has interrupted the command.
+   */
   async pause(ms: number): Promise<void> {
     await this.#io.sleep(ms)
     if (this.#io.watchInterrupt().aborted) {
@@ -147,6 +160,7 @@ export class SwarmClient implements Disposable {
     const process = { Command: ['sleep', '300'], User: '0', StopSignal: 'SIGKILL' }
     const remove = (id: string) =>
       this.engine.call({ method: 'DELETE', path: `/services/${id}`, isUnversioned: true })
+
     await remove(readerName).catch(nullIfNotFound)
     const { ID } = await this.post<ApiService>('/services/create', {
       Name: readerName,
@@ -156,6 +170,7 @@ export class SwarmClient implements Disposable {
         RestartPolicy: { Condition: 'none' },
       },
     })
+
     try {
       let container: string | undefined
       await this.wait("cannot read the Swarm's secrets", async () => {
@@ -164,6 +179,7 @@ export class SwarmClient implements Disposable {
         container = ContainerStatus?.ContainerID
         return State === 'running' ? [] : ['the task that reads them does not start']
       })
+
       const values = new Map<string, string>()
       for (const secret of secrets) {
         // With a terminal, the response is the bare output, which is a JSON string.
@@ -188,7 +204,9 @@ export class SwarmClient implements Disposable {
 /** The host name in lower case, by which a machine is the same on both sides. */
 export const hostOf = ({ Description }: ApiNode): string => Description.Hostname.toLowerCase()
 
-/** Returns undefined for a node that was removed. */
+/**
+ * Returns the lower-case host name of the node with this id, or undefined if the node was removed.
+ */
 export const hostnameOf = (nodes: readonly ApiNode[], id?: string): string | undefined =>
   nodes.filter(({ ID }) => ID === id).map(hostOf)[0]
 
@@ -197,7 +215,7 @@ export const isReady = ({ Status }: ApiNode): boolean => Status.State === 'ready
 
 type Attachments = NonNullable<ServiceSpec['TaskTemplate']['Networks']>
 
-/** Old clients stored a service's networks beside its task template. */
+/** Returns a service's network attachments. Old clients stored them beside the task template. */
 export const attachmentsOf = (
   spec: ServiceSpec & { readonly Networks?: Attachments },
 ): Attachments => spec.TaskTemplate.Networks ?? spec.Networks ?? []

@@ -17,7 +17,10 @@ export interface Translated<Spec> {
 export const isImported = ({ Name, Ingress }: SwarmNetwork): boolean =>
   !Ingress && !['host', 'bridge', 'none'].includes(Name)
 
-/** An overlay gets another subnet, because the Swarm's network still has its own on the same engines. */
+/**
+ * Converts a network of the Swarm to the request that creates it in meshd. An overlay gets another
+ * subnet, because the Swarm's network still has its own on the same engines.
+ */
 export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreateBody> {
   const { Name, Driver, Internal, Attachable, ConfigFrom } = network
   const { 'com.docker.network.driver.overlay.vxlanid_list': _, ...Options } = network.Options ?? {}
@@ -36,7 +39,10 @@ export function translateNetwork(network: SwarmNetwork): Translated<NetworkCreat
   return { spec, notes }
 }
 
-/** Returns the spec of a stopped service. Its references to secrets and configs keep the Swarm's ids. */
+/**
+ * Converts a service of the Swarm to the spec of a stopped service in meshd. Its references to
+ * secrets and configs keep the Swarm's ids.
+ */
 export function translateService(
   service: MovingService,
   { there: state, here }: BothSides,
@@ -47,6 +53,7 @@ export function translateService(
     ...one,
     Target: state.networks.find(({ Id }) => Id === one.Target)?.Name ?? one.Target,
   }))
+
   const constraints = (spec.TaskTemplate.Placement?.Constraints ?? []).map((text) =>
     withHostname(text, state, notes),
   )
@@ -61,12 +68,14 @@ export function translateService(
     )
   }
   const Constraints = [...constraints, ...pins]
+
   // A port that the Swarm chose stays the same.
   const Ports = spec.EndpointSpec?.Ports?.map((port, index) => {
     const PublishedPort =
       port.PublishedPort || (port.PublishMode === 'host' ? 0 : assignedPort(service, index))
     return PublishedPort ? { ...port, PublishedPort } : port
   })
+
   return {
     notes,
     spec: {

@@ -30,7 +30,7 @@ export const isRunning = ({ DesiredState, Status }: ApiTask): boolean =>
 export const isDelayed = ({ DesiredState, Spec }: ApiTask): boolean =>
   DesiredState === 'ready' && (Spec.RestartPolicy?.Delay ?? 0) >= 60e9
 
-/** Returns the places of these tasks, by slot. */
+/** Returns the slot and the host name of each task, sorted by slot. */
 export const placesOf = (tasks: readonly ApiTask[], nodes: readonly ApiNode[]): TaskPlace[] =>
   tasks
     .map(({ NodeID, Slot = 1 }) => ({ slot: Slot, hostname: hostnameOf(nodes, NodeID) ?? '' }))
@@ -67,9 +67,10 @@ export const homesOf = (
   )
 
 /**
- * Returns the machines on which the Swarm may start a service again, and the reasons why it may not.
+ * Returns the machines on which the Swarm may start a service again, and the reasons why it may
+ * not.
  *
- * @param nodes - Those of meshd.
+ * @param nodes - The nodes of meshd.
  */
 export function locateData(
   spec: ServiceSpec,
@@ -79,12 +80,14 @@ export function locateData(
 ): { readonly hosts: string[]; readonly obstacles: string[] } {
   const former = localDataOf(spec).length === 0 ? [] : hostsIn(places)
   const obstacles: string[] = []
+
   // A service that had no task in the Swarm may have got its volume here.
   const named = homesOf(spec, places.length > 0 ? places : [{ slot: 1, hostname: '' }])
   const homes = named.flatMap(({ name, hostname: before }) => {
     const all = volumes.filter(({ Name }) => Name === name)
     const own = all.filter(({ Services }) => Services.includes(spec.Name))
     if (all.length === 0 && before !== '') obstacles.push(`volume ${name} no longer exists`)
+
     return (own.length > 0 ? own : all).flatMap((volume) => {
       const { Kind, HomeID, Reference, Copies, Transfer, IsSettingUp } = volume
       if (Kind === 'shared' || (HomeID === '' && before === '')) return []
@@ -102,6 +105,7 @@ export function locateData(
       return { hostname }
     })
   })
+
   const hosts = hostsIn(homes)
   if (hosts.length > 1) {
     obstacles.push(

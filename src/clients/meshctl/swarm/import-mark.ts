@@ -5,11 +5,14 @@ import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 
 const markLabel = 'meshd.import'
-/** No node meets it, so `docker service scale` starts no task either. */
+/**
+ * The placement constraint that keeps a moved service stopped in the Swarm. No node meets it, so
+ * `docker service scale` starts no task either.
+ */
 const stopConstraint = 'node.id==moved-to-meshd'
 /**
- * Ends the stack's name on a stopped service. `docker stack deploy` then fails on the service's name, and
- * does not start a second writer.
+ * The suffix that the import adds to the stack label of a service that it stops.
+ * `docker stack deploy` then fails on the service's name, and does not start a second writer.
  */
 const stackSuffix = '.moved-to-meshd'
 
@@ -19,19 +22,25 @@ export interface TaskPlace {
   readonly hostname: string
 }
 
-/** The value of the label, as JSON. */
+/** What the import records on a service of the Swarm, as JSON in the label `meshd.import`. */
 export interface SwarmMark {
-  /** `behind-edge` is a Traefik that runs on other ports. In all other phases, the service is stopped. */
+  /**
+   * How far the move has got. `behind-edge` is a Traefik that runs on other ports. In all other
+   * phases, the service is stopped.
+   */
   readonly phase: 'moving' | 'moved' | 'returning' | 'behind-edge'
   /** Where its tasks ran. The Swarm forgets that when they stop. */
   readonly places: readonly TaskPlace[]
   readonly original: Pick<ServiceSpec, 'Mode' | 'EndpointSpec' | 'UpdateConfig'> &
     Pick<ServiceSpec['TaskTemplate'], 'Placement'>
-  /** The flags or variables that Traefik has got. */
+  /** The flags or variables that the import has added to Traefik. */
   readonly added?: readonly string[]
 }
 
-/** Returns undefined for a service that the import has not changed, or that was deployed again since. */
+/**
+ * Reads the import's mark from a service of the Swarm. Returns undefined for a service that the
+ * import has not changed, or that was deployed again since.
+ */
 export function markOf({ Spec }: ApiService): SwarmMark | undefined {
   const text = Spec.Labels?.[markLabel]
   return text === undefined ? undefined : (JSON.parse(text) as SwarmMark)
@@ -57,6 +66,7 @@ export function unmarked(service: ApiService): ApiService {
   if (Labels[namespaceLabel]) {
     Labels[namespaceLabel] = Labels[namespaceLabel].replace(stackSuffix, '')
   }
+
   const { Placement = {}, UpdateConfig, ...original } = mark.original
   const { TaskTemplate: task, UpdateConfig: _changed, ...spec } = service.Spec
   const { Args, Env } = task.ContainerSpec
