@@ -76,6 +76,7 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text) })
     .exitOverride()
     .showHelpAfterError('(run with --help for usage)')
+
   const connection: ConnectionFlags = {}
   /** Wraps an action so that it runs with a client for the selected daemon. */
   const withSession =
@@ -84,6 +85,8 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
       using client = openClient(connection, io.env)
       await action({ io, client }, ...rest)
     }
+
+  // Load only the modules that this command line needs.
   const name = firstWord(args) ?? ''
   const named = commandModules.filter(([names]) => names.includes(name))
   if (name === 'service' && args[args.indexOf(name) + 1] === 'ls') {
@@ -95,6 +98,7 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
       addCommands(program, withSession, { io, connection })
     }
   }
+
   // Docker and Compose have `logs`, `ps` and `restart` at the top level.
   const meant = program.commands
     .filter((noun) => ['service', 'stack'].includes(noun.name()))
@@ -103,6 +107,7 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
   if (meant.length > 0) {
     program.showSuggestionAfterError(false).showHelpAfterError(`try: ${meant.join(' or ')}`)
   }
+
   program.helpInformation = () => overview
   addDockerAliases(program)
   addConnectionFlags(program, connection)

@@ -12,7 +12,7 @@ Examples:
   meshctl address add 192.168.1.50
   meshctl address add fd00::50 --constraint node.labels.edge==true`
 
-/** Declares `address`. */
+/** Declares `meshctl address` and its subcommands. */
 export function addAddressCommands(program: Command, withSession: WithSession): void {
   const address = program
     .command('address')

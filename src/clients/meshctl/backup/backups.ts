@@ -19,7 +19,7 @@ interface RunFlags {
 }
 
 const pollIntervalMs = 300
-/** The wait survives this long without a leader or a daemon, which is enough for a reboot. */
+/** How long the wait for a run goes on without a leader or a daemon. It is enough for a reboot. */
 const maxOutageMs = 600_000
 
 const summaryColumns = {
@@ -49,7 +49,9 @@ const subjectOf = ({ Volume, Name }: BackupReport): string => Volume?.Name ?? Na
 const sizeOf = (backup?: Backup): string =>
   backup?.Bytes === undefined ? '' : humanBytes(backup.Bytes)
 
-/** Without a name, prints one row for each repository. With one, a row for each of its backups. */
+/**
+ * `backup ls`: prints a row for each repository or, given a name, a row for each of its backups.
+ */
 export async function listBackups(
   { client, io }: Session,
   name: string | undefined,
@@ -70,6 +72,7 @@ export async function listBackups(
       }
     }
   }
+
   const gaps = await client.call('GET /mesh/backups/gaps')
   const named = gaps.filter(({ Service, Mount }) => [undefined, Service, Mount].includes(name))
   const isForScript = flags.quiet === true || flags.format !== undefined
@@ -136,6 +139,7 @@ export async function requestAndWait(
   const query = { name, target, 'accept-size': acceptSize }
   const requested = await session.client.call(endpoint, { query })
   if (detach) return session.io.out('requested; see meshctl backup ls\n')
+
   await forEachItem(requested, session, async (before) => {
     const [report, outcome] = await waitForRun(session, before, action)
     const subject = report.Volume?.Name ?? "the cluster's state"
@@ -145,6 +149,7 @@ export async function requestAndWait(
     if (hasSucceeded && shrinkage === undefined) {
       return printSuccess(session, report, subject, action)
     }
+
     const cancelled =
       'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
     const last = report.Interruptions?.[action]
@@ -200,6 +205,7 @@ export async function waitForRun(
       if (!isTransient || io.nowMs() - (failedAtMs ??= io.nowMs()) > maxOutageMs) throw error
       continue
     }
+
     if (report === undefined) return [before, undefined]
     const outcome = report.Outcomes[action]
     if (outcome && !earlierRuns.includes(outcome.RunID)) return [report, outcome]

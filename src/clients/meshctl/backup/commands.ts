@@ -20,12 +20,13 @@ To get data back:
   meshctl cluster snapshot restore   Services and settings of a running cluster
   meshctl cluster recover ADDRESS    Everything, after the cluster was lost`
 
-/** Declares `backup`. */
+/** Declares `meshctl backup` and its subcommands. */
 export function addBackupCommands(program: Command, withSession: WithSession): void {
   const backup = program
     .command('backup')
     .description("Back up volumes and the cluster's state")
     .addHelpText('after', waysBack)
+
   const target = backup.command('target').description('Manage the places that hold backups')
   target
     .command('add <name> <address>')
@@ -51,6 +52,7 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .command('rm <target...>')
     .description('Stop backing up to targets; their backups are not deleted')
     .action(withSession(removeTargets))
+
   backup
     .command('ls [name]')
     .description('Show the state of all backups, or list those of a service, a volume or "cluster"')
@@ -58,6 +60,7 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .option('-q, --quiet', 'Print only IDs')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listBackups))
+
   backup
     .command('run [name]')
     .description("Back up a service, a volume or everything now, and the cluster's state")
@@ -71,6 +74,7 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .option('--accept-size', 'Accept that the backup has lost most of its size')
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(requestAndWait.bind(null, 'verify')))
+
   backup
     .command('dump <volume>')
     .description('Print the stored output of mesh.backup.dump, and its age on standard error')

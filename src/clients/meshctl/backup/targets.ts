@@ -45,7 +45,11 @@ export async function updateTarget(
   printWarnings(session, result)
 }
 
-/** @throws CommandError (usage) if the file is unreadable or empty. `-` is standard input. */
+/**
+ * Reads a password from a file, without the white space around it. `-` is standard input.
+ *
+ * @throws CommandError (usage) if the file is unreadable or empty.
+ */
 export async function readPassword({ io }: Session, file: string): Promise<string> {
   const content = await readText(file, io)
   if (content.trim() === '') throw usageError(`the password file ${file} is empty`)

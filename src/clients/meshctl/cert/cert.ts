@@ -14,7 +14,10 @@ import {
   type Session,
 } from '../session/session.ts'
 
-/** `cert add`. A file that begins with a brace is an `acme.json`. */
+/**
+ * `cert add`: uploads a certificate and its key from PEM files. A file that begins with a brace is
+ * read as Traefik's `acme.json`.
+ */
 export async function addCertificate(
   session: Session,
   chainFile: string,
@@ -31,6 +34,7 @@ export async function addCertificate(
     }
     return addFromAcmeJson(session, chainFile, ChainPem)
   }
+
   const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)
   const IsDefault = flags.default === true
   const body = { ChainPem, KeyPem, IsDefault }
@@ -40,7 +44,10 @@ export async function addCertificate(
 
 const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
 
-/** Traefik never removes an expired certificate from its file, so those are skipped, not errors. */
+/**
+ * Uploads the certificates of Traefik's `acme.json`. Expired certificates are skipped and are no
+ * error, because Traefik never removes them from its file.
+ */
 async function addFromAcmeJson(session: Session, file: string, text: string): Promise<void> {
   const { client, io } = session
   const entries = parseAcmeJson(text)
@@ -52,6 +59,7 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
     })
   }
   if (entries.length === 0) return io.out(`${file} has no certificates\n`)
+
   await forEachItem(entries, session, async ({ name, certificate, key }) => {
     try {
       const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
@@ -65,6 +73,7 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
       throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
     }
   })
+
   const { Acme } = await client.call('GET /mesh/edge', { query: { brief: true } })
   if (Acme !== undefined) return
   io.err('warning: ACME is off; to renew them, run: meshctl edge enable --acme-email ADDRESS\n')

@@ -17,7 +17,7 @@ Examples:
   meshctl cert add fullchain.pem privkey.pem
   meshctl cert add acme.json`
 
-/** Declares `cert`. */
+/** Declares `meshctl cert` and its subcommands. */
 export function addCertCommands(program: Command, withSession: WithSession): void {
   const cert = program.command('cert').description('Manage the TLS certificates of the edge')
   cert

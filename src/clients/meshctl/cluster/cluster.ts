@@ -9,7 +9,8 @@ import { CommandError, exitCodes, fileError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
 /**
- * `cluster snapshot save`. The file is written atomically, and only its owner can read it.
+ * `cluster snapshot save`: downloads a snapshot of the cluster's state to a file. The file is
+ * written atomically, and only its owner can read it.
  *
  * @throws CommandError if the download is incomplete or the file cannot be written.
  */
@@ -37,7 +38,7 @@ export async function saveSnapshot(
 
 const columns = { ID: 'ID', TakenAt: 'TAKEN AT', Age: 'AGE', Services: 'SERVICES', Size: 'SIZE' }
 
-/** `cluster snapshot ls`. */
+/** `cluster snapshot ls`: lists the snapshots that the manager keeps by itself. */
 export async function listSnapshots({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const kept = await client.call('GET /mesh/snapshots')
   const rows = kept.Snapshots.map(({ ID, TakenAt, Bytes, Services }) => {
@@ -49,7 +50,8 @@ export async function listSnapshots({ client, io }: Session, flags: ListingOptio
 }
 
 /**
- * `cluster snapshot restore`, of a file or of a snapshot that the manager keeps.
+ * `cluster snapshot restore`: restores the cluster's state from a file, or from a snapshot that the
+ * manager keeps.
  *
  * @throws CommandError if the file cannot be read.
  */
@@ -72,7 +74,7 @@ export async function restoreSnapshot(
   io.err(`these nodes are no longer members and must join again: ${MissingNodes.join(', ')}\n`)
 }
 
-/** The first line of a snapshot ends with the SHA-256 of the rest. */
+/** Whether a snapshot file is intact: its first line must end with the SHA-256 of the rest. */
 function hasValidChecksum(file: Buffer): boolean {
   const end = file.indexOf('\n')
   const rest = createHash('sha256').update(file.subarray(end + 1))

@@ -34,7 +34,7 @@ data has arrived. The command can be repeated, and then does what is missing.
 Example:
   meshctl cluster recover s3:s3.example.com/backups --credentials s3.env`
 
-/** Declares `cluster`. */
+/** Declares `meshctl cluster` and its subcommands. */
 export function addClusterCommands(program: Command, withSession: WithSession): void {
   const cluster = program
     .command('cluster')
@@ -48,6 +48,7 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', settingsHelp)
     .action(withSession(listSettings))
+
   const snapshot = cluster
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')
@@ -65,6 +66,7 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .option('-f, --force', 'Accept a snapshot of another cluster (this one must be empty)')
     .addHelpText('after', restoreHelp)
     .action(withSession(restoreSnapshot))
+
   cluster
     .command('recover <address>')
     .description('Restore the state and all volumes of a lost cluster from its backup target')

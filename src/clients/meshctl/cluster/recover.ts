@@ -33,10 +33,18 @@ interface RecoverySession extends Session {
   readonly repeat: Repeat
 }
 
-/** Enough for a reboot, or for a new leader. */
+/**
+ * How long a step is repeated while the cluster or the target is unavailable. It is enough for a
+ * reboot, or for a new leader.
+ */
 const maxOutageMinutes = 2
 
-/** @throws CommandError if the operator does not confirm, or a volume is left without its data. */
+/**
+ * `cluster recover`: restores the state of a lost cluster from the backup target at `Address`, and
+ * then its mounts and volumes.
+ *
+ * @throws CommandError if the operator does not confirm, or a volume is left without its data.
+ */
 export async function recoverCluster(
   plainSession: Session,
   Address: string,
@@ -47,6 +55,7 @@ export async function recoverCluster(
   const { client, io } = session
   // A daemon that is absent, or no manager, is an error at once.
   await client.call('GET /swarm')
+
   const { credentials: file, passwordFile } = flags
   const Credentials = file && (await readText(file))
   const Password = passwordFile
@@ -54,12 +63,16 @@ export async function recoverCluster(
     : (await io.readSecret('Password of the target: ')).trim()
   const At = parseBackupTime(flags.at, io.nowMs())
   const request = { Address, Password, Credentials, At, IsDrill: flags.drill }
+
+  // Without `Confirmed`, the request only returns the plan.
   const plan = await repeat(() => client.call('POST /mesh/recovery', { body: request }))
   io.out(`${describePlan(plan, flags).join('\n')}\n`)
   const missing = `these nodes have not joined: ${plan.MissingNodes.join(', ')}. They get their labels when they do, but their volumes go to other nodes`
   printWarnings(session, { Warnings: plan.Warnings ?? [] })
   if (plan.MissingNodes.length > 0) printWarnings(session, { Warnings: [missing] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
+
+  // Restore the state.
   const done = await repeat(() =>
     client.call('POST /mesh/recovery', {
       body: { ...request, Confirmed: plan.Snapshot },
@@ -69,6 +82,8 @@ export async function recoverCluster(
   const { Mounts = [], Warnings = [] } = done
   printWarnings(session, { Warnings: Warnings.filter((it) => !plan.Warnings?.includes(it)) })
   await repeat(() => warnOfMounts(session, Mounts))
+
+  // Restore the data. A volume that fails does not stop the others.
   const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
   const failures: { readonly name: string; readonly error: CommandError }[] = []
   const fail: OnFailure = (name, cause) => {
@@ -80,6 +95,7 @@ export async function recoverCluster(
   const at = At === undefined ? undefined : plan.TakenAt
   await restoreMounts(session, Mounts, at, fail)
   await restoreVolumes(session, lost, plan, at, fail)
+
   if (failures.length === 0) {
     return io.out('The cluster is recovered. Users of remote access must be added again.\n')
   }
@@ -91,7 +107,10 @@ export async function recoverCluster(
   })
 }
 
-/** Names the included mounts with backups that no service was using. */
+/**
+ * Warns of each mount of `mesh.backup.include` that has backups but is not restored, because no
+ * service was using it.
+ */
 async function warnOfMounts(session: Session, awaited: readonly LostMount[]): Promise<void> {
   const reports = await session.client.call('GET /mesh/backups')
   const names = new Set(
@@ -107,7 +126,10 @@ async function warnOfMounts(session: Session, awaited: readonly LostMount[]): Pr
   printWarnings(session, { Warnings })
 }
 
-/** Starts each service that the recovery has stopped, once all of its mounts are back. */
+/**
+ * Restores the mounts of `mesh.backup.include`, and starts each service that the recovery has
+ * stopped once all of its mounts are back.
+ */
 async function restoreMounts(
   session: RecoverySession,
   mounts: readonly LostMount[],
@@ -149,7 +171,10 @@ function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
   ]
 }
 
-/** The leader backs up the state after each backup of a volume, unless that failed or was too late. */
+/**
+ * Returns a warning for each backup of a volume that is newer than the restored state. The leader
+ * backs up the state after each backup of a volume, unless that failed or was too late.
+ */
 const warnOfOlderState = (
   state: Pick<RecoveryPlan, 'TakenAt'>,
   { Backups }: VolumeRestorePlan,
@@ -177,7 +202,10 @@ function describeVolume(
 
 const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') || 0
 
-/** Starts all transfers before it waits for one, because a service may need another to be healthy. */
+/**
+ * Restores volumes from their backups. It starts all transfers before it waits for any, because a
+ * service may need another service to be healthy.
+ */
 async function restoreVolumes(
   session: RecoverySession,
   volumes: readonly LostVolume[],
@@ -193,6 +221,7 @@ async function restoreVolumes(
     const [current] = await client.call('GET /mesh/volumes/{}', ID)
     if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
     if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) return
+
     const request = { At, Node: NodeID }
     const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
     for (const line of describeSources(plan)) io.out(`${line}\n`)
@@ -200,10 +229,12 @@ async function restoreVolumes(
     const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
     if (TransferID !== undefined) transfers.set(TransferID, Name)
   }
+
   // The first volume of a task chooses the run, so one whose last good backup is old must not be the first.
   for (const volume of volumes.toSorted((a, b) => timeOf(b) - timeOf(a))) {
     await session.repeat(() => start(volume)).catch((error: unknown) => fail(volume.Name, error))
   }
+
   for (const [id, name] of transfers) {
     try {
       for (const { Name, Home } of await waitForTransfer(session, id)) {

@@ -6,7 +6,8 @@ import { usageError } from '../session/command-error.ts'
 import { printWarnings, type Session } from '../session/session.ts'
 
 /**
- * `cluster update`. Settings without a flag stay as they are, and an empty value resets one.
+ * `cluster update`: changes the cluster settings that only meshd has. Settings without a flag stay
+ * as they are, and an empty value resets a setting.
  *
  * @throws CommandError (usage) if no flag is given.
  */
@@ -35,10 +36,13 @@ const columns = {
   Place: 'CHANGE WITH',
 }
 
-/** The table shortens longer values. Other formats have them in full. */
+/** Most characters of a setting's value in the table. Other formats have the value in full. */
 const maxValueLength = 48
 
-/** `cluster settings`. A warning names each node whose settings are not known. */
+/**
+ * `cluster settings`: lists all settings in effect. A warning names each node whose settings are
+ * not known.
+ */
 export async function listSettings(session: Session, flags: ListingOptions): Promise<void> {
   const { Settings, Missing } = await session.client.call('GET /mesh/settings')
   const rows = Settings.map((setting) => ({

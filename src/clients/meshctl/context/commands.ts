@@ -11,9 +11,13 @@ import {
   useContext,
 } from './contexts.ts'
 
-/** Declares `context`. Its actions need no daemon, so they get `local` in place of a session. */
+/**
+ * Declares `meshctl context` and its subcommands. They need no daemon, so they get `local` in place
+ * of a session.
+ */
 export function addContextCommands(program: Command, _: WithSession, local: LocalSession): void {
   const context = program.command('context').description('Manage saved connections to clusters')
+
   context
     .command('create <name> <endpoint...>')
     .description('Save endpoints (unix://, tcp:// or ssh://), which are tried in order')
@@ -26,6 +30,7 @@ export function addContextCommands(program: Command, _: WithSession, local: Loca
     .command('update <name> [endpoint...]')
     .description('Replace the endpoints of a context, or its certificate (--tls-dir)')
     .action((name: string, endpoints: string[]) => saveContext(local, 'update', name, endpoints))
+
   context
     .command('use <name>')
     .description('Select the current context')
@@ -34,6 +39,7 @@ export function addContextCommands(program: Command, _: WithSession, local: Loca
     .command('show')
     .description('Print the name of the current context')
     .action(showContext.bind(null, local))
+
   withFormatFlags(context.command('ls'), 'names')
     .description('List contexts')
     .action(listContexts.bind(null, local))
@@ -42,6 +48,7 @@ export function addContextCommands(program: Command, _: WithSession, local: Loca
     .description('Show details of contexts')
     .option('-f, --format <format>', objectFormatHelp)
     .action(inspectContexts.bind(null, local))
+
   context
     .command('rm <name...>')
     .description('Remove contexts')

@@ -13,14 +13,21 @@ import {
 const currentName = ({ io, connection }: LocalSession): string =>
   connection.context ?? (io.env['MESH_CONTEXT'] || readContexts(io.env).current)
 
-/** @throws CommandError (usage) if a context cannot have this name. */
+/**
+ * Checks the name of a context.
+ *
+ * @throws CommandError (usage) if a context cannot have this name.
+ */
 export function requireContextName(name: string): void {
   if (!/^[a-zA-Z0-9][\w.+-]{0,63}$/.test(name)) {
     throw invalidValue('context name', name, 'use letters, digits and _.+-')
   }
 }
 
-/** `context create`, and `context update`, which keeps what is not given. */
+/**
+ * `context create` and `context update`: saves the endpoints and the certificate of a context. An
+ * update keeps what is not given.
+ */
 export function saveContext(
   { io, connection: { tlsDir } }: LocalSession,
   action: 'create' | 'update',
@@ -35,6 +42,7 @@ export function saveContext(
     const hint = `change it with \`meshctl context update ${name}\``
     throw conflictError(`context ${name} already exists`, hint)
   }
+
   const context: CliContext = {
     ...(action === 'update' ? findContext(file, name) : { name, endpoints }),
     ...(endpoints.length > 0 && { endpoints: endpoints.flatMap((text) => text.split(',')) }),
@@ -46,6 +54,7 @@ export function saveContext(
       'pass the folder of `meshctl user add` as --tls-dir',
     )
   }
+
   writeContexts(io.env, { ...file, contexts: [...others, context] })
   io.out(`${name}\n`)
 }
@@ -61,7 +70,7 @@ export function useContext({ io }: LocalSession, name: string): void {
 export const showContext = (session: LocalSession): void =>
   session.io.out(`${currentName(session)}\n`)
 
-/** `context ls`. */
+/** `context ls`: lists the contexts, and marks the current context. */
 export function listContexts(session: LocalSession, flags: ListingOptions): void {
   const current = currentName(session)
   const contexts = readContexts(session.io.env).contexts.toSorted((a, b) =>
@@ -79,7 +88,9 @@ export function listContexts(session: LocalSession, flags: ListingOptions): void
   printListing(session.io, { Name: 'NAME', Endpoints: 'ENDPOINTS' }, rows, flags)
 }
 
-/** `context inspect`. It does not print the key. */
+/**
+ * `context inspect`: prints the endpoints and the certificate of contexts, but not the private key.
+ */
 export function inspectContexts(
   session: LocalSession,
   names: readonly string[],
@@ -96,7 +107,10 @@ export function inspectContexts(
   printObjects(session.io, objects, flags)
 }
 
-/** `context rm`. The current context is removed only with `--force`, as in Docker. */
+/**
+ * `context rm`: removes saved contexts. The current context is removed only with `--force`, as in
+ * Docker.
+ */
 export function removeContexts(
   { io }: LocalSession,
   names: readonly string[],

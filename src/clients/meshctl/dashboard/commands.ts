@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import type { WithSession } from '../session/session.ts'
 import { serveDashboard } from './dashboard.ts'
 
-/** Declares `dashboard`. */
+/** Declares the command `meshctl dashboard`. */
 export function addDashboardCommand(program: Command, withSession: WithSession): void {
   program
     .command('dashboard')

@@ -10,7 +10,7 @@ interface DashboardFlags {
   readonly readOnly?: boolean
 }
 
-/** `dashboard`: serves it on 127.0.0.1 until Ctrl-C. */
+/** `dashboard`: serves the dashboard on 127.0.0.1 until Ctrl-C. */
 export async function serveDashboard(
   { io, client }: Session,
   flags: DashboardFlags,
@@ -19,6 +19,7 @@ export async function serveDashboard(
   if (!/^\d+$/.test(port) || Number(port) > 65_535) {
     throw invalidValue('--port', port, 'use a number up to 65535')
   }
+
   const { startDashboard } = await import('../../dashboard/server/dashboard-server.ts')
   await using dashboard = await startDashboard({
     client,
@@ -33,6 +34,7 @@ export async function serveDashboard(
       hint: 'choose another --port, or leave it out',
     })
   })
+
   const interrupt = io.watchInterrupt()
   const address = dashboard.address()
   io.out(`Dashboard: ${address}\n`)
@@ -41,11 +43,15 @@ export async function serveDashboard(
     const { host, port: bound } = new URL(address)
     io.err(`To reach it from your own machine, run there: ssh -N -L ${bound}:${host} THIS-HOST\n`)
   }
+
   if (flags.open) openBrowser(address, io)
   if (!interrupt.aborted) await once(interrupt, 'abort')
 }
 
-/** Without a display, `xdg-open` would start a text browser, which cannot show the dashboard. */
+/**
+ * Opens the address in the user's browser. Without a display or `$BROWSER` it does nothing, because
+ * `xdg-open` would start a text browser, which cannot show the dashboard.
+ */
 function openBrowser(address: string, io: CliIo): void {
   const hasDisplay = Boolean(io.env['DISPLAY'] || io.env['WAYLAND_DISPLAY'])
   const opener = process.platform === 'darwin' ? 'open' : hasDisplay ? 'xdg-open' : undefined

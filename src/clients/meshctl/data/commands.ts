@@ -12,7 +12,7 @@ import { withWaitFlags } from '../rollout/wait.ts'
 import { collect, withInspectFlags, withListFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 
-/** Declares `secret` and `config`. */
+/** Declares `meshctl secret` and `meshctl config` with their subcommands. */
 export function addDataCommands(program: Command, withSession: WithSession): void {
   for (const kind of dataKinds) addGroup(kind, program, withSession)
 }

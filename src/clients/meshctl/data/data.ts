@@ -18,12 +18,15 @@ import {
 import { converge } from '../rollout/converge.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 
-/** A session for the commands of one kind. */
+/** A session that also says whether its command is about secrets or configs. */
 export interface DataSession extends Session {
   readonly kind: DataKind
 }
 
-/** `secret create`. */
+/**
+ * `secret create` and `config create`: creates the object from a file or standard input, and prints
+ * its id.
+ */
 export async function createData(
   session: DataSession,
   name: string,
@@ -58,7 +61,8 @@ async function readData({ io, kind }: DataSession, file: string): Promise<string
 }
 
 /**
- * `secret rotate`. It waits for every updated service except jobs, also after one has failed.
+ * `secret rotate` and `config rotate`: stores new data as the next version, which updates the
+ * services that use it. It waits for every updated service except jobs, also after one has failed.
  *
  * @throws CommandError if a service could not be updated, or did not converge.
  */
@@ -71,17 +75,20 @@ export async function rotateData(
   const { client, io, kind } = session
   const options = waitOptions(flags)
   const isDryRun = flags.dryRun === true
+
   const { Spec } = await client.call(`GET /${kind}s/{}`, name)
   const spec = { ...Spec, Data: await readData(session, file) }
   const result = await client.call(`POST /mesh/${kind}s/put`, {
     body: { Spec: spec, DryRun: isDryRun },
   })
+
   const { Name, Revision, Services, Errors } = result
   const state = result.Outcome !== 'rotated' ? 'is unchanged at' : isDryRun ? 'would get' : 'has'
   io.out(`${kind} ${Name} ${state} version ${Revision}\n`)
   const verb = isDryRun ? 'would update' : 'updating'
   for (const service of Services) io.out(`${verb} service ${service}\n`)
   for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
+
   const failures = Errors.map((what) => async () => {
     const hint = 'run the same command again to update the remaining services'
     throw new CommandError(exitCodes.error, { what, hint })
@@ -102,7 +109,7 @@ const columns = {
   UpdatedAt: 'UPDATED',
 }
 
-/** `secret ls`. */
+/** `secret ls` and `config ls`: lists the objects by name, with their versions. */
 export async function listData(session: DataSession, flags: ListingOptions): Promise<void> {
   const { client, io, kind } = session
   const ago = (time: string): string =>
@@ -129,7 +136,8 @@ export async function listData(session: DataSession, flags: ListingOptions): Pro
 }
 
 /**
- * `secret inspect`. The objects that exist are printed even if others are not found.
+ * `secret inspect` and `config inspect`: prints the objects that exist, even if others are not
+ * found.
  *
  * @throws CommandError (usage) if `--pretty` is combined with `--format`.
  */
@@ -164,7 +172,7 @@ function prettyData({ ID, Spec, Mesh, CreatedAt, UpdatedAt }: ApiData): string {
   return `${lines.join('\n')}\n`
 }
 
-/** `secret rm`. */
+/** `secret rm` and `config rm`: removes the objects with all their versions. */
 export async function removeData(session: DataSession, names: readonly string[]): Promise<void> {
   await removeEach(names, session, (name) =>
     session.client.call(`DELETE /${session.kind}s/{}`, name),

@@ -17,7 +17,8 @@ const concurrency = 16
 type BundleFile = readonly [path: string, text: string]
 
 /**
- * `doctor --bundle`. A node that does not respond is named in a warning, and in its folder.
+ * `doctor --bundle`: saves the doctor's report, the cluster's state and each node's debug files as
+ * a tar.gz. A node that does not respond is named in a warning, and in its folder.
  *
  * @throws CommandError if the file cannot be written.
  */
@@ -26,9 +27,11 @@ export async function saveBundle(session: Session, file: string | true): Promise
   const now = new Date(io.nowMs())
   const root = `meshd-debug-${now.toISOString().replace(/[-:]|\.\d+/g, '')}`
   const path = file === true ? `${root}.tar.gz` : file
+
   // The state comes first, because it needs a higher role and no waiting.
   const state = await client.call('GET /mesh/debug/state')
   const report = await client.call('GET /mesh/doctor')
+
   let collected = 0
   async function* listFiles(): AsyncGenerator<BundleFile> {
     yield ['bundle.json', toJson({ CreatedAt: now, MeshctlVersion: productVersion })]
@@ -37,6 +40,7 @@ export async function saveBundle(session: Session, file: string | true): Promise
     for (const [kind, objects] of Map.groupBy(state, ({ Kind }) => Kind)) {
       yield [`state/${toFileName(kind)}.json`, toJson(objects)]
     }
+
     for await (const [{ ID, Name }, result] of readNodes(session, report.Nodes)) {
       const folder = `nodes/${toFileName(`${Name}-${ID.slice(0, 6)}`)}`
       if ('Error' in result) {
@@ -51,6 +55,7 @@ export async function saveBundle(session: Session, file: string | true): Promise
       }
     }
   }
+
   await writeArchive(path, root, listFiles()).catch((error: unknown) => {
     throw fileError(`cannot write ${path}`, error)
   })
@@ -83,6 +88,7 @@ async function writeArchive(
   const temporary = `${path}.part`
   await rm(temporary, { force: true })
   const file = await open(temporary, 'wx', 0o600)
+
   const archive = pack()
   const addFiles = async (): Promise<void> => {
     for await (const [name, text] of files) {
@@ -93,6 +99,7 @@ async function writeArchive(
     }
     archive.finalize()
   }
+
   try {
     await Promise.all([pipeline(archive, createGzip(), file.createWriteStream()), addFiles()])
     await rename(temporary, path)

@@ -18,7 +18,7 @@ A bundle holds each node's recent logs, versions, settings, tables and metrics,
 the cluster's objects, and the report. It holds no secrets, keys, environment
 values or arguments, but it does hold names and addresses.`
 
-/** Declares `doctor`. Its code is loaded only when it runs. */
+/** Declares the command `meshctl doctor`. Its code is loaded only when it runs. */
 export function addDoctorCommands(program: Command, withSession: WithSession): void {
   const bundleOption = new Option(
     '--bundle [file]',

@@ -14,7 +14,7 @@ export interface DoctorFlags {
 }
 
 /**
- * `doctor`.
+ * `doctor`: has the daemon check the nodes, and prints the findings.
  *
  * @throws CommandError with exit code 8 after errors, and 5 if the daemon gives no report.
  */
@@ -39,7 +39,10 @@ export async function runDoctor(session: Session, flags: DoctorFlags): Promise<v
   }
 }
 
-/** The daemon is stopped, hung, locked or removed from its cluster. */
+/**
+ * Makes a report with a single error for a daemon that gives no report, because it is stopped,
+ * hung, locked or removed from its cluster.
+ */
 function reportOfFailure(error: unknown): DoctorReport {
   const { what, why, hint } = toCommandError(error).text
   const isSilent = error instanceof ClientError && error.fault.kind === 'unreachable'

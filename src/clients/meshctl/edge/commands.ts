@@ -21,7 +21,7 @@ Examples:
   meshctl edge import compose.yaml --dry-run
   meshctl edge import traefik --entrypoint-add web=8080,websecure=8443`
 
-/** Declares `edge` and `route`. */
+/** Declares `meshctl edge` and `meshctl route` with their subcommands. */
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
   const edge = program.command('edge').description('Manage host routing and HTTPS')
   withOptions(edge.command('enable'), enableOptions())
@@ -38,6 +38,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .description('Show the settings of the edge')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectEdge))
+
   edge
     .command('apply <file|folder>')
     .description(
@@ -62,6 +63,7 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
         (await import('./import.ts')).importTraefik(session, words, flags),
       ),
     )
+
   const route = program.command('route').description('Inspect the routes of the edge')
   withListFlags(route.command('ls'))
     .description('List routes, with any problems of their labels')

@@ -8,14 +8,20 @@ import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { fileError, usageError } from '../session/command-error.ts'
 
-/** Both methods return null for what does not exist, and throw a `CommandError` if that cannot be known. */
+/**
+ * Read access to the files of a Traefik configuration. Both methods return null for what does not
+ * exist, and throw a `CommandError` if that cannot be known.
+ */
 export interface ConfigFiles {
   read(path: string): Promise<string | null>
   /** Lists the files in a folder and below it, relative to it. Links to folders are not followed. */
   list(folder: string): Promise<string[] | null>
 }
 
-/** An `acme.json` with a thousand certificates has 10 MB. */
+/**
+ * Size limit for a file or archive of a Traefik configuration. An `acme.json` with a thousand
+ * certificates has 10 MB.
+ */
 const maxBytes = 32 * 1024 * 1024
 const maxEntries = 20_000
 const maxLinks = 8
@@ -53,10 +59,13 @@ export const localFiles: ConfigFiles = {
     }),
 }
 
-/** A path in a container, with the path on this machine or the text behind it. With neither, it cannot be read. */
+/**
+ * A mount: a path in a container, with the path on this machine or the text behind it. With
+ * neither, it cannot be read.
+ */
 export interface ConfigMount {
   readonly target: string
-  /** For messages, such as `the volume certs`. */
+  /** What messages call the mount, such as `the volume certs`. */
   readonly name: string
   readonly source?: string | undefined
   readonly content?: string | undefined
@@ -77,6 +86,7 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
       "run this on Traefik's machine while its container exists, and name that container or its service"
     throw usageError(`cannot read ${path}, which comes from ${name}`, hint)
   }
+
   const read = async (path: string, linksLeft = maxLinks): Promise<string | null> => {
     const mount = mountOf(path)
     if (mount === undefined || mount.content !== undefined) return mount?.content ?? null
@@ -86,6 +96,7 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
     if (link === null) return localFiles.read(local)
     return linksLeft === 0 ? null : read(posix.resolve(posix.dirname(path), link), linksLeft - 1)
   }
+
   return {
     read,
     async list(folder) {
@@ -121,17 +132,20 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
     if (stream === null) return null
     const bytes = await readAtMost(stream.chunks, maxBytes)
     if (bytes === null) throw usageError(`${path} is larger than 32 MiB`)
+
     const entries: ArchiveEntry[] = []
     for await (const entry of Readable.from([bytes]).pipe((await import('tar-stream')).extract())) {
       const { name, type, linkname } = entry.header
       entries.push({ name, type, link: linkname ?? '', content: await text(entry) })
     }
+
     const [first] = entries
     if (first?.type !== 'symlink') return entries
     return linksLeft === 0
       ? null
       : fetch(posix.resolve(posix.dirname(path), first.link), linksLeft - 1)
   }
+
   return {
     async read(path) {
       const [first] = (await fetch(path)) ?? []
@@ -144,6 +158,7 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
         "run this as root on Traefik's machine, while it runs",
       )
     },
+
     async list(folder) {
       const [first, ...below] = (await fetch(folder)) ?? []
       if (first?.type !== 'directory') return null
@@ -154,7 +169,10 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
   }
 }
 
-/** `docker cp` gives an empty file for a Swarm's secret, but root sees it through the container's process. */
+/**
+ * Reads a container's file below `/proc/PID/root`, or returns null. `docker cp` gives an empty file
+ * for a Swarm's secret, but root sees it through the container's process.
+ */
 async function readThroughProcess(
   engine: HttpClient,
   id: string,

@@ -19,9 +19,12 @@ import type { ConfigFiles } from './config-files.ts'
 export interface DynamicContext {
   readonly files: ConfigFiles
   readonly env: CliIo['env']
-  /** What the relative paths in the files refer to. */
+  /** The folder against which relative paths in the files are resolved. */
   readonly directory: string
-  /** An import changes nothing for clients if it passes over a mistake as Traefik does, so some only get a warning. */
+  /**
+   * Whether the files are read for an import. Some mistakes then only get a warning, because
+   * passing over them as Traefik does changes nothing for clients.
+   */
   readonly isImport?: boolean
 }
 
@@ -80,7 +83,11 @@ export async function readFolder(
   return contents
 }
 
-/** @throws CommandError (usage) that begins with `what` if the file is missing or unreadable. */
+/**
+ * Reads a file that must exist.
+ *
+ * @throws CommandError (usage) that begins with `what` if the file is missing or unreadable.
+ */
 export async function readRequired(
   files: ConfigFiles,
   path: string,
@@ -102,7 +109,10 @@ const dict: TemplateFunction = {
     ),
 }
 
-/** Traefik takes an unset variable as empty, which could leave a guard without its users. */
+/**
+ * Renders a dynamic file as a Go template. Printing an unset variable is an error: Traefik takes it
+ * as empty, which could leave a guard without its users.
+ */
 function renderTemplate(file: string, content: string, env: CliIo['env']): string {
   if (!content.includes('{{')) return content
   const printed = content
@@ -129,7 +139,8 @@ const isPath = (value: Json | undefined): value is string =>
   typeof value === 'string' && !value.includes('-----BEGIN')
 
 /**
- * Merges files, which are given by their paths.
+ * Merges Traefik's dynamic files, given as a map from path to text, into one document with its
+ * certificates.
  *
  * @param isLenient - Ignores unknown top-level keys, as Traefik does. A folder may hold the static file too.
  * @throws CommandError that names the file and the key of the first error.
@@ -143,6 +154,7 @@ export async function mergeDynamicFiles(
   const spellings = new Map<string, string>()
   const certificates: NamedCertificate[] = []
   const warnings: string[] = []
+
   for (const [file, content] of contents) {
     const all = entriesOf(await parseConfig(file, renderTemplate(file, content, context.env)))
     // As in a stack file, the `x-` sections only hold anchors.
@@ -155,6 +167,7 @@ export async function mergeDynamicFiles(
         `${file}: ${unknown.map(([root]) => root).join(', ')} is no section of a dynamic file, and ignored`,
       )
     }
+
     const inlined = (await inlineFiles(Object.fromEntries(known), '', file, context)) as JsonObject
     const document = context.isImport ? withoutDeadServices(inlined, file, warnings) : inlined
     const { errors } = readDynamicFile(document)
@@ -165,6 +178,8 @@ export async function mergeDynamicFiles(
     certificates.push(
       ...(await readCertificates(fieldOf(document, 'tls'), file, context, warnings)),
     )
+
+    // Collect the objects by section. Section names ignore case, and the first definition counts.
     for (const [root, children] of entriesOf(document)) {
       for (const [section, objects] of entriesOf(children)) {
         const key = spellings.getOrInsert(
@@ -191,6 +206,7 @@ export async function mergeDynamicFiles(
       }
     }
   }
+
   const document: Record<string, JsonObject> = {}
   for (const [key, objects] of sections) {
     const [root = '', section = ''] = key.split('.')
@@ -200,7 +216,10 @@ export async function mergeDynamicFiles(
   return { document, certificates, warnings }
 }
 
-/** Go parses no URL whose port is not a number, so Traefik disables only the routers of such a service. */
+/**
+ * Removes each HTTP service with a server URL whose port is not a number, and adds a warning. Go
+ * parses no such URL, so Traefik disables only the routers of that service.
+ */
 function withoutDeadServices(document: JsonObject, file: string, warnings: string[]): JsonObject {
   const { http } = document
   if (!isJsonObject(http) || !isJsonObject(http['services'])) return document
@@ -222,7 +241,10 @@ function withoutDeadServices(document: JsonObject, file: string, warnings: strin
 export const usersIn = (content: string): string[] =>
   content.split('\n').flatMap((line) => (/^\s*(?:#|$)/.test(line) ? [] : line.trim()))
 
-/** Nothing else of a CA's file is sent, because it may hold the key of the CA too. */
+/**
+ * Returns the PEM certificates in `content`, and throws a usage error if it has none. Nothing else
+ * of a CA's file is sent, because it may hold the key of the CA too.
+ */
 export function certificatesIn(content: string, what: string): string {
   const blocks = content.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g)
   if (blocks !== null) return `${blocks.join('\n')}\n`
@@ -242,6 +264,7 @@ async function inlineFiles(
       posix.resolve(context.directory, path),
       `${file}: ${key}: cannot read the ${kind} ${path}`,
     )
+
   if (
     /^(?:tls\.options\..+\.clientauth\.cafiles|http\.serverstransports\..+\.rootcas)$/i.test(key)
   ) {
@@ -251,6 +274,7 @@ async function inlineFiles(
         : entry
     return Promise.all(listOf(value).map(inline))
   }
+
   const usersFile = fieldOf(value, 'usersfile')
   if (/^http\.middlewares\..+\.basicauth$/i.test(key) && isPath(usersFile) && usersFile !== '') {
     const own = listOf(fieldOf(value, 'users')).flatMap((it) =>
@@ -262,6 +286,7 @@ async function inlineFiles(
     const byName = new Map(users.map((entry) => [entry.split(':')[0], entry]))
     return { ...Object.fromEntries(others), users: [...byName.values()] }
   }
+
   if (!isJsonObject(value)) return value
   const prefix = key && `${key}.`
   const inlined: [string, Json][] = []
@@ -271,7 +296,10 @@ async function inlineFiles(
   return Object.fromEntries(inlined)
 }
 
-/** As in Traefik, a certificate that cannot be read costs only itself. */
+/**
+ * Reads the certificates and keys of a dynamic file's `tls` section. As in Traefik, a certificate
+ * that cannot be read is left out with a warning.
+ */
 async function readCertificates(
   tls: Json | undefined,
   file: string,
@@ -284,6 +312,7 @@ async function readCertificates(
       `${file}: tls.stores.default.defaultGeneratedCert is not supported; name its domains with --entrypoint-opt`,
     )
   }
+
   const fallback = fieldOf(store, 'defaultcertificate')
   const certificates: NamedCertificate[] = []
   for (const pair of [...listOf(fieldOf(tls, 'certificates')), ...listOf(fallback)]) {
@@ -293,6 +322,7 @@ async function readCertificates(
       if (typeof entry !== 'string') return ''
       return isPath(entry) ? readRequired(files, posix.resolve(directory, entry), '') : entry
     }
+
     try {
       // A key that is no PEM text must not appear in a message as a path.
       if (isPath(key) && key.length > 255) throw usageError('its keyFile is no path')

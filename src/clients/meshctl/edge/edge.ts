@@ -16,7 +16,7 @@ import {
 import { parseFilterFlags, printWarnings, readText, type Session } from '../session/session.ts'
 import { listRouteTraffic } from '../output/route-traffic.ts'
 
-/** `edge enable`. */
+/** `edge enable`: opens the entry points of the edge. */
 export async function enableEdge(session: Session, options: object): Promise<void> {
   // An empty address is usually a variable that a script lacks, so it must not remove the contact.
   const given = Object.entries(options).filter(([, value]) => value !== '')
@@ -25,7 +25,8 @@ export async function enableEdge(session: Session, options: object): Promise<voi
 }
 
 /**
- * `edge update`. Settings without a flag stay as they are, and so does a disabled edge.
+ * `edge update`: changes the settings of the edge. Settings without a flag stay as they are, and so
+ * does a disabled edge.
  *
  * @throws CommandError (usage) if no flag is given.
  */
@@ -101,7 +102,10 @@ export async function applyDynamicFile(session: Session, path: string): Promise<
   io.out(`Applied ${path === '-' ? 'standard input' : path}\n`)
 }
 
-/** Adds the certificates of Traefik's files. As in Traefik, a damaged or expired one costs only itself. */
+/**
+ * Uploads the certificates of Traefik's files. As in Traefik, a damaged or expired certificate is
+ * left out with a warning.
+ */
 export async function addCertificates(
   { client, io }: Session,
   certificates: readonly NamedCertificate[],
@@ -136,11 +140,13 @@ export async function listRoutes(
   const { service, name, ...unknown } = parseFilterFlags(flags.filter)
   const [key] = Object.keys(unknown)
   if (key !== undefined) throw invalidValue('--filter', key, 'filter by service or name')
+
   const routers = await session.client.call('GET /mesh/routes')
   const query = { brief: true }
   if (routers.length === 0 && !(await session.client.call('GET /mesh/edge', { query })).Enabled) {
     session.io.err('warning: the edge is disabled; run `meshctl edge enable`\n')
   }
+
   const selected = routers.filter(
     (router) => hasPrefix(service, router.ServiceName) && hasPrefix(name, router.Name),
   )
@@ -149,6 +155,7 @@ export async function listRoutes(
     const isFiltered = (service ?? name) !== undefined
     return listRouteTraffic(session, flags, (route) => !isFiltered || names.has(route))
   }
+
   const rows = selected
     .filter((router) => flags.quiet !== true || router.Name !== undefined)
     .sort((left, right) => left.ServiceName.localeCompare(right.ServiceName))

@@ -24,6 +24,7 @@ export const updateOptions = (): Option[] => [
   ...booleanOptions('--tls-default', 'Use TLS on websecure for routers without a tls label'),
   ...booleanOptions('--exposed-by-default', 'Expose services without traefik.enable=true'),
   ...booleanOptions('--insecure-skip-verify', 'Do not verify the certificates of HTTPS tasks'),
+
   repeatedOption(
     '--constraint <constraint>',
     'Serve the edge only on nodes that meet this placement constraint (none: on all nodes)',
@@ -34,6 +35,7 @@ export const updateOptions = (): Option[] => [
   ),
   repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
   repeatedOption('--entrypoint-opt <name.key=value>', 'Set a default of an entry point; see below'),
+
   valueOption(
     '--default-rule <template>',
     "Rule for routers without one, as Traefik's defaultRule",
@@ -42,6 +44,7 @@ export const updateOptions = (): Option[] => [
     '--service-constraints <expression>',
     'Read traefik.* labels only of services that meet it, such as Label(`zone`,`public`) (none: of all)',
   ),
+
   repeatedOption(
     '--trust <cidr>',
     'Accept client addresses from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
@@ -50,6 +53,7 @@ export const updateOptions = (): Option[] => [
     '--trust-proxy-protocol <cidr>',
     'Accept PROXY headers from these proxies instead of the proxies of --trust (none: from no proxy)',
   ),
+
   valueOption(
     '--access-log <mode>',
     "Log requests to a file in Traefik's format (common, json), to the node's log (all, or a share such as 1/100), or not (none)",
@@ -59,9 +63,11 @@ export const updateOptions = (): Option[] => [
     'Dial tasks from this network if they are on it (none: from any)',
   ),
   valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+
   repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
   repeatedOption('--containers-opt <name=value>', 'Set an option of --containers-add; see below'),
   repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
+
   ...booleanOptions(
     '--fallback-rm',
     "Stop passing hosts to a Swarm's Traefik, if the Swarm is gone",
@@ -141,13 +147,15 @@ const switches = {
 } as const
 
 /**
- * Reads the flags of both commands. Settings without a flag are absent.
+ * Converts the flags of `edge update` or `edge enable` to a change of the edge's settings. Settings
+ * without a flag are absent.
  *
  * @throws CommandError (usage) for a malformed value.
  */
 export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChange> {
   const flags = new FlagValues(options, io.env)
   const listOf = (flag: string) => flags.texts(flag)?.flatMap((list) => list.split(','))
+
   const [Trust, ProxyProtocolTrust] = ['trust', 'trust-proxy-protocol'].map((flag) =>
     listOf(flag)?.filter((range) => !isUnset(range)),
   )
@@ -159,6 +167,7 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
     key,
     flags.text(flag)?.replace(/^none$/, ''),
   ])
+
   return {
     ...(limits && { Limits: Object.fromEntries(limits) }),
     ...(defaults && { EntryPointDefaults: parseDefaults(defaults) }),
@@ -176,7 +185,10 @@ export async function edgeChangeOf(options: object, io: CliIo): Promise<EdgeChan
   }
 }
 
-/** The fields are absent without their flags, because a manager of 0.7 refuses them. */
+/**
+ * Reads `--containers-add`, `--containers-opt` and `--containers-rm`. The fields are absent without
+ * their flags, because a manager of 0.7 refuses them.
+ */
 function containerChangeOf(flags: FlagValues): EdgeChange {
   const [nodes, texts = [], RemovedContainers] = ['add', 'opt', 'rm'].map((verb) =>
     flags.texts(`containers-${verb}`),
@@ -203,7 +215,10 @@ function parseContainerOption(text: string): Omit<ContainerProvider, 'Node'> {
   throw invalidValue('--containers-opt', text, '`meshctl edge update --help` lists the keys')
 }
 
-/** The manager checks the name and the value. */
+/**
+ * Splits a `--limit` into its name and value; an empty value selects the default. The manager
+ * checks the name and the value.
+ */
 function parseLimit(text: string): readonly [string, string] {
   const [name, value] = splitKeyValue(text)
   if (value === undefined) throw invalidValue('--limit', text, 'write it as body-timeout=2h')
@@ -232,7 +247,11 @@ export const formatDefaults = (defaults: EntryPointDefaults): string[] =>
     defaults[field] ? `${key}=${String(defaults[field])}` : [],
   )
 
-/** @throws CommandError (usage) unless the value is `NAME=PORT[/udp]`. */
+/**
+ * Parses a value of `--entrypoint-add`. `NAME=` gives a built-in entry point its default port.
+ *
+ * @throws CommandError (usage) unless the value is `NAME=PORT[/udp]`.
+ */
 export function parseEntryPoint(value: string): EntryPointSettings {
   const name = canonicalEntryPoint(/^([^=]+)=$/.exec(value)?.[1] ?? '')
   const builtIn = defaultEdgeSettings.EntryPoints.find(({ Name }) => Name === name)

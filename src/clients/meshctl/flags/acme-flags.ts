@@ -20,7 +20,9 @@ export const acmeDnsKeys = {
   delay: ['DURATION', 'Wait this long instead of looking up the record'],
 } as const
 
-/** Creates the flags anew for one command. One that gives a setting turns ACME on. */
+/**
+ * Creates the `--acme*` options, anew for each command. A flag that gives a setting turns ACME on.
+ */
 export const acmeOptions = (): Option[] => [
   ...booleanOptions('--acme', "Order certificates by ACME, and accept the CA's terms of service"),
   valueOption('--acme-email <address>', 'Order certificates by ACME, with this contact address'),
@@ -37,7 +39,10 @@ export const acmeOptions = (): Option[] => [
   repeatedOption('--acme-dns-opt <key=value>', 'Option of the DNS provider; see below'),
 ]
 
-/** Reads the flags. Settings without a flag are absent. */
+/**
+ * Converts the `--acme*` flags to a change of the edge's ACME settings. Settings without a flag are
+ * absent.
+ */
 export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 'Acme'>> {
   const given = Object.entries({
     Email: flags.text('acme-email'),
@@ -46,6 +51,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     Challenge: flags.text('acme-challenge'),
     Dns: flags.text('acme-dns'),
   })
+
   // There is always a directory and a challenge, so `none` must not select those of Let's Encrypt.
   const Removed = given
     .filter(([name, text]) =>
@@ -58,6 +64,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
   if (Dns === undefined && flags.has('acme-dns-opt')) {
     throw usageError('--acme-dns-opt needs --acme-dns PROVIDER, which replaces all DNS settings')
   }
+
   const Acme = {
     ...(Removed.length > 0 && { Removed }),
     ...(Email && { Email }),
@@ -66,6 +73,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     ...(Challenge && { Challenge: oneOf('--acme-challenge', Challenge, challengeTypes) }),
     ...(Dns && { Dns: dnsOf(Dns, flags.texts('acme-dns-opt') ?? []) }),
   }
+
   const Enabled = flags.isOn('acme')
   const hasSettings = Object.keys(Acme).length > 0
   if (Enabled === undefined) return hasSettings ? { Acme } : {}

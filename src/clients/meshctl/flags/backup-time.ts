@@ -20,8 +20,10 @@ export function parseBackupTime(text: string | undefined, nowMs: number): string
   ) {
     return text
   }
+
   const agoMs = parseGoDuration(text, { allowDays: true })
   if (agoMs !== null) return formatRfc3339(nowMs - Math.abs(agoMs))
+
   const [, day, minute = '23:59', second = ':59', zone = ''] =
     /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d)? ?(Z|[+-]\d\d:\d\d)?)?$/.exec(text) ?? []
   const atMs = /^\d{10}$/.test(text)
@@ -35,7 +37,10 @@ export function parseBackupTime(text: string | undefined, nowMs: number): string
   )
 }
 
-/** Such as `14 minutes old (2026-12-26T20:16:12Z)`. Both times are RFC 3339. */
+/**
+ * Formats the age of a backup, such as `14 minutes old (2026-12-26T20:16:12Z)`. Both times are RFC
+ * 3339.
+ */
 export function describeAge(takenAt: string, now: string): string {
   const takenAtMs = parseRfc3339(takenAt) ?? 0
   const nowMs = parseRfc3339(now) ?? 0

@@ -17,14 +17,18 @@ export interface ClusterFlags {
 export const switchOption = (flag: string, help: string): Option =>
   new Option(`${flag} [bool]`, `${help}: true or false`).preset('true')
 
-/** @throws CommandError (usage) unless the value is absent, `true` or `false`. */
+/**
+ * Parses the value of a flag that takes `true` or `false`. An absent flag gives undefined.
+ *
+ * @throws CommandError (usage) for any other value.
+ */
 export const parseSwitch = (flag: string, value: string | undefined): boolean | undefined =>
   ifGiven(value, (text) => {
     if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
     return text === 'true'
   })
 
-/** Creates the flags anew for one command. */
+/** Creates the options of `cluster update`, anew for each command. */
 export const clusterOptions = (): Option[] => [
   switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
   switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'),
@@ -35,7 +39,10 @@ export const clusterOptions = (): Option[] => [
   ),
 ]
 
-/** Returns the labels that the flags set. Those of absent flags are undefined, and an empty one is to be removed. */
+/**
+ * Returns the labels of the swarm's spec that the flags set. The label of an absent flag is
+ * undefined, and an empty label is to be removed.
+ */
 export const clusterLabelsOf = (flags: ClusterFlags): Record<string, string | undefined> => ({
   [allowPrivilegedLabel]: parseSwitch('--allow-privileged', flags.allowPrivileged)?.toString(),
   [rebalanceLabel]: parseSwitch('--rebalance', flags.rebalance)?.toString(),

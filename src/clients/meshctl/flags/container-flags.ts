@@ -30,8 +30,8 @@ const addPath = containerPath('CapabilityAdd')
 const dropPath = containerPath('CapabilityDrop')
 
 /**
- * `--cap-add` and `--cap-drop` cancel each other: adding a dropped capability only removes it from
- * the drop list, and vice versa. `RESET` clears a list.
+ * The flags `--cap-add` and `--cap-drop`. They cancel each other: adding a dropped capability only
+ * removes it from the drop list, and vice versa. `RESET` clears a list.
  */
 const capabilityFlags: FlagSpec = {
   options: () => [
@@ -58,17 +58,20 @@ const requestedCapabilities = (flags: FlagValues, flag: string): Set<string> =>
 const currentCapabilities = (spec: ServiceSpec, path: readonly string[]): Set<string> =>
   new Set(((valueAt(spec, path) ?? []) as readonly string[]).map(normalizeCapability))
 
-/** `ALL` replaces every other entry. */
+/** Returns capabilities as a sorted list. `ALL` replaces every other entry. */
 const sortCapabilities = (names: ReadonlySet<string>): readonly string[] =>
   names.has('ALL') ? ['ALL'] : [...names].toSorted()
 
-/** Docker's canonical form: upper case, with the `CAP_` prefix. */
+/** Returns a capability's name in Docker's canonical form: upper case, with the `CAP_` prefix. */
 function normalizeCapability(text: string): string {
   const name = text.trim().toUpperCase()
   return ['ALL', 'RESET'].includes(name) || name.startsWith('CAP_') ? name : `CAP_${name}`
 }
 
-/** The spec stores lines of /etc/hosts, in which one address can have several names. */
+/**
+ * The flag `--host`, with its `-add` and `-rm` forms. The spec stores lines of /etc/hosts, in which
+ * one address can have several names.
+ */
 const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts entry', {
   path: containerPath('Hosts'),
   removeArgument: '<name[:ip]>',
@@ -82,13 +85,19 @@ const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts e
   merge: mergeHosts,
 })
 
-/** Splits at the first `:` or `=`, since an IPv6 address contains colons. It may be in brackets. */
+/**
+ * Parses `name:address` or `name=address`. It splits at the first separator, since an IPv6 address
+ * contains colons. The address may be in brackets.
+ */
 function parseHost(text: string): { readonly name: string; readonly address: string } {
   const [, name = text, address = ''] = /^([^:=\s]*)[:=](.*)$/.exec(text) ?? []
   return { name, address: address.replace(/^\[(.+)\]$/, '$1') }
 }
 
-/** A name without an address is removed from every line. */
+/**
+ * Applies `--host-add` and `--host-rm` to the lines of /etc/hosts. A name without an address is
+ * removed from every line.
+ */
 function mergeHosts({ before, added, removed }: ListChange<string>): readonly string[] {
   const removals = removed.map(parseHost)
   const remaining = before.map((line) => {
@@ -103,7 +112,10 @@ function mergeHosts({ before, added, removed }: ListChange<string>): readonly st
   return [...new Set([...remaining.filter((line) => line.includes(' ')), ...added])]
 }
 
-/** An empty value clears the field, which restores the image's default. */
+/**
+ * Splits the value of `--entrypoint` or `--args` into words. An empty value clears the field, which
+ * restores the image's default.
+ */
 const parseCommand = (flag: string, text: string): readonly string[] | undefined => {
   const words = parseWords(flag, text)
   return words.length === 0 ? undefined : words

@@ -11,7 +11,10 @@ import { splitCsv } from './value-parsers.ts'
 
 const syntax = 'NAME, or source=NAME,target=PATH,uid=0,gid=0,mode=0444'
 
-/** The flags leave the ids of new references empty, and `resolveData` fills them in. */
+/**
+ * The flags `--secret` and `--config`. They leave the ids of new references empty, and
+ * `resolveData` fills them in.
+ */
 export const dataFlags: readonly FlagSpec[] = dataKinds.map((kind) => {
   const prefix = capitalize(kind)
   return listFlag<Record<string, unknown>>(`--${kind} <${kind}>`, `a ${kind}: ${syntax}`, {
@@ -29,7 +32,8 @@ export const dataFlags: readonly FlagSpec[] = dataKinds.map((kind) => {
 })
 
 /**
- * Points each new reference to the current version of its name. The others keep their version.
+ * Points each new reference to a secret or config at the current version of its name. The other
+ * references keep their version.
  *
  * @throws CommandError (not found) for an unknown name.
  */
@@ -63,6 +67,7 @@ function parseReference(flag: string, text: string): { source: string; File: Fil
   )
   const source = fields.get('source')
   if (!source) throw invalidValue(flag, text, 'add source=NAME')
+
   // As in Go, a leading 0 makes a number octal.
   const mode = fields.get('mode') ?? '0444'
   const Mode = /^(?:0[box]?)?[\da-f]{1,12}$/i.test(mode)

@@ -32,7 +32,10 @@ export const envFlags: FlagSpec = {
   },
 }
 
-/** A bare name takes its value from meshctl's environment. If it has none, the engine unsets it. */
+/**
+ * Checks an environment entry, and completes it to `NAME=value`. A bare name takes its value from
+ * meshctl's environment. If it has none, the engine unsets it.
+ */
 export function resolveEntry(flag: string, entry: string, env: FlagValues['env']): string {
   if (entry.startsWith('=') || entry === '') {
     throw invalidValue(flag, entry, 'write it as NAME=value or NAME')
@@ -42,7 +45,10 @@ export function resolveEntry(flag: string, entry: string, env: FlagValues['env']
   return value === undefined ? entry : `${entry}=${value}`
 }
 
-/** In a file, a bare name that has no value in meshctl's environment is skipped. */
+/**
+ * Returns the `NAME=value` entries of an `--env-file`. A bare name that has no value in meshctl's
+ * environment is skipped.
+ */
 const entriesOfFile = (path: string, { env }: FlagValues): readonly string[] =>
   readEnvFile(path)
     .map((entry) => resolveEntry('--env-file', entry, env))

@@ -52,7 +52,7 @@ export function valueFlags(
   }))
 }
 
-/** Offers flags in only one of the two commands. */
+/** Restricts flags to either `service create` or `service update`. */
 export const onlyFor = (verb: ServiceVerb, specs: readonly FlagSpec[]): FlagSpec[] =>
   specs.map((spec) => ({ ...spec, options: (other) => (other === verb ? spec.options(verb) : []) }))
 
@@ -78,7 +78,7 @@ interface ListFlagOptions<Item> {
   /** The argument of the `-rm` flag in the help, if it differs from that of the `-add` flag. */
   readonly removeArgument?: string
   readonly parse: (flag: string, text: string, values: FlagValues) => readonly Item[]
-  /** Applied to the items of `create`. */
+  /** Tidies the items that `create` was given, for example by dropping duplicates. */
   readonly normalize?: (items: readonly Item[]) => readonly Item[]
   readonly merge: (change: ListChange<Item>) => readonly Item[]
 }
@@ -110,14 +110,17 @@ export function listFlag<Item>(
   }
 }
 
-/** Like `listFlag`, for strings that are stored as given. An update sorts them. */
+/** Defines a list flag whose strings are stored as given. An update sorts them. */
 export const textListFlag = (flags: string, noun: string, path: SpecPath): FlagSpec =>
   listFlag<string>(flags, noun, {
     path,
     parse: (_flag, text) => [text],
     merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
   })
-/** Like `listFlag`, for `key=value` items that the spec stores as a map. */
+/**
+ * Defines a repeatable flag, with `-add` and `-rm` forms for an update, whose `key=value` items the
+ * spec stores as a map.
+ */
 export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
   const name = nameOf(flags)
   return {

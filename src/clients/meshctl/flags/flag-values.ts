@@ -38,7 +38,8 @@ export class FlagValues {
 }
 
 /**
- * Stores its value under the flag's exact name. Commander would treat `--no-x` as negating `--x`.
+ * An option that stores its value under the flag's exact name. Commander would treat `--no-x` as
+ * negating `--x`.
  */
 class NamedOption extends Option {
   readonly #name: string

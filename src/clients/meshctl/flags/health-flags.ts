@@ -31,7 +31,8 @@ const settingNames = settings
   .map((option) => option.attributeName())
 
 /**
- * Any `--health-*` flag re-enables a disabled check, with the image's command unless it sets one.
+ * The flag `--no-healthcheck`. Any `--health-*` flag re-enables a disabled check, with the image's
+ * command unless it sets one.
  */
 const noHealthcheckFlag: FlagSpec = {
   options: () => booleanOptions(`--${disableFlag}`, "Disable all health checks, also the image's"),

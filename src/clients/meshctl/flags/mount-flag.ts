@@ -106,7 +106,10 @@ function bindOptions(fields: MountFields): object {
   }
 }
 
-/** `bind-recursive` controls how submounts of the source are treated. */
+/**
+ * Converts `bind-recursive`, which controls how submounts of the source are treated, to fields of
+ * `BindOptions`.
+ */
 function recursionOptions(fields: MountFields): object {
   const { values, fail } = fields
   switch (values.get('bind-recursive')) {
@@ -164,7 +167,8 @@ const omitIfEmpty = (name: string, options: object): object =>
   Object.keys(options).length === 0 ? {} : { [name]: options }
 
 /**
- * Keeps one mount per target. The result is sorted, so that equal sets of mounts give equal specs.
+ * Applies `--mount-add` and `--mount-rm`, keeping one mount per target. The result is sorted, so
+ * that equal sets of mounts give equal specs.
  *
  * @throws CommandError (usage) if two mounts have the same target.
  */

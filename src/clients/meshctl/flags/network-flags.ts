@@ -10,7 +10,10 @@ import { parsePairs, splitCsv } from './value-parsers.ts'
 const path = ['TaskTemplate', 'Networks']
 const syntax = 'NAME, or name=NAME,alias=ALIAS'
 
-/** The network flags. Those of `update` need the daemon, so `changeNetworks` applies them. */
+/**
+ * The flag `--network`, with its `-add` and `-rm` forms. These two need the daemon, so
+ * `changeNetworks` applies them.
+ */
 export const networkFlags: FlagSpec = {
   options: (verb) =>
     verb === 'create'
@@ -38,12 +41,14 @@ export async function changeNetworks(
   values: FlagValues,
 ): Promise<ServiceSpec> {
   if (!values.has('network-add', 'network-rm')) return spec
+
   let networks = spec.TaskTemplate.Networks ?? []
   for (const name of values.texts('network-rm') ?? []) {
     const isTarget = networks.some(({ Target }) => Target === name)
     const target = isTarget ? name : await targetOf(client, name)
     networks = networks.filter(({ Target }) => Target !== target)
   }
+
   for (const text of values.texts('network-add') ?? []) {
     const added = parseAttachment('--network-add', text)
     const name = added.Target
@@ -60,7 +65,10 @@ export async function changeNetworks(
   return withValue(spec, path, networks.length === 0 ? undefined : networks)
 }
 
-/** A spec names a network of the cluster by its id, and one of the engine by its name. */
+/**
+ * Returns how a spec refers to a network: by id for a network of the cluster, and by name for a
+ * network of the engine.
+ */
 async function targetOf(client: Pick<MeshClient, 'call'>, name: string): Promise<string> {
   const { Id, Name, Scope } = await client.call('GET /networks/{}', name)
   return Scope === 'swarm' ? Id : Name

@@ -23,6 +23,7 @@ function parseShort(flag: string, text: string): readonly PortConfig[] {
       : 'write it as 8080:80, 80, or published=8080,target=80'
     throw invalidValue(flag, text, hint)
   }
+
   const [, published, target = '', protocol = 'tcp'] = match
   const Protocol = parseProtocol(flag, text, protocol)
   const config = (TargetPort: number, PublishedPort?: number): PortConfig => ({
@@ -31,6 +32,7 @@ function parseShort(flag: string, text: string): readonly PortConfig[] {
     ...(PublishedPort !== undefined && { PublishedPort }),
     PublishMode: 'ingress',
   })
+
   const targets = parseRange(flag, text, target)
   if (published === undefined) return targets.map((port) => config(port))
   const publishedPorts = parseRange(flag, text, published)
@@ -57,6 +59,7 @@ function parseLong(flag: string, text: string): PortConfig {
     const value = part.slice(separator + 1)
     fields.set(key, value.trim().toLowerCase())
   }
+
   const published = fields.get('published') ?? '0'
   const target = fields.get('target')
   if (target === undefined) throw invalidValue(flag, text, 'add target=PORT')
@@ -64,6 +67,7 @@ function parseLong(flag: string, text: string): PortConfig {
   if (mode !== 'ingress' && mode !== 'host') {
     throw invalidValue(flag, text, 'mode must be ingress or host')
   }
+
   return {
     Protocol: parseProtocol(flag, text, fields.get('protocol') ?? 'tcp'),
     TargetPort: parsePort(flag, text, target),

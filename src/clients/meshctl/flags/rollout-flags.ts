@@ -40,6 +40,7 @@ function rolloutFlagsFor(name: string, key: string, actions: readonly string[]):
       parseOrder,
     ],
   } as const
+
   // Docker's CLI also fills in the defaults as soon as one of these flags is given.
   return valueFlags([key], fields, defaultUpdateConfig)
 }

@@ -16,6 +16,7 @@ export const routeFlags: FlagSpec = {
         ],
   apply(spec, flags) {
     if (!flags.has('route', 'route-add', 'route-rm')) return spec
+
     const { [routeLabel]: label, ...otherLabels } = spec.Labels ?? {}
     const base = flags.texts('route') ?? (label === undefined ? [] : [label])
     const routes = new Map(parse('--route', base).map((route) => [siteOf(route), route]))
@@ -30,6 +31,7 @@ export const routeFlags: FlagSpec = {
         )
       }
     }
+
     for (const route of parse('--route-add', flags.texts('route-add') ?? [])) {
       routes.set(siteOf(route), route)
     }

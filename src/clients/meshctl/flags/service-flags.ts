@@ -24,7 +24,9 @@ import {
   parseSizeBytes,
 } from './value-parsers.ts'
 
-/** Docker's defaults, which its CLI fills in as soon as a `--restart-*` flag is given. */
+/**
+ * Docker's default restart policy, which its CLI fills in as soon as a `--restart-*` flag is given.
+ */
 const defaultPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 }
 
 const restartFlags = valueFlags(
@@ -124,6 +126,7 @@ const modeFlags: FlagSpec = {
     const scaled =
       replicas === undefined ? withMode : withReplicas(withMode, parseCount('--replicas', replicas))
     if (scaled === null) throw usageError('--replicas cannot be used with a global service')
+
     const job = scaled.Mode?.ReplicatedJob
     if (job === undefined) {
       if (limit === undefined) return scaled
@@ -139,7 +142,10 @@ const modeFlags: FlagSpec = {
   },
 }
 
-/** Setting a log driver discards the options of the previous one. */
+/**
+ * The flags `--log-driver` and `--log-opt`. Setting a driver discards the options of the previous
+ * driver.
+ */
 const logFlags: FlagSpec = {
   options: () => [
     valueOption('--log-driver <driver>', 'Logging driver of the containers'),

@@ -129,7 +129,10 @@ export function parseTimestamp(
   )
 }
 
-/** `Date.parse` needs minutes after an hour, and would read a date without a time as UTC. */
+/**
+ * Adds the missing time or minutes to a date. `Date.parse` needs minutes after an hour, and would
+ * read a date without a time as UTC.
+ */
 function completeDate(text: string): string {
   if (/^\d{4}-\d\d-\d\d$/.test(text)) return `${text}T00:00`
   return text.replace(/T(\d\d)(?=Z|[+-]|$)/, 'T$1:00')
@@ -143,5 +146,5 @@ export const parseAvailability = (text: string) =>
 export const ifGiven = <T>(text: string | undefined, parse: (text: string) => T): T | undefined =>
   text === undefined ? undefined : parse(text)
 
-/** Whether a value removes a setting that is off by default: `none` says no, and an empty one resets. */
+/** Whether a flag's value is `none` or empty. Both remove a setting that is off by default. */
 export const isUnset = (text: string | undefined): boolean => text === 'none' || text === ''

@@ -30,7 +30,7 @@ export type UnpackedFiles = ReadonlyMap<string, UnpackedFile>
 const maxJsonBytes = 8 * 1024 * 1024
 
 /**
- * Writes the files of an archive to `folder`, under names of its own.
+ * Writes the files of a tar archive to `folder`, under numbers instead of their own names.
  *
  * @param unwanted - Digests. A file of the OCI layout that has one of them is left out.
  */
@@ -55,6 +55,7 @@ export async function unpackArchive(
     await pipeline(entry, createWriteStream(path, { highWaterMark: 1024 * 1024 }))
     files.set(name, { path, bytes })
   }
+
   for (const [name, target] of links) {
     const file = files.get(target)
     if (file !== undefined) files.set(name, file)
@@ -87,7 +88,10 @@ export async function findArchivedImage(
   return null
 }
 
-/** The containerd store exports a layer as it got it. Returns no decoder for an uncompressed file. */
+/**
+ * Returns the gzip or zstd decompressor that a layer's file needs, or none if it is uncompressed.
+ * The containerd store exports a layer as it got it.
+ */
 export async function decodersOf({ path }: UnpackedFile): Promise<Transform[]> {
   await using file = await open(path)
   const magic = (await file.read(Buffer.alloc(4), 0, 4, 0)).buffer.toString('hex')

@@ -10,7 +10,7 @@ Services then get it from the managers, and no registry is consulted for its nam
 Example:
   docker build -t shop/web:2 . && meshctl image push shop/web:2`
 
-/** Declares `image`. */
+/** Declares `meshctl image` and its subcommands. */
 export function addImageCommands(program: Command, withSession: WithSession): void {
   const image = program.command('image').description('Deliver images without a registry')
   image

@@ -13,7 +13,11 @@ export class LayerProgress {
   readonly #live: LiveLines | null
   #shownAtMs: number
 
-  /** @param io - Null shows nothing. */
+  /**
+   * Creates the display for one push.
+   *
+   * @param io - Where to print. Null shows nothing.
+   */
   constructor(io: CliIo | null) {
     this.#io = io
     this.#live = io?.isTerminal === true ? new LiveLines(io) : null

@@ -8,11 +8,14 @@ import type { CliIo } from '../session/session.ts'
 /** One call of `docker`. */
 export interface DockerCall {
   readonly args: readonly string[]
-  /** What it means if the command fails. */
+  /** The error message to show if the command fails. */
   readonly failure: string
   readonly input?: string | undefined
   readonly env?: Readonly<Record<string, string>>
-  /** Passes its messages on to standard error. Otherwise only a failure shows the last ones. */
+  /**
+   * Whether docker's messages are passed on to standard error. Otherwise only a failure shows the
+   * last messages.
+   */
   readonly isVerbose?: boolean
 }
 
@@ -20,7 +23,10 @@ const maxMessageLength = 2000
 
 const chosenContexts = new WeakMap<CliIo, Promise<string>>()
 
-/** Takes the current context, unless that leads to a cluster. The default one follows DOCKER_HOST. */
+/**
+ * Returns the Docker context in which to run `docker`: the current context, or `default` if that
+ * leads to meshd. The default context follows DOCKER_HOST.
+ */
 async function chooseContext(io: CliIo): Promise<string> {
   if (io.env['DOCKER_HOST']) return 'default'
   const query = async (...args: string[]): Promise<string> =>
@@ -48,7 +54,10 @@ export async function runDocker<T>(
   return spawnDocker(io, { ...call, hint, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
 }
 
-/** Like `runDocker`, but leaves the choice of the engine to `docker`. */
+/**
+ * Runs `docker`, and passes its standard output to `consume`. Unlike `runDocker`, it leaves the
+ * choice of the engine to `docker`.
+ */
 export async function spawnDocker<T>(
   io: CliIo,
   { args, failure, hint, input, env, isVerbose = false }: DockerCall & { readonly hint?: string },
@@ -62,11 +71,13 @@ export async function spawnDocker<T>(
     child.once('error', resolve).once('close', resolve)
   })
   child.stdin?.on('error', () => {}).end(input)
+
   let messages = ''
   child.stderr?.setEncoding('utf8').on('data', (chunk: string) => {
     if (isVerbose) io.err(chunk, 'raw')
     else messages = (messages + chunk).slice(-maxMessageLength)
   })
+
   const output = child.stdout as Readable
   const consumed = consume(output)
   // A command that fails also truncates its output, and its own message is the better one.
@@ -75,6 +86,7 @@ export async function spawnDocker<T>(
     () => !output.readableEnded && child.kill(),
   )
   output.destroy()
+
   const status = await ended
   if (status instanceof Error) {
     throw new CommandError(exitCodes.error, {
@@ -96,7 +108,11 @@ export interface LocalImage {
   readonly RootFS: { readonly Layers?: readonly string[] }
 }
 
-/** @throws CommandError if the engine lacks the image. */
+/**
+ * Runs `docker image inspect` for an image of the local engine.
+ *
+ * @throws CommandError if the engine lacks the image.
+ */
 export async function inspectLocalImage(io: CliIo, name: string): Promise<LocalImage> {
   const failure = `cannot read the image ${name}`
   const call = { args: ['image', 'inspect', '--format', '{{json .}}', '--', name], failure }

@@ -20,13 +20,16 @@ import { inspectLocalImage, runDocker, type LocalImage } from './local-docker.ts
 
 /** An image that the cluster has. */
 export interface PinnedImage {
-  /** `name:tag@digest`. */
+  /** The pinned reference, as `name:tag@digest`. */
   readonly reference: string
   readonly platform: ImagePlatform
 }
 
 const chunkBytes = 256 * 1024
-/** A push fails if nothing more arrives for this long after an interruption. That is enough for a reboot. */
+/**
+ * How long an interrupted push is retried without progress before it fails. It is enough for a
+ * reboot.
+ */
 const maxOutageMinutes = 5
 
 /**
@@ -51,11 +54,13 @@ export async function pushImage(
       isInterruption: (error) => upload.steps.size > 0 && isInterruption(error),
       progress: () => upload.steps.size,
     })
+
     const result = await repeat(async () => {
       const body = { Config: await upload.run() }
       progress.showWait('copying to the other managers')
       return session.client.call('POST /mesh/images/{*}/push', name, { body })
     })
+
     progress.print(`${name}: ${result.IsChanged ? 'pushed' : 'unchanged'}, ${result.Digest}`)
     printWarnings(session, result)
     return { reference: `${name}@${result.Digest}`, platform: platformOf(local) }
@@ -64,7 +69,10 @@ export async function pushImage(
   }
 }
 
-/** A manager that was lost may have had the only copy of a blob. Free space does not return by itself. */
+/**
+ * Whether a failed push is worth repeating. A missing blob is, because a manager that was lost may
+ * have had its only copy. A lack of space is not, because free space does not return by itself.
+ */
 function isInterruption(error: unknown): boolean {
   const { exitCode, text } = toCommandError(error)
   return exitCode === exitCodes.unreachable
@@ -96,7 +104,10 @@ class BlobUpload implements AsyncDisposable {
     return this.#folders.disposeAsync()
   }
 
-  /** Returns the digest of the config. A further call uploads what the cluster lacks then. */
+  /**
+   * Uploads the blobs that the cluster lacks, and returns the digest of the image's config. It can
+   * be called again after an interruption.
+   */
   async run(): Promise<string> {
     const { Id } = this.#local
     const missing = await this.#missingOf([Id, ...this.#layers])
@@ -128,7 +139,10 @@ class BlobUpload implements AsyncDisposable {
     return new Set(result.Missing)
   }
 
-  /** Exports by id, in case a build moves the name meanwhile. */
+  /**
+   * Unpacks the output of `docker save` into `folder`, skipping the `present` layers. It exports by
+   * id, in case a build moves the name meanwhile.
+   */
   async #export(folder: string, present: ReadonlySet<string>) {
     const failure = `cannot export the image ${this.#name}`
     this.#progress.showWait('reading the image from the engine')
@@ -144,7 +158,10 @@ class BlobUpload implements AsyncDisposable {
     return (await findArchivedImage(archive, this.#layers)) ?? this.#lacks(this.#local.Id)
   }
 
-  /** Returns the number of bytes that were sent. The manager checks the content. */
+  /**
+   * Uploads one blob, resuming after the bytes that the manager has kept, and returns the number of
+   * bytes sent. The manager checks the content.
+   */
   async #upload(digest: string, file: UnpackedFile): Promise<number> {
     const offset = this.#offsets[digest] ?? 0
     if (offset > 0) this.steps.add(`${digest} ${offset}`)
@@ -163,6 +180,7 @@ class BlobUpload implements AsyncDisposable {
     source.on('data', () =>
       this.#progress.showUpload(labelOf(digest), source.bytesRead, file.bytes),
     )
+
     let bytes = 0
     async function* rest(): AsyncGenerator<Buffer> {
       for await (const chunk of compressed as AsyncIterable<Buffer>) {
@@ -172,6 +190,7 @@ class BlobUpload implements AsyncDisposable {
       }
     }
     const body = Readable.from(rest(), { objectMode: false }).on('error', () => {})
+
     try {
       // The manager would close a connection that stays idle while the kept bytes are skipped.
       await once(body, 'readable')
@@ -183,7 +202,10 @@ class BlobUpload implements AsyncDisposable {
     }
   }
 
-  /** The containerd store can export an image without some of its content (moby issue 49473). */
+  /**
+   * Throws the error for a blob that neither the cluster nor the export has. The containerd store
+   * can export an image without some of its content (moby issue 49473).
+   */
   #lacks(digest: string): never {
     throw new CommandError(exitCodes.error, {
       what: `${labelOf(digest)} of ${this.#name} is missing`,
@@ -200,7 +222,10 @@ const platformOf = (image: LocalImage): ImagePlatform => ({
 
 const labelOf = (digest: string): string => `layer ${digest.slice(7, 19)}`
 
-/** The folder may hold gigabytes, so a signal removes it too. */
+/**
+ * Creates a temporary folder that is removed with `scope`. It may hold gigabytes, so a signal
+ * removes it too.
+ */
 async function temporaryFolder(scope: AsyncDisposableStack): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'meshctl-push-'))
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const

@@ -3,7 +3,7 @@ import { listFormatHelp, withFormatFlags } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
 import { listErrors, listIngress } from './ingress.ts'
 
-/** Declares `ingress`. */
+/** Declares `meshctl ingress` and its subcommands. */
 export function addIngressCommands(program: Command, withSession: WithSession): void {
   const ingress = program
     .command('ingress')

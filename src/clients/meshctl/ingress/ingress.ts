@@ -98,9 +98,11 @@ export async function listErrors({ client, io }: Session, flags: ListingOptions)
   for (const { NodeName, Errors, Error: why = 'needs version 0.8 to list errors' } of nodes) {
     if (Errors === undefined) io.err(`warning: node ${NodeName} ${why}\n`)
   }
+
   // The routes only add a detail, so the errors are listed without them too.
   const routers = await client.call('GET /mesh/routes').catch(() => [])
   const unserved = routers.filter(({ State }) => State === 'off' || State === 'inactive')
+
   const rows = nodes
     .flatMap(({ NodeName, Errors = [] }) => Errors.map((error) => ({ ...error, Node: NodeName })))
     .filter(({ LastAtMs }) => io.nowMs() - LastAtMs < maxErrorAgeMs)

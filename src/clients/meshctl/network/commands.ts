@@ -12,7 +12,7 @@ import { collect, objectFormatHelp, withListFlags, withOptions } from '../flags/
 import { booleanOptions } from '../flags/flag-values.ts'
 import type { WithSession } from '../session/session.ts'
 
-/** Declares `network`. */
+/** Declares `meshctl network` and its subcommands. */
 export function addNetworkCommands(program: Command, withSession: WithSession): void {
   const network = program.command('network').description('Manage networks')
   withOptions(network.command('create <network>').description('Create a network'), [
@@ -39,6 +39,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('-o, --opt <key=value>', 'Set a driver option', collect)
     .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')
     .action(withSession(createNetwork))
+
   withListFlags(network.command('ls').description('List networks'))
     .option('--no-trunc', 'Print IDs in full')
     .action(withSession(listNetworks))
@@ -48,6 +49,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('-f, --format <format>', objectFormatHelp)
     .option('-v, --verbose', 'Include the services and tasks of all nodes')
     .action(withSession(inspectNetworks))
+
   network
     .command('rm <network...>')
     .description('Remove networks')
@@ -59,6 +61,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('-f, --force', 'Do not prompt for confirmation')
     .option('--filter <key=value>', 'Remove only matching networks (label, until)', collect)
     .action(withSession(pruneNetworks))
+
   network
     .command('connect <network> <container>')
     .description('Connect a container on this node to a network')

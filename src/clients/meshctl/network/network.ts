@@ -68,6 +68,7 @@ function ipamConfigs(flags: CreateFlags): IpamConfig[] {
     const config: { -readonly [Key in keyof IpamConfig]: IpamConfig[Key] } = { Subnet }
     return { range, config }
   })
+
   const configOf = (flag: string, text: string) => {
     const block = blocks.find(({ range }) => isInRanges(text.replace(/\/\d+$/, ''), [range]))
     if (block === undefined) throw invalidValue(flag, text, 'add a --subnet that contains it')
@@ -80,6 +81,7 @@ function ipamConfigs(flags: CreateFlags): IpamConfig[] {
     }
     config[field] = text
   }
+
   for (const gateway of flags.gateway ?? []) assign('--gateway', 'Gateway', gateway)
   for (const range of flags.ipRange ?? []) assign('--ip-range', 'IPRange', range)
   for (const [name, address] of Object.entries(
@@ -122,7 +124,7 @@ function rowOf(network: ApiNetwork, isTruncated: boolean): ListingRow {
   return { fields }
 }
 
-/** `network inspect`. The networks that exist are printed even if others are not found. */
+/** `network inspect`: prints the networks that exist, even if others are not found. */
 export async function inspectNetworks(
   session: Session,
   names: readonly string[],
@@ -133,7 +135,7 @@ export async function inspectNetworks(
   await inspectEach(names, session, find, (networks) => printObjects(session.io, networks, flags))
 }
 
-/** `network rm`. */
+/** `network rm`: removes networks. With `--force`, a missing network is no error. */
 export async function removeNetworks(
   session: Session,
   names: readonly string[],
@@ -148,7 +150,7 @@ const prunePrompt =
   'Continue? [y/N] '
 
 /**
- * `network prune`.
+ * `network prune`: removes the unused networks of the cluster and of the connected node's engine.
  *
  * @throws CommandError if the user does not confirm.
  */
@@ -174,7 +176,10 @@ interface ConnectFlags {
   readonly driverOpt?: readonly string[]
 }
 
-/** `network connect`. The container must be on the connected node. */
+/**
+ * `network connect`: attaches a container to a network. The container must be on the connected
+ * node.
+ */
 export async function connectContainer(
   { client }: Session,
   network: string,
@@ -193,7 +198,7 @@ export async function connectContainer(
   })
 }
 
-/** `network disconnect`. */
+/** `network disconnect`: detaches a container of the connected node from a network. */
 export async function disconnectContainer(
   { client }: Session,
   network: string,

@@ -12,7 +12,7 @@ import type { AddNodeFlags } from '../provision/add-nodes.ts'
 import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
 
-/** Declares `node`. */
+/** Declares `meshctl node` and its subcommands. */
 export function addNodeCommands(
   program: Command,
   withSession: WithSession,
@@ -34,6 +34,7 @@ export function addNodeCommands(
     .action(async (names: string[], flags: AddNodeFlags) =>
       (await import('../provision/add-nodes.ts')).addNodes(local, names, flags),
     )
+
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
   withInspectFlags(node.command('inspect <node...>').description('Show details of nodes')).action(
     withSession(inspectNodes),
@@ -41,6 +42,7 @@ export function addNodeCommands(
   withPsFlags(
     node.command('ps [node...]').description('List the tasks on nodes (default: this node)'),
   ).action(withSession(listNodeTasks))
+
   node
     .command('update <node>')
     .description('Change the role, availability or labels of a node')
@@ -58,6 +60,7 @@ export function addNodeCommands(
     .command('demote <node...>')
     .description('Demote managers to workers')
     .action(withSession((session, names: string[]) => changeRole(session, names, 'worker')))
+
   node
     .command('rm <node...>')
     .description('Remove nodes from the cluster')

@@ -34,7 +34,10 @@ const columns = {
   EngineVersion: 'ENGINE VERSION',
 }
 
-/** `node ls`. The columns REACHED and MESSAGE appear only if a node has something in them. */
+/**
+ * `node ls`: lists the nodes. The columns REACHED and MESSAGE appear only if a node has something
+ * in them.
+ */
 export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
   const { client, io } = session
   const [nodes, info] = await Promise.all([
@@ -70,7 +73,7 @@ function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
   const Runtime = fields.Runtime === 'process' ? 'process (no containers)' : fields.Runtime
   return { fields, tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime } }
 }
-/** `node inspect`. The nodes that exist are printed even if others are not found. */
+/** `node inspect`: prints the nodes that exist, even if others are not found. */
 export async function inspectNodes(
   session: Session,
   names: readonly string[],
@@ -125,17 +128,20 @@ function prettyNode(node: ApiNode): string {
     ...conflictLines(node),
     ...(node.Mesh?.UdpBlocked ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
   ]
+
   return `${lines.map(oneLine).join('\n')}\n`
 }
 
-/** Published ports that this node could not bind. */
+/**
+ * Formats the published ports that this node could not bind, as a section of `inspect --pretty`.
+ */
 function conflictLines({ Mesh }: ApiNode): string[] {
   const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
   const lines = conflicts.map(([port, reason]) => ` ${port}: ${showHostError(reason)}`)
   return titled('Closed Ports:', lines)
 }
 
-/** `node ps`. */
+/** `node ps`: lists the tasks on the named nodes, by default on the connected node. */
 export async function listNodeTasks(
   session: Session,
   names: readonly string[],
@@ -169,6 +175,7 @@ export async function updateNode(
   const availability = ifGiven(flags.availability, parseAvailability)
   const role = ifGiven(flags.role, (text) => oneOf('--role', text, ['manager', 'worker']))
   const added = parsePairs('--label-add', labelAdd)
+
   const id = await retryOutOfSequence(async () => {
     const node = await session.client.call('GET /nodes/{}', name)
     const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
@@ -183,6 +190,7 @@ export async function updateNode(
     return node.ID
   })
   session.io.out(`${name}\n`)
+
   if (availability === 'drain' && flags.detach !== true) {
     const { waitForDrain } = await import('../volume/wait-transfer.ts')
     await waitForDrain(session, id)
@@ -190,7 +198,8 @@ export async function updateNode(
 }
 
 /**
- * `node promote` and `node demote`. A node adopts its role once it has the matching certificate.
+ * `node promote` and `node demote`: sets the role of nodes. A node adopts its role once it has the
+ * matching certificate.
  */
 export async function changeRole(
   session: Session,
@@ -217,7 +226,7 @@ const roleChangedMessage = (name: string, role: 'manager' | 'worker'): string =>
     ? `Node ${name} promoted to a manager in the swarm.\n`
     : `Manager ${name} demoted in the swarm.\n`
 
-/** `node rm`. */
+/** `node rm`: removes nodes from the cluster. */
 export async function removeNodes(
   session: Session,
   names: readonly string[],

@@ -13,7 +13,7 @@ Examples:
   meshctl notify add 'smtp://USER:PASSWORD@mail.example.com?to=ops@example.com'
   meshctl notify add https://example.com/hooks/meshd`
 
-/** Declares `notify`. */
+/** Declares `meshctl notify` and its subcommands. */
 export function addNotifyCommands(program: Command, withSession: WithSession): void {
   const notify = program.command('notify').description('Get a message when something goes wrong')
   const typeHelp =

@@ -88,7 +88,12 @@ export async function listReceivers(
   printListing(io, receiverColumns, rows, flags)
 }
 
-/** @throws CommandError (usage), which does not quote the text, if one cannot be a name. */
+/**
+ * Checks that each argument is a valid name of a receiver.
+ *
+ * @throws CommandError (usage) if one is not. It does not quote the text, which may be a secret
+ *   URL.
+ */
 function requireNames(names: readonly string[]): void {
   if (names.every((name) => receiverNamePattern.test(name))) return
   throw usageError('a receiver is given by its name', '`meshctl notify ls` lists the names')

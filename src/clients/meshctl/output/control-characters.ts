@@ -12,7 +12,10 @@ export const escapeControls = (text: string): string =>
 const joinWarning = (text: string): string =>
   text.startsWith('warning: ') ? `${oneLine(text.trimEnd())}\n` : text
 
-/** Escapes all messages, and the output if it goes to a terminal. A pipe gets the exact data. A warning takes one line. */
+/**
+ * Wraps `io` so that it escapes control characters in all messages, and in the output if that goes
+ * to a terminal. A pipe gets the exact data. A warning takes one line.
+ */
 export const withEscapedControls = (io: CliIo): CliIo => ({
   ...io,
   out: (text, mode) => io.out(mode === 'raw' || !io.isTerminal ? text : escapeControls(text)),

@@ -4,7 +4,7 @@ import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import { toSeconds } from './format.ts'
 
-/** Formats the next run of a job, those that were skipped, and the recent ones. */
+/** Formats a job's next run, its skipped runs and its recent runs. */
 export function jobLines({ JobStatus: job }: ApiService): string[] {
   if (job === undefined) return []
   const { NextExecution: next, Skipped: skipped } = job

@@ -72,7 +72,10 @@ export function printObjects(
   for (const object of objects) io.out(`${template.render(withNulls(object, optional))}\n`)
 }
 
-/** The added fields are not enumerable, so that `{{json .}}` prints the object unchanged. */
+/**
+ * Returns a copy of `object` with null for each of `fields` that it lacks. The added fields are not
+ * enumerable, so that `{{json .}}` prints the object unchanged.
+ */
 function withNulls(object: object, fields: readonly string[]): object {
   const filled = { ...object }
   for (const field of fields) {

@@ -9,7 +9,11 @@ import { taskName } from './task-listing.ts'
 
 /** Displays the progress of a service while it converges. */
 export interface ProgressView {
-  /** @param notes - Lines about the whole service, such as the step of its canary. */
+  /**
+   * Displays the result of one poll.
+   *
+   * @param notes - Lines about the whole service, such as the step of its canary.
+   */
   show(
     progress: ServiceProgress,
     nodes: ReadonlyMap<string, string>,
@@ -25,7 +29,10 @@ export function createProgressView(io: CliIo): ProgressView {
   return io.isTerminal ? new BarsView(io) : new LinesView(io)
 }
 
-/** For logs and CI: prints one line whenever a task changes state, but each error and each state of a crash loop once. */
+/**
+ * The progress view for logs and CI. It prints one line whenever a task changes state, but each
+ * error and each state of a crash loop only once.
+ */
 class LinesView implements ProgressView {
   readonly #io: CliIo
   readonly #seen = new Map<string, string>()
@@ -87,7 +94,7 @@ export class LiveLines {
     this.#lastText = text
   }
 
-  /** Prints a permanent line above them. */
+  /** Prints a permanent line above the lines that are redrawn. */
   printLine(line: string): void {
     this.#io.out(
       `${this.#cursorToTop()}\x1b[J${escapeControls(oneLine(line))}\n${this.#lastText}`,
@@ -105,7 +112,7 @@ export class LiveLines {
   }
 }
 
-/** For a terminal: one bar per task. */
+/** The progress view for a terminal, with one bar per task. */
 class BarsView extends LiveLines implements ProgressView {
   show(
     progress: ServiceProgress,

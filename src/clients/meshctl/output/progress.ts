@@ -31,6 +31,7 @@ export function progressOf(
   const live = current.filter(isLive)
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
   const failed = current.filter((task) => !isLive(task) && hasFailed(task))
+
   const desired =
     service.Spec.Mode?.Global === undefined && !isStopped(service.Spec.Labels)
       ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
@@ -38,12 +39,14 @@ export function progressOf(
   const running = live.filter(
     (task) => task.Status.State === 'running' && upToDate.has(task.ID),
   ).length
+
   // An update goes on without the replicas of a lost node that fit nowhere else, and so does a deploy.
   const lostSlots = new Set(
     tasks.filter((it) => it.IsLost && it.DesiredState === 'running').map(slotOf),
   )
   const skipped = live.filter((task) => task.NodeID === undefined && lostSlots.has(slotOf(task)))
   const settled = running > 0 ? running + skipped.length : 0
+
   // Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
   const isComplete = finished.length > 0 && running + finished.length >= desired
   const restartCondition = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
@@ -88,7 +91,10 @@ function newestPerSlot(tasks: readonly ApiTask[]): ApiTask[] {
   return [...newest.values()]
 }
 
-/** A task that is meant to run wins over one that is not, regardless of their age. */
+/**
+ * Whether `task` is a more current task of its slot than `other`. A task that is meant to run wins
+ * over a task that is not, regardless of their age.
+ */
 function isNewer(task: ApiTask, other: ApiTask): boolean {
   if (isLive(task) !== isLive(other)) return isLive(task)
   if (task.CreatedAt !== other.CreatedAt) return task.CreatedAt > other.CreatedAt
@@ -99,7 +105,10 @@ function isNewer(task: ApiTask, other: ApiTask): boolean {
 const routineReason =
   /^no suitable node \((looking for existing data of volume \S+|volume \S+ (?:gets its home|is being moved)[^)]*)\)/
 
-/** Returns what a task waits for, if its error is such a wait, or else null. */
+/**
+ * Returns what a task waits for, if its error is only a normal wait for a volume or for its port.
+ * Otherwise returns null.
+ */
 export function routineWaitOf({ Status: { State, Err = '' }, NodeID }: ApiTask): string | null {
   if (NodeID === undefined) return routineReason.exec(Err)?.[1] ?? null
   const { closed, listeners } = readPortWarning(Err) ?? {}

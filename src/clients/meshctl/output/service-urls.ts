@@ -21,15 +21,18 @@ export async function printUrls(
   tasks: readonly ApiTask[] = [],
 ): Promise<void> {
   if (isStopped(service.Spec.Labels) || service.Spec.Mode?.Replicated?.Replicas === 0) return
+
   const { io } = session
   const all = bindingsOf(service, nodes)
   const taskNodes = new Set(tasks.map(({ NodeID }) => NodeID))
   const bindings = all.filter(({ isHostMode, nodeId }) => !isHostMode || taskNodes.has(nodeId))
+
   const closed = tasks.map(({ Status }) => parsePortList(readPortWarning(Status.Err)?.closed ?? ''))
   const isClosed = ({ probedPort = 0 }: Destination): boolean =>
     closed.length > 0 && closed.every((ports) => ports?.includes(probedPort))
   const bound = bindings.filter(({ conflict }) => conflict === undefined)
   const destinations = [...(await sitesOf(session, service)), ...bound]
+
   const print = (title: string, group: readonly Destination[]): void => {
     const urls = [...new Set(group.flatMap((it) => it.urls))]
     if (urls.length > 0) io.out(`${title}:\n`)
@@ -46,6 +49,7 @@ export async function printUrls(
   else if (unserved.length > 0) {
     io.err(`warning: no task serves ${listOf(unserved.flatMap((it) => it.urls))}\n`)
   }
+
   for (const { node, port, conflict } of bindings) {
     if (conflict !== undefined) {
       io.err(`warning: port ${port} is closed on ${node}: ${showHostError(conflict)}\n`)
@@ -53,7 +57,10 @@ export async function printUrls(
   }
 }
 
-/** Leaves out a route that is closed or inactive, of which the API has warned. */
+/**
+ * Returns the HTTPS URLs of a service's `mesh.route` label. It leaves out a route that is closed or
+ * inactive, of which the API has warned.
+ */
 async function sitesOf({ client }: Session, { ID, Spec }: ApiService): Promise<Destination[]> {
   const routes = readLabel(Spec.Labels, routeLabel)
   if (routes === null) return []
@@ -108,7 +115,7 @@ interface PortBinding extends Destination {
   readonly node: string
   readonly nodeId: string
   readonly isHostMode: boolean
-  /** `80`, or `53/udp`. */
+  /** The published port as text, such as `80` or `53/udp`. */
   readonly port: string
   /** Why the node could not bind the port. */
   readonly conflict: string | undefined

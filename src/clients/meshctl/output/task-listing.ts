@@ -24,7 +24,7 @@ const columns = {
 /**
  * Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot.
  *
- * @param services - The tasks of those with a canary are marked as new or old.
+ * @param services - If one of these services has a canary, its tasks are marked as new or old.
  */
 export async function printTasks(
   session: Session,
@@ -75,6 +75,7 @@ function rowOf(task: ApiTask, { names, isOlder, canary, options, nowMs }: RowCon
     Error: error === '' ? '' : JSON.stringify(errorText),
     Ports: '',
   }
+
   // During a canary, a slot can have a task of each version, and neither is history.
   if (canary !== undefined && ['running', 'ready'].includes(task.DesiredState)) {
     return {

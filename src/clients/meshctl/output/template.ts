@@ -10,7 +10,11 @@ import { usageError } from '../session/command-error.ts'
 
 /** A parsed `--format` value. */
 export interface Template {
-  /** @throws CommandError (usage) if `value` lacks a field that the template uses. */
+  /**
+   * Renders the template for one object.
+   *
+   * @throws CommandError (usage) if `value` lacks a field that the template uses.
+   */
   readonly render: (value: unknown) => string
   /** The field paths in order, for the header of a table. */
   readonly fields: readonly string[]
@@ -43,12 +47,19 @@ const functions: Readonly<Record<string, TemplateFunction>> = {
   index: { call: (value, ...keys) => keys.reduce(indexOrEmpty, value) },
 }
 
-/** A response omits an empty map, which Docker's own types would have. */
+/**
+ * Returns `map[key]`, or an empty string if the key or the whole map is missing. A response omits
+ * an empty map, which Docker's own types would have.
+ */
 function indexOrEmpty(map: unknown, key: unknown): unknown {
   return isRecord(map) ? (map[formatGoValue(key)] ?? '') : ''
 }
 
-/** @throws CommandError (usage) if the template is malformed. */
+/**
+ * Parses the Go template of a `--format` flag.
+ *
+ * @throws CommandError (usage) if the template is malformed.
+ */
 export function parseTemplate(text: string): Template {
   const template = orUsageError(() => parseGoTemplate(unescape(text), functions))
   return {
@@ -62,7 +73,10 @@ export function parseTemplate(text: string): Template {
   }
 }
 
-/** A shell passes `\t` as two characters. Docker reads them as a tab. A string in an action has its own escapes. */
+/**
+ * Replaces the backslash escapes of a tab, a newline and a quote in a `--format` value, as Docker
+ * does. A shell passes `\t` as two characters. A string in an action has its own escapes.
+ */
 const unescape = (text: string): string =>
   text
     .replaceAll('\\"', '"')
@@ -81,7 +95,11 @@ function orUsageError<T>(run: () => T): T {
   }
 }
 
-/** @param action - Null in a condition, where a field that the response omits is nil. */
+/**
+ * Returns a field of `value` for a template, and throws a usage error if it is missing.
+ *
+ * @param action - Null in a condition, where a field that the response omits is nil.
+ */
 function readField(value: unknown, name: string, action: string | null): unknown {
   if (isRecord(value) && Object.hasOwn(value, name)) return value[name]
   if (action === null) return null

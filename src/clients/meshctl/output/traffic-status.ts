@@ -18,7 +18,10 @@ export function canaryLines({ Canary, Versions, Missing }: ApiTrafficStatus): st
 const missingLines = (nodes: readonly string[]): string[] =>
   nodes.length === 0 ? [] : [`waiting for the figures of ${nodes.join(', ')}`]
 
-/** Returns the section of `service ps` and `service inspect --pretty`. It may be empty. */
+/**
+ * Formats a service's canary, sleep and latest traffic decisions, for `service ps` and
+ * `service inspect --pretty`. The result may be empty.
+ */
 export function trafficLines(status: ApiTrafficStatus | null): string[] {
   if (status === null) return []
   const lines = [

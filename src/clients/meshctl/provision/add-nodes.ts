@@ -39,7 +39,11 @@ const settleMs = 45_000
 const twoManagersWarning =
   'warning: the cluster has two managers, and needs both; add a third, or run `meshctl node demote NODE`\n'
 
-/** @throws CommandError at the first problem. A repetition does only what is still missing. */
+/**
+ * `node add`: installs or upgrades meshd on machines over SSH, and creates or joins their cluster.
+ *
+ * @throws CommandError at the first problem. A repetition does only what is still missing.
+ */
 export async function addNodes(
   local: LocalSession,
   names: readonly string[],
@@ -52,6 +56,7 @@ export async function addNodes(
   }
   const version = packageVersionOf(flags.package ?? [])
   const context = await chooseClusterContext(local)
+
   using scope = new DisposableStack()
   const machines = await inspectMachines(names.map((name) => scope.use(new SshMachine(name, io))))
   machines.forEach(requireUnlocked)
@@ -76,6 +81,7 @@ export async function addNodes(
   }
   for (const machine of upgrades) await upgradeNode(run, machine)
   for (const machine of joins) await prepareMachine(run, machine, installs.includes(machine))
+
   if (isNewCluster) await createCluster(run, first)
   const isBesideSwarm = machines.some(({ isInSwarm }) => isInSwarm)
   if (context.isNew) await createContexts(io, context.name, first, isBesideSwarm)
@@ -95,7 +101,10 @@ export async function addNodes(
   await printResult(run)
 }
 
-/** One machine at a time, because ssh and sudo may ask questions. */
+/**
+ * Collects the facts of each machine, and the state of its daemon. It takes one machine at a time,
+ * because ssh and sudo may ask questions.
+ */
 async function inspectMachines(logins: readonly SshMachine[]): Promise<Machine[]> {
   const machines: Machine[] = []
   for (const ssh of logins) {

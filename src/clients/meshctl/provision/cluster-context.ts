@@ -59,6 +59,7 @@ export async function createContexts(
   const contexts = [...readContexts(io.env).contexts, { name, endpoints: [url] }]
   writeContexts(io.env, { current: name, contexts })
   io.out(`meshctl now uses the context ${name}\n`)
+
   const docker = (...args: string[]) => spawnDocker(io, { args, failure: 'docker failed' }, text)
   const create = (host: string) => docker('context', 'create', name, '--docker', `host=${host}`)
   try {
@@ -75,6 +76,7 @@ export async function createContexts(
       await create(url)
     })
     await docker('--context', name, 'node', 'ls')
+
     const current = io.env['DOCKER_HOST'] || (await docker('context', 'inspect', '-f', '{{.Name}}'))
     const kept = isBesideSwarm ? 'the Swarm' : current.trim()
     if (kept !== 'default' || hasContainers) {

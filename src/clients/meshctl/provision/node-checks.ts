@@ -7,7 +7,10 @@ import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
 
 const pollMs = 1000
-/** It covers the handover of the ingress on a busy machine. */
+/**
+ * Longest wait for a node to be ready with the new version. It covers the handover of the ingress
+ * on a busy machine.
+ */
 const nodeTimeoutMs = 600_000
 
 /** Repeats `check` while it throws a `CommandError` or the daemon is unavailable. Finally throws that error. */
@@ -30,7 +33,11 @@ export function explainUnready(node: ApiNode, version: string): string | null {
   return node.Description.MeshVersion === version ? null : `it does not report version ${version}`
 }
 
-/** @throws CommandError (not converged) unless the node serves with `version` within ten minutes. */
+/**
+ * Waits until a node is ready and serves with `version`.
+ *
+ * @throws CommandError (not converged) after ten minutes.
+ */
 export const waitForNode = ({ io, client }: Session, id: string, version: string): Promise<void> =>
   retryFor(io, nodeTimeoutMs, async () => {
     const node = (await client.call('GET /nodes')).find(({ ID }) => ID === id)

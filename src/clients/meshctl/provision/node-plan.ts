@@ -6,17 +6,17 @@ import type { ApiInfo } from '#model/responses/system.ts'
 import { conflictError } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
 
-/** What a login shows of a machine. */
+/** What `node add` finds out about a machine by logging in. */
 export interface MachineFacts {
   readonly bootId: string
   /** The IP address at which its sshd was reached. */
   readonly address: string
-  /** Debian's name for it. Null without dpkg or systemd. */
+  /** The CPU architecture by Debian's name, such as `amd64`. Null without dpkg or systemd. */
   readonly architecture: string | null
-  /** On the fullest disk to which an install writes. */
+  /** The free space on the fullest disk to which an install writes. */
   readonly freeBytes: number
   readonly hasDaemon: boolean
-  /** False if its meshd, if any, is not from the Debian package. */
+  /** Whether dpkg knows the package meshd. False without meshd, or with meshd from the tarball. */
   readonly hasPackage: boolean
   readonly isInSwarm: boolean
   readonly hasContainers: boolean
@@ -31,16 +31,24 @@ export interface NamedMachine extends MachineFacts {
 interface NodePlan<Machine> {
   /** The machines that need the package. */
   readonly installs: readonly Machine[]
-  /** The members among `installs`: managers first, and the leader as their last, for a single election. */
+  /**
+   * The cluster members among `installs`, in the order of their upgrade: managers first, and the
+   * leader as the last manager, so that there is only one election.
+   */
   readonly upgrades: readonly Machine[]
   /** The machines that are in no cluster, in the user's order. */
   readonly joins: readonly Machine[]
 }
 
-/** Room for the package, its unpacked files, and an engine. */
+/**
+ * The free disk space that an install needs: room for the package, its unpacked files, and an
+ * engine.
+ */
 const minFreeBytes = 2 ** 30
 
 /**
+ * Decides which machines get the package, which are upgraded, and which join the cluster.
+ *
  * @param nodes - The cluster's nodes; empty if there is no cluster yet.
  * @param version - The version of the package.
  * @throws CommandError (conflict) if a machine cannot get that version, or belongs elsewhere.
@@ -57,6 +65,7 @@ export function planNodes<Machine extends NamedMachine>(
     const hint = 'select its cluster with --context; a new context needs one of its managers too'
     throw conflictError(`${name} belongs to another cluster, or was removed from a cluster`, hint)
   }
+
   const installs = machines.filter(({ info }) => info?.Mesh.Version !== version)
   for (const machine of installs) requireInstallable(machine, version)
   const rankOf = (machine: Machine): number => {
@@ -64,6 +73,8 @@ export function planNodes<Machine extends NamedMachine>(
     return status === undefined ? 2 : Number(status.Leader === true)
   }
   const upgrades = installs.filter(nodeOf).toSorted((a, b) => rankOf(a) - rankOf(b))
+
+  // The package must also fit the versions of all other nodes.
   const isManagersOnly = [...installs, ...joins].every((machine) => nodeOf(machine)?.ManagerStatus)
   for (const node of nodes) {
     const running = node.Description.MeshVersion ?? ''
@@ -76,10 +87,15 @@ export function planNodes<Machine extends NamedMachine>(
       throw conflictError(what, 'name every manager too, because managers are upgraded first')
     }
   }
+
   return { installs, upgrades, joins }
 }
 
-/** @throws CommandError (conflict) if the machine's manager is locked, as after an interrupted upgrade. */
+/**
+ * Checks that the machine's daemon does not wait for its unlock key.
+ *
+ * @throws CommandError (conflict) if it is locked, as after an interrupted upgrade.
+ */
 export function requireUnlocked({ name, info }: NamedMachine): void {
   if (info?.Swarm.LocalNodeState === 'locked') {
     throw conflictError(`${name} is locked`, `run \`meshctl -H ssh://${name} swarm unlock\``)

@@ -24,7 +24,11 @@ export function packageVersionOf(files: readonly string[]): string {
   return versions[0] ?? productVersion
 }
 
-/** @throws CommandError (usage) if no file has the machine's architecture. */
+/**
+ * Returns the package among `files` that has the machine's architecture.
+ *
+ * @throws CommandError (usage) if there is none.
+ */
 export function packageFor({ name, architecture }: NamedMachine, files: readonly string[]): string {
   const found = files.find((file) => file.endsWith(`_${architecture}.deb`))
   if (found !== undefined) return found

@@ -28,8 +28,9 @@ timeout 20 docker -H unix:///run/docker.sock info -f 'swarm={{.Swarm.LocalNodeSt
 containers={{.Containers}}' || true`
 
 /**
- * Reads the package from standard input. apt writes to a file, so that a lost connection does not end dpkg
- * halfway. The recommended packages are named, because apt would add an engine beside one that is no package.
+ * Returns the shell script that installs a package of `bytes` from standard input. apt writes to a
+ * file, so that a lost connection does not end dpkg halfway. The recommended packages are named,
+ * because apt would add an engine beside an engine that is no package.
  */
 const installScript = (bytes: number): string => `
 dir=$(mktemp -dp /var/tmp); trap 'rm -rf "$dir"' EXIT; chmod 755 "$dir"; cd "$dir"
@@ -57,7 +58,7 @@ const parseFields = (output: string): Partial<Record<string, string>> =>
 export class SshMachine implements Disposable {
   /** `[USER@]HOST[:PORT]`, as the user wrote it. */
   readonly name: string
-  /** Reaches the machine's daemon. It connects on the first call. */
+  /** The API client for the machine's daemon. It connects on the first call. */
   readonly client: MeshClient
   readonly #address: SshAddress
   readonly #io: CliIo
@@ -80,7 +81,10 @@ export class SshMachine implements Disposable {
     this.#io.out(`${this.name}: ${text}\n`)
   }
 
-  /** Logs in, asks for sudo's password if that is needed, and changes nothing. */
+  /**
+   * Logs in and collects the machine's facts. It asks for sudo's password if that is needed, and
+   * changes nothing.
+   */
   async inspect(): Promise<MachineFacts> {
     this.#login = parseFields(await this.run('log in', shellCommand(loginScript)))
     if (this.#login['sudo'] === 'password') {
@@ -123,10 +127,12 @@ export class SshMachine implements Disposable {
       })
     }
     child.stdin.on('error', () => {}).end(input)
+
     const [code] = await once(child, 'close').catch(() => {
       throw new CommandError(exitCodes.error, { what: 'cannot run ssh', hint: 'install OpenSSH' })
     })
     if (code === 0) return output.stdout
+
     const lastLines = output.stderr.trim().split(/\r?\n/).slice(-4).join(' ')
     const remedy = code === sshFailure ? `make \`ssh ssh://${this.name}\` work` : 'correct that'
     throw new CommandError(code === sshFailure ? exitCodes.unreachable : exitCodes.error, {
@@ -140,7 +146,10 @@ export class SshMachine implements Disposable {
     this.client[Symbol.dispose]()
   }
 
-  /** With `-k`, sudo always reads the password's line, so that line never reaches the script. */
+  /**
+   * Runs a shell script as root, through sudo if needed, and returns the end of its output. With
+   * `-k`, sudo always reads the password's line, so that line never reaches the script.
+   */
   #runAsRoot(purpose: string, script: string, input: Buffer = Buffer.alloc(0)): Promise<string> {
     const sudo = this.#passwordLine === '' ? 'sudo -n ' : 'sudo -kSp "" '
     const command = (this.#login['sudo'] === 'root' ? '' : sudo) + shellCommand(script)

@@ -3,7 +3,10 @@ import { canaryLines } from '../output/traffic-status.ts'
 import type { Session } from '../session/session.ts'
 import { nullIfTransient } from './wait.ts'
 
-/** A terminal redraws the figures. A log gets a line for each change, so it is given fewer. */
+/**
+ * Interval between reads of a canary's figures. A terminal redraws them, but a log gets a line for
+ * each change, so its interval is longer.
+ */
 const refreshMs = { terminal: 1000, log: 15_000 }
 
 /** Describes the canary of one service while a command waits for it. */
@@ -16,7 +19,10 @@ export class CanaryWatch {
     this.#session = session
   }
 
-  /** Returns its step and the figures of both versions. Empty unless a canary is on trial. */
+  /**
+   * Returns lines with the canary's step and the figures of both versions. Empty unless a canary is
+   * on trial.
+   */
   async linesOf({ ID, Traffic }: ApiService): Promise<readonly string[]> {
     const { io, client } = this.#session
     const message = Traffic?.Canary?.Message

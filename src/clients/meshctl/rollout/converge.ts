@@ -88,6 +88,7 @@ class ServiceWatcher {
     // The tasks are read second, so that they show why an update or a run has failed.
     const service = (this.#service = await client.call('GET /services/{}', this.#id))
     if (this.#iteration !== null || isActiveJob(service)) return this.#pollRun(service)
+
     const [tasks, current] = await Promise.all([
       client.call('GET /tasks', { query: { filters: { service: [this.#id] } } }),
       client.call('GET /tasks', {
@@ -95,6 +96,7 @@ class ServiceWatcher {
       }),
     ])
     const state = convergenceOf(service, tasks, new Set(current.map(({ ID }) => ID)), this.#change)
+
     await this.#show(state.progress, await this.#canary.linesOf(service))
     await this.#explain(tasks, state.progress)
     const { State, Message = '' } = service.UpdateStatus ?? {}
@@ -105,7 +107,10 @@ class ServiceWatcher {
     return state
   }
 
-  /** Returns null if the request started no run, because the job has a schedule. */
+  /**
+   * Polls the awaited run of a job, and shows its progress. Returns null if the request started no
+   * run, because the job has a schedule.
+   */
   async #pollRun(job: ApiService): Promise<Convergence | null> {
     if (job.JobStatus?.IsRequested === true) this.#iteration ??= job.JobStatus.JobIteration.Index
     if (this.#iteration === null) {
@@ -162,7 +167,10 @@ class ServiceWatcher {
     }
   }
 
-  /** A step without a time has begun, which only another `service promote` ends. */
+  /**
+   * Whether this promotion has led to a canary step without a time, which only another
+   * `service promote` ends.
+   */
   get #needsNextPromotion(): boolean {
     const { StartedAt, Seconds, Hold } = this.#service?.Traffic?.Canary ?? {}
     return this.#change === 'promote' && StartedAt !== undefined && (Seconds ?? Hold) === undefined
@@ -192,6 +200,7 @@ class ServiceWatcher {
         hint: `follow it with \`${ps}\``,
       })
     }
+
     const progress = this.#state?.progress
     const counts = progress && `${progress.running} out of ${progress.desired} tasks are running`
     const state = this.#state?.isWorking ? 'its canary goes on in the background' : counts

@@ -25,7 +25,7 @@ export interface Convergence {
   readonly hasCompleted?: boolean
   /** Whether a job's task or a step of a canary is running. The default timeout does not count that time. */
   readonly isWorking?: boolean
-  /** Set if waiting is of no use. */
+  /** The error with which the wait must end, or null while waiting is still of use. */
   readonly failure: CommandError | null
 }
 
@@ -55,6 +55,7 @@ export function convergenceOf(
   const isUpdating =
     update?.State === 'rollback_started' || (update?.State === 'updating' && !wantsNoTasks)
   const isSettling = change !== 'none' && !wantsNoTasks
+
   const completed = progress.tasks.filter(({ Status }) => Status.State === 'complete')
   const hasOutdated = completed.some(({ ID }) => !upToDate.has(ID))
   // Just after an update, a slot may still have only the completed task of the former spec. In a
@@ -64,12 +65,14 @@ export function convergenceOf(
   const isDone = progress.isDone && !isUpdating && !isStale
   const hasCompleted =
     isDone && !hasOutdated && completed.length > 0 && completed.length === progress.tasks.length
+
   const hasFailed = progress.hasFailedPermanently && !isUpdating && !wantsNoTasks
   // As in Swarm, even an exit with code 0 pauses an update. That is harmless after the last slot.
   const failure =
     (hasCompleted && update?.State === 'paused' ? null : pausedError(service, tasks)) ??
     (change === 'update' || change === 'promote' ? rolledBackError(service, tasks) : null) ??
     (hasFailed ? restartError(Spec.Name, progress) : null)
+
   const stableMs = isSettling ? 1_000 : 0
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   return { progress, isDone, stableMs, isUpdating, hasCompleted, failure, isWorking }
@@ -146,7 +149,10 @@ function restartError(name: string, { tasks }: ServiceProgress): CommandError {
   })
 }
 
-/** Swarm's message names only the id of the task that failed an update. This adds its error. */
+/**
+ * Adds to an update's status message the error of the task that failed the update. Swarm's message
+ * names only the task's id.
+ */
 export function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
   const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
   // The message of a job or a canary may end with a task's error too.

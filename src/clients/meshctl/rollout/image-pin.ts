@@ -24,13 +24,19 @@ export const imageOptions: readonly Option[] = [
   ),
 ]
 
-/** Clears the stored credentials. Docker's CLI sends it for a registry that it is not logged in to. */
+/**
+ * The `X-Registry-Auth` value that clears a service's stored credentials. Docker's CLI sends it for
+ * a registry that it is not logged in to.
+ */
 const emptyLogin = btoa('{}')
 
 /** A spec and its registry credentials, ready to submit. */
 export interface PinnedSpec {
   readonly spec: ServiceSpec
-  /** Null if no credentials are to be sent, so that the stored ones stay. */
+  /**
+   * The value of the `X-Registry-Auth` header. Null sends none, so that the stored credentials
+   * stay.
+   */
   readonly registryAuth: string | null
 }
 
@@ -50,6 +56,7 @@ export async function pinImage(
   const login = found ?? null
   const registryAuth = sendsAuth && found !== undefined ? (login ?? emptyLogin) : null
   if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
+
   try {
     const found = session.client.call('GET /distribution/{*}/json', Image, { registryAuth: login })
     const { Descriptor, Platforms } = await found
@@ -115,6 +122,7 @@ export function registryLogin(
     )
     return undefined
   }
+
   if (login === null) return null
   const encoded = Buffer.from(JSON.stringify({ ...login, serveraddress: registry }))
   // base64url with padding, because the engine ignores credentials without it.
@@ -127,7 +135,11 @@ export function registryOf(image: string): string {
   return host === dockerHub ? dockerHubKey : host
 }
 
-/** @throws If the file exists and cannot be read. The error does not quote its text. */
+/**
+ * Reads Docker's `config.json` in `directory`. A missing file counts as empty.
+ *
+ * @throws If the file exists and cannot be read. The error does not quote its text.
+ */
 function readConfig(directory: string): DockerConfig {
   const path = join(directory, 'config.json')
   if (statSync(path, { throwIfNoEntry: false }) === undefined) return {}

@@ -15,7 +15,7 @@ const unplacedTimeoutMs = 60_000
 
 /** How to wait for a service. */
 export interface WaitOptions {
-  /** Null selects the default timeouts. */
+  /** The longest wait, from `--timeout`. Null selects the default timeouts. */
   readonly timeoutMs: number | null
   readonly isQuiet: boolean
 }
@@ -39,7 +39,11 @@ export const waitFlagOptions: readonly Option[] = [
 /** Adds `waitFlagOptions` to a command. */
 export const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
 
-/** @throws CommandError (usage) if the timeout is malformed. */
+/**
+ * Converts `--quiet` and `--timeout` to the options of a wait.
+ *
+ * @throws CommandError (usage) if the timeout is malformed.
+ */
 export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
   isQuiet: quiet === true,
   timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
@@ -76,7 +80,11 @@ export class WaitTimer {
     this.#startedMs = nowMs
   }
 
-  /** @param state - Null if it is not known. */
+  /**
+   * Takes the result of one poll, and updates `isStable` and `expiredMs`.
+   *
+   * @param state - Null if it is not known.
+   */
   observe(state: Convergence | null, nowMs: number): void {
     if (state?.isWorking === true && this.#timeoutMs === null) this.#startedMs = nowMs
     this.#doneSinceMs = state?.isDone === true ? (this.#doneSinceMs ?? nowMs) : null

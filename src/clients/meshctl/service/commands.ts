@@ -25,10 +25,11 @@ import type { WithSession } from '../session/session.ts'
 /** The flags that only `service update` has and that do not change a field of the spec. */
 const updateOptions = booleanOptions('--rollback', 'Revert to the previous spec')
 
-/** Declares `service`. */
+/** Declares `meshctl service` and its subcommands. */
 export function addServiceCommands(program: Command, withSession: WithSession): void {
   const service = program.command('service').description('Manage services')
   service.enablePositionalOptions()
+
   const create = service
     .command('create <image> [args...]')
     .description('Create a service (arguments after the image go to the container)')
@@ -36,6 +37,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
     .action(withSession(createService))
+
   addListCommand(service, withSession)
   withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
     withSession(listServiceTasks),
@@ -51,6 +53,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withInspectFlags(
     service.command('inspect <service...>').description('Show details of services'),
   ).action(withSession(inspectServices))
+
   withWaitFlags(
     service
       .command('scale <service=replicas...>')
@@ -67,6 +70,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(service.command('rollback <service>'))
     .description('Revert a service to its previous spec')
     .action(withSession(rollBackService))
+
   withWaitFlags(service.command('promote <service>'))
     .description('End the current step of a canary')
     .option('--full', 'Leave out the remaining steps too')
@@ -76,6 +80,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .description('Print a token with which requests reach the new version of a canary')
     .option('-q, --quiet', 'Print only the token')
     .action(withSession(previewService))
+
   withWaitFlags(service.command('rebalance [service...]'))
     .description('Move tasks to emptier nodes, one at a time (default: of all stateless services)')
     .action(withSession(rebalanceServices))
@@ -94,6 +99,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   withWaitFlags(service.command('wake <service...>'))
     .description('Wake services that are asleep')
     .action(withSession(wakeServices))
+
   service
     .command('rm <service...>')
     .description('Remove services')

@@ -25,7 +25,7 @@ const columns = {
   Ports: 'PORTS',
 }
 
-/** `service ls`. */
+/** `service ls`: lists the services by name, with their task counts. */
 export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
   const services = await session.client.services(parseFilterFlags(flags.filter))
   const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))

@@ -8,7 +8,7 @@ import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { noSuchService } from './service.ts'
 
-/** The values of `withLogFlags`. */
+/** The flags that `service logs` and `stack logs` share, as `withLogFlags` declares them. */
 export interface LogSelection extends TimeRange {
   readonly follow?: boolean
   readonly timestamps?: boolean
@@ -45,6 +45,7 @@ export async function showLogs(
       'add --raw',
     )
   }
+
   const frames = client.logs(subject, {
     follow: flags.follow ?? false,
     timestamps,
@@ -53,12 +54,14 @@ export async function showLogs(
     since: parseTimestamp(io, 'since', flags.since),
     until: parseTimestamp(io, 'until', flags.until),
   })
+
   const cache = new Map<string, string>()
   const prefixOf = async (details: string): Promise<string> => {
     const prefix = cache.get(details) ?? (await fetchPrefix(session, details, flags, subject))
     if (cache.size < maxCachedNames) cache.set(details, prefix)
     return prefix
   }
+
   // A chunk or a message can end in the middle of a character.
   const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
   for await (const { stream, message } of frames) {
@@ -90,7 +93,9 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
   return { kind: 'task', id: task.ID, hasTerminal, padding: String(task.Slot ?? 0).length }
 }
 
-/** `time details text` becomes `time name    | details text`. */
+/**
+ * Puts the task's name into a log message: `time details text` becomes `time name | details text`.
+ */
 async function prefixTaskName(
   message: Buffer,
   prefixOf: (details: string) => Promise<string>,
@@ -116,6 +121,7 @@ async function fetchPrefix(
     if (key === undefined || value === undefined) rest.push(part)
     else context.set(key, decodeURIComponent(value))
   }
+
   const id = context.get('task.id') ?? ''
   const node = context.get('node.id') ?? ''
   const task = await client.call('GET /tasks/{}', id).catch(() => null)
@@ -124,6 +130,7 @@ async function fetchPrefix(
   const nodeLabel = flags.resolve
     ? await client.call('GET /nodes/{}', node).then(nodeName, () => node)
     : node
+
   const idSuffix = flags.taskIds ? `.${flags.trunc ? shortId(id) : id}` : ''
   const padding = ' '.repeat(Math.max(0, subject.padding - slot.length))
   const name = `${service ?? context.get('service.id')}.${slot}${idSuffix}@${nodeLabel}`

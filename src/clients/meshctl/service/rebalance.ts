@@ -39,7 +39,10 @@ export async function rebalanceServices(
   })
 }
 
-/** Each move has a deadline, so there is no default timeout. */
+/**
+ * Prints the decisions of a service's rebalancing that follow `known`, until it ends or fails. Each
+ * move has a deadline, so there is no default timeout.
+ */
 async function followMoves(
   { client, io }: Session,
   { id, name }: { readonly id: string; readonly name: string },
@@ -49,6 +52,7 @@ async function followMoves(
   const deadlineMs = io.nowMs() + (timeoutMs ?? Infinity)
   const hint = `follow it with \`meshctl service ps ${name}\``
   let seen = known?.Index ?? 0
+
   const hasEnded = await pollUntil(io, async () => {
     const status = await client.call('GET /services/{}/traffic', id).catch(nullIfTransient)
     for (const { Index, Kind, Text } of status?.Decisions ?? []) {
@@ -63,6 +67,7 @@ async function followMoves(
       if (!isQuiet) io.out(`${name}: ${Text}\n`)
       if (Kind === 'rebalanced') return true
     }
+
     if (io.nowMs() < deadlineMs) return false
     throw new CommandError(exitCodes.notConverged, {
       what: `service ${name} is still being rebalanced`,
@@ -70,6 +75,7 @@ async function followMoves(
     })
   })
   if (hasEnded) return
+
   const what = 'stopped waiting; the moves continue in the background'
   throw new CommandError(exitCodes.interrupted, { what, hint })
 }

@@ -48,7 +48,10 @@ export async function createService(
   if (flags.detach !== true) await converge(session, ID, options)
 }
 
-/** `service ps`. It also explains why tasks are pending, and what traffic control has decided. */
+/**
+ * `service ps`: lists the tasks of services. It also explains why tasks are pending, and what
+ * traffic control has decided.
+ */
 export async function listServiceTasks(
   session: Session,
   names: readonly string[],
@@ -58,6 +61,7 @@ export async function listServiceTasks(
   const notes: string[] = []
   const services: ApiService[] = []
   const filters = parseFilterFlags(flags.filter)
+
   const collect = async (name: string): Promise<void> => {
     const service = await findService(session, name)
     const { ID } = service
@@ -70,6 +74,7 @@ export async function listServiceTasks(
     if (!serviceTasks.some(isWaiting)) return
     notes.push(...waitingLines(await session.client.call('GET /services/{}/explanation', ID)))
   }
+
   try {
     await forEachItem(names, session, collect)
   } finally {
@@ -90,7 +95,7 @@ const trafficOf = async (
 const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
   NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
 
-/** `service inspect`. The services that exist are printed even if others are not found. */
+/** `service inspect`: prints the services that exist, even if others are not found. */
 export async function inspectServices(
   session: Session,
   names: readonly string[],
@@ -146,7 +151,10 @@ export async function noSuchService(
   })
 }
 
-/** `service scale`. All services are updated before it waits for any. */
+/**
+ * `service scale`: sets the number of replicas of services. All are updated before it waits for
+ * any.
+ */
 export async function scaleServices(
   session: Session,
   args: readonly string[],
@@ -192,7 +200,10 @@ export async function runJob(session: Session, name: string, flags: WaitFlags): 
   })
 }
 
-/** `service restart`: one service after the other, in the order given. */
+/**
+ * `service restart`: replaces the tasks of services by a forced update, one service after the
+ * other, in the order given.
+ */
 export async function restartServices(
   session: Session,
   names: readonly string[],
@@ -210,7 +221,7 @@ export async function restartServices(
   }
 }
 
-/** `service rm`. */
+/** `service rm`: removes services. */
 export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
   await removeEach(names, session, async (name) => {
     const { ID } = await findService(session, name)
@@ -229,7 +240,8 @@ const nonSpecFlags: ReadonlySet<string> = new Set([
 ])
 
 /**
- * `service update`.
+ * `service update`: applies the flags to a service's spec, and waits for the rollout unless
+ * `--detach` is set.
  *
  * @throws CommandError (usage) if `--rollback` is combined with other flags.
  */
@@ -255,7 +267,10 @@ export async function updateService(
   })
 }
 
-/** `service rollback`. */
+/**
+ * `service rollback`: reverts a service to its previous spec, and waits for that unless `--detach`
+ * is set.
+ */
 export async function rollBackService(
   session: Session,
   name: string,

@@ -7,7 +7,7 @@ import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './service.ts'
 
-/** Starts or stops all services, and then waits for them unless `--detach` is set. */
+/** Starts or stops the named services, and then waits for them unless `--detach` is set. */
 export async function setServicesState(
   action: 'start' | 'stop',
   session: Session,
@@ -32,11 +32,12 @@ export async function setServicesState(
       session.io.out(`${Spec.Name}\n`)
     }),
   )
+
   if (flags.detach === true) return
   await forEachItem([...changes], session, ([id, change]) => converge(session, id, options, change))
 }
 
-/** Wakes all services, and then waits for their tasks unless `--detach` is set. */
+/** Wakes the named services, and then waits for their tasks unless `--detach` is set. */
 export async function wakeServices(
   session: Session,
   names: readonly string[],

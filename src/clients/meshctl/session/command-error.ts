@@ -56,7 +56,10 @@ export const invalidValue = (flag: string, text: string, hint?: string): Command
 export const fileError = (what: string, cause: unknown): CommandError =>
   new CommandError(exitCodes.usage, { what, why: toCommandError(cause).message })
 
-/** Converts any thrown value. API errors get the exit code that matches their status. */
+/**
+ * Converts any thrown value to a `CommandError`. API errors get the exit code that matches their
+ * status.
+ */
 export function toCommandError(error: unknown): CommandError {
   if (error instanceof CommandError) return error
   if (error instanceof ClientError) return fromFault(error.fault)

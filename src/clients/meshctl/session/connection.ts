@@ -48,7 +48,11 @@ export function selectContext(flags: ConnectionFlags, env: CliIo['env']): CliCon
 export const openClient = (flags: ConnectionFlags, env: CliIo['env']): MeshClient =>
   new MeshClient(...addressesOf(selectContext(flags, env)))
 
-/** @throws CommandError (usage) if an endpoint is malformed. */
+/**
+ * Parses the endpoints of a context, and gives each `tcp://` address the context's certificate.
+ *
+ * @throws CommandError (usage) if an endpoint is malformed.
+ */
 export function addressesOf({ endpoints, tls }: CliContext): DaemonAddress[] {
   return endpoints.map((text) => {
     const address = parseDaemonAddress(text)

@@ -9,9 +9,9 @@ import type { CliIo } from './session.ts'
 /** A saved way to reach a cluster. */
 export interface CliContext {
   readonly name: string
-  /** In the syntax of `-H`. They are tried in order. */
+  /** The addresses of daemons, in the syntax of `-H`. They are tried in order. */
   readonly endpoints: readonly string[]
-  /** For the `tcp://` endpoints. */
+  /** The client's certificate, key and CA for the `tcp://` endpoints. */
   readonly tls?: ClientCredentials
 }
 
@@ -31,7 +31,11 @@ function pathOf(env: Env): string {
   return join(env['MESH_CONFIG'] || join(configHome, 'meshctl'), 'contexts.json')
 }
 
-/** @throws CommandError (usage) if the file exists but cannot be read or is malformed. */
+/**
+ * Reads the user's `contexts.json`. Without that file, there is only the default context.
+ *
+ * @throws CommandError (usage) if the file exists but cannot be read or is malformed.
+ */
 export function readContexts(env: Env): ContextFile {
   const path = pathOf(env)
   try {
@@ -48,7 +52,10 @@ export function readContexts(env: Env): ContextFile {
   }
 }
 
-/** Replaces the file atomically. Only its owner can read it, because it holds private keys. */
+/**
+ * Replaces the user's `contexts.json` atomically. Only its owner can read it, because it holds
+ * private keys.
+ */
 export function writeContexts(env: Env, file: ContextFile): void {
   const path = pathOf(env)
   try {
@@ -59,7 +66,11 @@ export function writeContexts(env: Env, file: ContextFile): void {
   }
 }
 
-/** @throws CommandError (not found). */
+/**
+ * Returns the context with this name, which may be the default context.
+ *
+ * @throws CommandError (not found) if there is none.
+ */
 export function findContext({ contexts }: ContextFile, name: string): CliContext {
   const found = [defaultContext, ...contexts].find((context) => context.name === name)
   if (found !== undefined) return found

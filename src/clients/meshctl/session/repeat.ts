@@ -10,13 +10,19 @@ interface RepeatOptions {
   /** How long steps may fail without a success or progress. All steps share this time. */
   readonly maxOutageMinutes: number
   readonly isInterruption: (error: unknown) => boolean
-  /** A failed step has made progress if it has changed this number. */
+  /**
+   * Returns a counter of the work done. A failed step that has changed it has made progress, which
+   * restarts the time limit.
+   */
   readonly progress?: () => number
 }
 
 const retryDelayMs = 2000
 
-/** Returns the `Repeat` of one command. It warns once for each outage, and finally throws the step's error. */
+/**
+ * Returns a function that retries the steps of one command through outages. It warns once for each
+ * outage, and finally throws the step's error.
+ */
 export function createRepeat(
   { io }: Session,
   { maxOutageMinutes, isInterruption, progress = () => 0 }: RepeatOptions,

@@ -114,7 +114,11 @@ export const readText = (file: string, io?: CliIo): Promise<string> =>
     throw fileError(`cannot read ${file}`, error)
   })
 
-/** @throws CommandError unless the operator agrees. */
+/**
+ * Asks the operator a yes-or-no question.
+ *
+ * @throws CommandError unless the operator agrees.
+ */
 export async function confirm({ io }: Session, prompt: string): Promise<void> {
   if (/^y(es)?$/i.test((await io.readLine(`${prompt} [y/N] `)).trim())) return
   const hint = 'confirm with y, or add --yes'
@@ -128,7 +132,7 @@ export function printWarnings({ io }: Session, result: WriteResult | null): void
 
 /** The terminal, the environment and the clock, which tests replace with fakes. */
 export interface CliIo {
-  /** With `raw`, control characters reach the terminal. */
+  /** Writes to standard output. With `raw`, control characters reach the terminal. */
   out(text: string, mode?: 'raw'): void
   err(text: string, mode?: 'raw'): void
   /** Reads one line from the terminal without echo, or from a pipe. */
@@ -140,7 +144,7 @@ export interface CliIo {
   /** Returns the stream behind `out` or `err`, for bytes and back-pressure. */
   output(name: 'stdout' | 'stderr'): Writable
   readonly env: Readonly<Record<string, string | undefined>>
-  /** Progress bars are drawn only on a terminal. */
+  /** Whether standard output is a terminal. Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean
   readonly columns: number
   nowMs(): number

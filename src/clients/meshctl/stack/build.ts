@@ -7,7 +7,8 @@ import type { Session } from '../session/session.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 
 /**
- * Pushes only after every build has succeeded.
+ * Builds images with `docker build`, and pushes them to the cluster only after every build has
+ * succeeded.
  *
  * @returns The images by their normalized names.
  */
@@ -20,6 +21,7 @@ export async function buildAndPush(
   const descriptions = (await client.call('GET /nodes')).map(({ Description }) => Description)
   // A builder in a container keeps its result to itself unless it is told otherwise.
   const load = io.env['BUILDX_BUILDER'] ? ['--load'] : []
+
   for (const { image, args, platforms, input, env } of builds) {
     const platform = choosePlatform(platforms, descriptions)
     if (!isQuiet) io.out(`building ${image}${platform === null ? '' : ` for ${platform}`}\n`)
@@ -35,6 +37,7 @@ export async function buildAndPush(
       ),
     )
   }
+
   const pushed = new Map<string, PinnedImage>()
   for (const { image } of builds) {
     pushed.set(normalizeImage(image), await pushImage(session, image, { isQuiet }))

@@ -10,13 +10,17 @@ import {
 import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
 
-/** Declares `stack`. Its actions are imported on demand, because the Compose parser is large. */
+/**
+ * Declares `meshctl stack` and its subcommands. Their actions are imported on demand, because the
+ * Compose parser is large.
+ */
 export function addStackCommands(program: Command, withSession: WithSession): void {
   const stack = program.command('stack').description('Deploy Compose files')
   const lazy = <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>) =>
     withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
   const withFiles = (usage: string, description: string, options: readonly Option[]): Command =>
     withOptions(stack.command(usage).description(description), [...fileOptions, ...options])
+
   withFiles('deploy [stack]', 'Create or update a stack', [...deployOptions, ...waitFlagOptions])
     .alias('up')
     .addHelpText(
@@ -27,6 +31,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
   withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
     lazy(async () => (await import('./stack-files.ts')).showConfig),
   )
+
   stack
     .command('ls')
     .description('List stacks')
@@ -41,6 +46,7 @@ export function addStackCommands(program: Command, withSession: WithSession): vo
   withLogFlags(stack.command('logs <stack>'))
     .description('Print the logs of all services of a stack')
     .action(lazy(async () => (await import('./stacks.ts')).showStackLogs))
+
   withWaitFlags(stack.command('start <stack...>'))
     .description('Start stacks that were stopped')
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'start')))

@@ -39,6 +39,7 @@ export async function deployStack(
   const wait = waitOptions(options)
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
+
   const { builds, ...loaded } = await loadStack(io, name, flags)
   for (const { image } of isDryRun ? builds : []) {
     io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
@@ -47,6 +48,8 @@ export async function deployStack(
     isDryRun || builds.length === 0
       ? new Map<string, PinnedImage>()
       : await (await import('./build.ts')).buildAndPush(session, builds, wait)
+
+  // Read the cluster, and pin the images.
   const [services, networks, data] = await Promise.all([
     client.services(),
     client.call('GET /networks'),
@@ -59,11 +62,13 @@ export async function deployStack(
     flags,
     built,
   )
+
   const state: DeployedState = { services, networks, data }
   const diagnostics = new Diagnostics()
   const stack = await withExposedPorts(session, pinned, isDryRun, diagnostics)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, prunes)
+
   for (const { Spec } of prunes ? [] : plan.orphans) {
     io.err(`warning: the files no longer define ${Spec.Name}; --prune removes it\n`)
   }
@@ -75,6 +80,7 @@ export async function deployStack(
       io.err(`warning: ${spec.Name}: ${warning}\n`)
     }
   }
+
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
   if (isDryRun) return
@@ -87,6 +93,7 @@ export async function deployStack(
     ...data.filter(({ outcome }) => outcome === 'unchanged'),
     ...(await putData(session, { ...stack, data: changed }, { isDryRun: false })),
   ]
+
   // The second plan has the ids of the versions that were just created.
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
   const isDetached = flags.isOn('detach') === true
@@ -107,7 +114,10 @@ async function warnOfPushedImages(
   }
 }
 
-/** Services are removed first, because their ports may now belong to others. */
+/**
+ * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
+ * go first, because their ports may now belong to other services.
+ */
 async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean): Promise<void> {
   for (const { ID } of prunes ? plan.orphans : []) await client.call('DELETE /services/{}', ID)
   for (const { spec } of plan.networks) {
@@ -131,12 +141,14 @@ async function putData(
       if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
       return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
     }
+
     const result = await client.call(`POST /mesh/${kind}s/put`, {
       body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
     })
     const former =
       isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
     const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
+
     const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
     for (const service of isAnnounced ? result.Services : []) {
       io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
@@ -150,6 +162,7 @@ async function putData(
       { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
     ]
   }
+
   const results: DeployedData[] = []
   for (const entry of stack.data) results.push(...(await put(entry)))
   return results
@@ -172,6 +185,7 @@ async function resolveImages(
     'changed',
     'never',
   ])
+
   const lookups = new Map<string, Promise<PinnedSpec>>()
   const registryAuths = new Map<string, string | null>()
   const resolve = async (spec: ServiceSpec): Promise<ServiceSpec> => {
@@ -179,6 +193,7 @@ async function resolveImages(
     const current = deployed.find(({ Spec }) => Spec.Name === spec.Name)?.Spec
     const isUnchanged = current?.Labels?.[imageLabel] === spec.Labels?.[imageLabel]
     const queriesRegistry = when === 'always' || (when === 'changed' && !isUnchanged)
+
     const bare = { Name: spec.Name, TaskTemplate: { ContainerSpec: { Image } } }
     const own = built.get(Image)
     if (own !== undefined) {
@@ -188,6 +203,8 @@ async function resolveImages(
       pinImage(session, bare, flags, queriesRegistry),
     )
     registryAuths.set(spec.Name, pinned.registryAuth)
+
+    // Without a new digest, a service keeps the image that it runs under the same name.
     const wasResolved = pinned.spec.TaskTemplate.ContainerSpec.Image !== Image
     const running = current?.TaskTemplate.ContainerSpec.Image ?? ''
     const isSameName = [running, running.split('@')[0] ?? ''].map(normalizeImage).includes(Image)
@@ -196,13 +213,17 @@ async function resolveImages(
       spec,
     )
   }
+
   const services = await Promise.all(
     stack.services.map(async (service) => ({ ...service, spec: await resolve(service.spec) })),
   )
   return { stack: { ...stack, services }, registryAuths }
 }
 
-/** Copies the image, and its platforms unless the file names one. */
+/**
+ * Returns `spec` with the image of the first argument, and with that image's platforms unless the
+ * file names a platform.
+ */
 function withImageOf({ TaskTemplate: source }: ServiceSpec, spec: ServiceSpec): ServiceSpec {
   const task = spec.TaskTemplate
   const { Image } = source.ContainerSpec

@@ -7,7 +7,10 @@ import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { registryLogin } from '../rollout/image-pin.ts'
 import type { Session } from '../session/session.ts'
 
-/** Adds the `server.port` labels that are missing. A dry run pulls no image. */
+/**
+ * Adds Traefik's missing `server.port` labels to the stack's services, with the lowest exposed
+ * port. A dry run pulls no image.
+ */
 export async function withExposedPorts(
   session: Session,
   stack: Stack,
@@ -18,6 +21,7 @@ export async function withExposedPorts(
     const { spec, written } = service
     const missing = missingPortsOf(written, spec)
     if (missing[0] === undefined) return service
+
     const at = positionOf(written, 'labels')
     const exposed = await exposedPortsOf(session, spec.TaskTemplate.ContainerSpec.Image, isDryRun)
     if (typeof exposed === 'string') {
@@ -28,6 +32,7 @@ export async function withExposedPorts(
       diagnostics.warn(at, 'the plan lacks the port of the routes: a dry run pulls no image')
       return service
     }
+
     const Labels = { ...spec.Labels }
     for (const { label, transport, isRouted } of missing) {
       const port = lowestPortOf(written, exposed, transport)
@@ -38,13 +43,18 @@ export async function withExposedPorts(
     }
     return { ...service, spec: { ...spec, Labels } }
   }
+
   if (stack.isSwarmCompatible) return stack
   const services: StackService[] = []
   for (const service of stack.services) services.push(await complete(service))
   return { ...stack, services }
 }
 
-/** Returns null if a dry run would have to pull the image, and the reason if the manager cannot read it. */
+/**
+ * Returns the ports that an image exposes, such as `80/tcp`, and has the manager pull it if needed.
+ * Returns null if a dry run would have to pull the image, and the reason if the manager cannot read
+ * it.
+ */
 async function exposedPortsOf(
   { client, io }: Session,
   image: string,

@@ -15,7 +15,10 @@ const tooLarge = 'it is larger than 16 MiB'
 /** The paths that the operator gave on the command line. `-` is standard input. */
 type NamedFiles = Pick<LoadOptions, 'files' | 'envFiles'>
 
-/** Returns the reader for one command. It reads each file once, because a pipe allows no more. */
+/**
+ * Returns the function that reads a stack's local files during one command. It reads each file
+ * once, because a pipe allows no more.
+ */
 export async function openProjectFiles(
   io: CliIo,
   { files, envFiles = [] }: NamedFiles,
@@ -41,7 +44,10 @@ export async function openProjectFiles(
     })
 }
 
-/** Ends with a slash. For standard input and pipes it is the working directory. */
+/**
+ * Returns the real path of a Compose file's folder, with a trailing slash. For standard input and
+ * pipes it is the working directory.
+ */
 function projectFolderOf(file: string): string {
   const isFile = file !== '-' && existsSync(file) && statSync(file).isFile()
   return realPathOf(isFile ? dirname(file) : '.').replace(/\/?$/, '/')
@@ -51,7 +57,10 @@ function realPathOf(path: string): string {
   return orNull(() => realpathSync(path)) ?? resolve(path)
 }
 
-/** The size that `stat` reports is 0 for pipes and devices, so the bytes are counted. */
+/**
+ * Reads a file of at most 16 MiB, or returns the reason why it cannot. The size that `stat` reports
+ * is 0 for pipes and devices, so the bytes are counted.
+ */
 function readBounded(path: string): Uint8Array | string {
   try {
     using stack = new DisposableStack()

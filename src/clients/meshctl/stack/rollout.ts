@@ -15,14 +15,18 @@ import { failedState, stateOf, timedOutState, type StackServiceState } from './s
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
-  /** Ends once all services are submitted. It still waits for the conditions of `depends_on`. */
+  /**
+   * Whether the rollout ends once all services are submitted. It still waits for the conditions of
+   * `depends_on`.
+   */
   readonly isDetached: boolean
-  /** By service name. */
+  /** The `X-Registry-Auth` value to submit with each service, by service name. */
   readonly registryAuths: ReadonlyMap<string, string | null>
 }
 
 /**
- * Applies the steps. A failure holds back only the services that depend on the failed one.
+ * Creates or updates a stack's services in the order of their dependencies, and waits for them. A
+ * failure holds back only the services that depend on the failed service.
  *
  * @throws CommandError for the first service that failed, after printing the other failures.
  */
@@ -36,7 +40,10 @@ export const rollOut = (
 const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
   `${service} ${condition} ${isRequired}`
 
-/** An unchanged service waits for nothing, so its dependents wait for the changes that it needs. */
+/**
+ * Adds to each step the changed services that it depends on through unchanged services. An
+ * unchanged service waits for nothing, so its dependents must wait in its place.
+ */
 function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] {
   const byName = new Map(steps.map((step) => [step.spec.Name, step]))
   const isKept = ({ service }: ServiceDependency): boolean => byName.get(service)?.action === 'keep'
@@ -55,14 +62,17 @@ function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] 
   })
 }
 
-/** Swarm ignores `depends_on`, so a dependency that does not start must not block for long. */
+/**
+ * Longest wait for a dependency with the condition `service_started`. Swarm ignores `depends_on`,
+ * so a dependency that does not start must not block for long.
+ */
 const maxStartWaitMs = 30_000
 const maxLiveLines = 20
 
 interface Entry {
   readonly step: ServiceStep
   id: string
-  /** Null until the service is submitted. */
+  /** When the service was submitted to the API, or null until then. */
   submittedMs: number | null
   timer: WaitTimer | null
   state: StackServiceState | null
@@ -123,9 +133,11 @@ class Rollout {
       return entries.every(isSettled)
     })
     if (!hasEnded) throw this.#interrupted(entries)
+
     await this.#printRouteWarnings()
     this.#live?.end()
     this.#failIfIncomplete(entries)
+
     if (this.#options.isQuiet || this.#options.isDetached) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
@@ -136,7 +148,10 @@ class Rollout {
     }
   }
 
-  /** Prints those that still hold. A later service of the stack may define a missing middleware. */
+  /**
+   * Prints the API's warnings about routes that still hold at the end of the rollout. A later
+   * service of the stack may have defined a missing middleware.
+   */
   async #printRouteWarnings(): Promise<void> {
     if (this.#routeWarnings.length === 0) return
     const routers = await this.#session.client.call('GET /mesh/routes')
@@ -156,6 +171,7 @@ class Rollout {
     const dependencies = entry.step.action === 'keep' ? [] : entry.step.dependencies
     entry.blockedBy = dependencies.find((each) => this.#check(each) === 'failed')?.service ?? null
     if (dependencies.some((each) => this.#check(each) !== 'met')) return
+
     try {
       const { Warnings } = await this.#submit(entry)
       for (const warning of Warnings ?? []) {
@@ -167,6 +183,7 @@ class Rollout {
       const what = `service ${entry.step.spec.Name}: ${text.what}`
       entry.state = failedState('rejected', new CommandError(exitCode, { ...text, what }))
     }
+
     entry.submittedMs = this.#session.io.nowMs()
     entry.timer = new WaitTimer(this.#options, entry.submittedMs)
   }
@@ -232,6 +249,7 @@ class Rollout {
       client.call('GET /tasks', { query: { filters: { label, '_up-to-date': ['true'] } } }),
     ])
     const services = await client.services({ label })
+
     const upToDate = new Set(current.map(({ ID }) => ID))
     const tasksByService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
     for (const entry of entries) {
@@ -261,6 +279,7 @@ class Rollout {
         )
       return this.#live.render(visible.slice(0, maxLiveLines).flatMap(linesOf))
     }
+
     const isOver = entries.every(isSettled)
     for (const entry of entries) {
       const text = `${entry.step.spec.Name}: ${this.#linesOf(entry).join('; ')}`
@@ -290,7 +309,10 @@ class Rollout {
     else this.#live.printLine(`warning: ${text}`)
   }
 
-  /** The failure of a service that others need only optionally still fails the command. */
+  /**
+   * Warns of the skipped services, and throws the first failure after printing the others. The
+   * failure of a service that others need only optionally still fails the command.
+   */
   #failIfIncomplete(entries: readonly Entry[]): void {
     for (const { step, blockedBy } of entries) {
       if (blockedBy !== null) {

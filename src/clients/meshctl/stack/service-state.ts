@@ -18,9 +18,12 @@ export interface StackServiceState {
   readonly text: string
   /** Whether a task of the current spec has been started, healthy or not. */
   readonly hasStarted: boolean
-  /** Null if the service was rejected or removed, or has timed out. */
+  /**
+   * The service's progress at the last poll. Null if the service was rejected or removed, or has
+   * timed out.
+   */
   readonly convergence: Convergence | null
-  /** Set if waiting is of no use. */
+  /** The error with which the wait must end, or null while waiting is still of use. */
   readonly failure: CommandError | null
 }
 
@@ -37,6 +40,7 @@ export function stateOf(
       (job ? JobIteration?.Index === job.JobIteration.Index : upToDate.has(ID)) &&
       taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'),
   )
+
   const stateWith = (convergence: Convergence, text: string): StackServiceState => {
     const { isDone, failure, progress } = convergence
     const waits = progress.tasks.flatMap((task) => routineWaitOf(task) ?? [])
@@ -45,6 +49,7 @@ export function stateOf(
     const line = error ? `${text}: ${error}` : text
     return { text: line, hasStarted: hasStarted || isDone, convergence, failure }
   }
+
   if (job !== undefined) {
     const run = runConvergenceOf(service, tasks, job.JobIteration.Index)
     const noRun = { ...run, isDone: true, failure: null }
@@ -56,6 +61,7 @@ export function stateOf(
     if (job.IsRequested !== true && job.State !== 'running') return stateWith(noRun, 'not started')
     return stateWith(run, job.State)
   }
+
   const convergence = convergenceOf(service, tasks, upToDate, change)
   const { progress, hasCompleted, isUpdating, failure } = convergence
   const counts = hasCompleted ? 'completed' : `${progress.running}/${progress.desired} running`
@@ -71,7 +77,10 @@ const phases: Readonly<Record<string, string>> = {
   rollback_completed: 'rolled back',
 }
 
-/** The state of a service that failed without the cluster's involvement. */
+/**
+ * Makes the state of a service whose failure does not come from its tasks: it was rejected or
+ * removed, or has timed out.
+ */
 export const failedState = (text: string, failure: CommandError): StackServiceState => ({
   text,
   hasStarted: false,

@@ -12,7 +12,7 @@ import { oneOf } from '../flags/value-parsers.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { openProjectFiles } from './project-files.ts'
 
-/** `stack config`. It needs no daemon. */
+/** `stack config`: prints the merged and interpolated Compose files. It needs no daemon. */
 export async function showConfig(
   { io }: Session,
   name: string | undefined,
@@ -26,7 +26,10 @@ export async function showConfig(
   io.out(format === 'json' ? `${JSON.stringify(model, null, 2)}\n` : toYaml(model))
 }
 
-/** Quotes every string that YAML 1.1 or 1.2 would read as something else. */
+/**
+ * Formats a value as YAML, with quotes around every string that YAML 1.1 or 1.2 would read as
+ * something else.
+ */
 const toYaml = (model: object): string =>
   stringify(model, { version: '1.1', compat: 'core', lineWidth: 0, aliasDuplicateObjects: false })
 
@@ -64,6 +67,7 @@ async function load(
   if (files.length === 0) {
     throw usageError('there is no compose.yaml in this folder', 'name a file with -c')
   }
+
   const envFiles = flags.texts('env-file')
   const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
   const compat = oneOf('--compat', flags.text('compat') ?? 'compose', ['compose', 'swarm'])

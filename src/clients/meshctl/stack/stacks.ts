@@ -26,7 +26,7 @@ const noSuchStack = (stack: string): CommandError =>
     hint: 'list the stacks with `meshctl stack ls`',
   })
 
-/** `stack ls`. */
+/** `stack ls`: lists the stacks, each with its number of services. */
 export async function listStacks({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const services = await client.services({ label: [namespaceLabel] })
   const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[namespaceLabel] ?? '')
@@ -36,7 +36,11 @@ export async function listStacks({ client, io }: Session, flags: ListingOptions)
   printListing(io, { Name: 'NAME', Services: 'SERVICES' }, rows, flags)
 }
 
-/** @throws CommandError (not found) if the stack has no service. */
+/**
+ * Returns the services that have the stack's label.
+ *
+ * @throws CommandError (not found) if there are none.
+ */
 async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
   const services = await client.services(filterFor(stack))
   if (services.length === 0) throw noSuchStack(stack)
@@ -53,7 +57,7 @@ export async function listStackServices(
   await listServices(session, { ...flags, filter })
 }
 
-/** `stack ps`. */
+/** `stack ps`: lists the tasks of a stack's services. */
 export async function listStackTasks(
   session: Session,
   stack: string,
@@ -63,7 +67,10 @@ export async function listStackTasks(
   await listServiceTasks(session, ids, flags)
 }
 
-/** `stack logs`: one service after the other, or with `--follow` all at once. */
+/**
+ * `stack logs`: prints the logs of a stack's services, one service after the other, or with
+ * `--follow` all at once.
+ */
 export async function showStackLogs(
   session: Session,
   stack: string,
@@ -79,7 +86,10 @@ export async function showStackLogs(
   else for (const service of services) await show(service)
 }
 
-/** `stack start|stop`. A job without a schedule is not started, because it would run again. */
+/**
+ * `stack start` and `stack stop`: starts or stops the services of stacks. A job without a schedule
+ * is not started, because it would run again.
+ */
 export async function setStacksState(
   action: 'start' | 'stop',
   session: Session,
@@ -101,7 +111,10 @@ export async function setStacksState(
   await setServicesState(action, session, names, flags)
 }
 
-/** `stack rm`. As in Swarm, volumes stay. */
+/**
+ * `stack rm`: removes the services, secrets, configs and networks of stacks. As in Swarm, volumes
+ * stay.
+ */
 export async function removeStacks(
   session: Session,
   stacks: readonly string[],
@@ -138,6 +151,8 @@ async function removeStack(
     })),
   ]
   if (services.length + others.length === 0) throw noSuchStack(stack)
+
+  // The services go first, because they use the other objects.
   for (const { ID, Spec } of services) {
     await client.call('DELETE /services/{}', ID)
     io.out(`removed service ${Spec.Name}\n`)
@@ -145,6 +160,7 @@ async function removeStack(
   if (timeoutMs !== null && services.length > 0) {
     await waitForTasks(session, stack, services, timeoutMs)
   }
+
   await forEachItem(others, session, async ({ what, remove }) => {
     await remove()
     io.out(`removed ${what}\n`)
@@ -162,6 +178,7 @@ async function waitForTasks(
 ): Promise<void> {
   const service = services.map(({ ID }) => ID)
   const deadlineMs = io.nowMs() + timeoutMs
+
   for (;;) {
     try {
       const [tasks, nodes] = await Promise.all([
@@ -176,6 +193,7 @@ async function waitForTasks(
     } catch (error) {
       if (!isTransient(error)) throw error
     }
+
     if (io.nowMs() >= deadlineMs) {
       throw new CommandError(exitCodes.notConverged, {
         what: `the tasks of stack ${stack} did not stop within ${timeoutMs / 1000} s`,

@@ -25,6 +25,7 @@ export async function validatePlan(
     const { what, why, hint } = error.fault
     diagnostics.error(locate(what), [what, why, hint].filter(Boolean).join('; '))
   }
+
   for (const { spec, at } of plan.networks) {
     if (spec !== null) {
       await client
@@ -32,6 +33,7 @@ export async function validatePlan(
         .catch((error) => report(error, () => at))
     }
   }
+
   const changed = plan.services.filter(({ action }) => action !== 'keep')
   const removed = prunes ? plan.orphans.map(({ ID }) => ID) : []
   const others = {
@@ -45,5 +47,6 @@ export async function validatePlan(
       .call('POST /mesh/services/validate', { body: { Spec, ...others } })
       .catch((error) => report(error, (what) => positionOfError(written, what)))
   }
+
   orFail(io, diagnostics, plan)
 }

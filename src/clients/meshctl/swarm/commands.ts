@@ -12,7 +12,7 @@ import {
 } from './swarm.ts'
 import type { WithSession } from '../session/session.ts'
 
-/** Declares `swarm`. */
+/** Declares `meshctl swarm` and its subcommands. */
 export function addSwarmCommands(program: Command, withSession: WithSession): void {
   const swarm = program.command('swarm').description('Manage membership, keys and certificates')
   const init = swarm.command('init').description('Create a swarm, with this node as its manager')
@@ -33,6 +33,7 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
       .command('update')
       .description("Change Swarm's settings; `cluster update` has those that only meshd has"),
   ).action(withSession(updateSwarm))
+
   swarm
     .command('join-token <role>')
     .description('Print the command that joins a node as a manager or worker')
@@ -49,6 +50,7 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
     .option('-q, --quiet', 'Print only the key')
     .option('--rotate', 'Generate a new key (a manager that is down still needs the old one)')
     .action(withSession(showUnlockKey))
+
   withCaOptions(swarm.command('ca'))
     .description('Print or rotate the root CA certificate')
     .option('--rotate', 'Replace the CA; all nodes get new certificates and the join tokens change')
@@ -65,6 +67,7 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
     .command('rotate-gossip-key', { hidden: true })
     .description('Rotate the gossip encryption key now (automatic every 12 hours)')
     .action(withSession(rotateGossipKey))
+
   swarm
     .command('leave')
     .description("Leave the swarm, and stop this node's tasks")

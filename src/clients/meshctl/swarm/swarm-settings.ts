@@ -59,6 +59,7 @@ export async function initSwarm(session: Session, flags: InitFlags): Promise<voi
       Spec: await applySpecFlags({}, flags),
     },
   })
+
   io.out(`Swarm initialized: current node (${id}) is now a manager.\n\n`)
   await printJoinCommand(session, 'worker', (await client.call('GET /swarm')).JoinTokens.Worker)
   io.out(
@@ -101,7 +102,12 @@ const entryFields = (flags: JoinFlags): object => ({
   Availability: ifGiven(flags.availability, parseAvailability),
 })
 
-/** @throws CommandError (usage) if no flag is given. */
+/**
+ * `swarm update`: changes the swarm's settings, and prints the unlock key if that turns autolock
+ * on.
+ *
+ * @throws CommandError (usage) if no flag is given.
+ */
 export async function updateSwarm({ client, io }: Session, flags: SpecFlags): Promise<void> {
   if (Object.keys(flags).length === 0) {
     throw usageError('nothing to change', 'add a flag; `meshctl swarm update --help` lists them')
@@ -136,6 +142,7 @@ export async function applySpecFlags(spec: Spec, flags: SpecFlags): Promise<Spec
         externalCa && (await Promise.all(externalCa.filter(Boolean).map(parseExternalCa))),
     },
   }
+
   const sections = Object.entries(changes).map(([name, fields]) => {
     const given = Object.entries(fields).filter(([, value]) => value !== undefined)
     return [name, { ...(spec[name] as object | undefined), ...Object.fromEntries(given) }] as const
@@ -148,7 +155,10 @@ function parseHistoryLimit(text: string): number {
   throw invalidValue('--task-history-limit', text, 'use a whole number')
 }
 
-/** As in Docker, keys other than `protocol`, `url` and `cacert` are options of the protocol. */
+/**
+ * Parses a value of `--external-ca`. As in Docker, keys other than `protocol`, `url` and `cacert`
+ * are options of the protocol.
+ */
 async function parseExternalCa(text: string): Promise<object> {
   const flag = '--external-ca'
   const { protocol, url, cacert, ...Options } = parsePairs(flag, splitCsv(flag, text))

@@ -38,7 +38,7 @@ export async function showJoinToken(
 const rotate = ({ client }: Session, flag: keyof RotationQuery) =>
   client.updateSwarm(async (spec) => spec, { [flag]: 'true' })
 
-/** `swarm rotate-gossip-key`. */
+/** `swarm rotate-gossip-key`: starts a rotation of the key that encrypts gossip. */
 export async function rotateGossipKey({ client, io }: Session): Promise<void> {
   await client.call('POST /mesh/gossip-key/rotate')
   io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
@@ -76,7 +76,8 @@ export async function showUnlockKey(
 }
 
 /**
- * `swarm unlock`. The key is read from stdin, because an argument would show in the process list.
+ * `swarm unlock`: unlocks a locked manager. The key is read from stdin, because an argument would
+ * show in the process list.
  *
  * @throws CommandError if the node is not locked or the key is empty.
  */
@@ -117,7 +118,8 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
 }
 
 /**
- * The certificate and key are read from files, so that the key never appears in the process list.
+ * Starts a rotation of the root CA. The certificate and key are read from files, so that the key
+ * never appears in the process list.
  */
 async function startRotation({ client, io }: Session, flags: CaFlags): Promise<void> {
   const { caCert, caKey, externalCa: servers } = flags
@@ -140,7 +142,10 @@ async function startRotation({ client, io }: Session, flags: CaFlags): Promise<v
   for (const warning of warnings) io.err(`Warning: ${warning}\n`)
 }
 
-/** Returns false if the user interrupts the wait. */
+/**
+ * Waits until the rotation of the root CA is complete. Returns false if the user interrupts the
+ * wait.
+ */
 async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {
   const report = (text: string): void => {
     if (!isQuiet) io.err(text)

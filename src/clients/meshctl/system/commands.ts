@@ -4,7 +4,7 @@ import type { WithSession } from '../session/session.ts'
 import { showEvents } from './events.ts'
 import { showInfo, showVersion } from './info.ts'
 
-/** Declares `events` and `info`. */
+/** Declares the commands `meshctl events` and `meshctl info`. */
 export function addSystemCommands(program: Command, withSession: WithSession): void {
   program
     .command('events')
@@ -28,7 +28,7 @@ export function addSystemCommands(program: Command, withSession: WithSession): v
     .action(withSession(showInfo))
 }
 
-/** Declares `version`, which the help lists apart from the others. */
+/** Declares the command `meshctl version`, which the help lists apart from `events` and `info`. */
 export function addVersionCommand(program: Command, withSession: WithSession): void {
   program
     .command('version')

@@ -8,7 +8,8 @@ import { parseFilterFlags, type Session } from '../session/session.ts'
 type EventFlags = TimeRange & Pick<ListingOptions, 'filter' | 'format'>
 
 /**
- * With one of these filters the user selects the sources. Otherwise only cluster events are shown.
+ * The filter keys with which the user selects the sources of events. Without any of them, only
+ * cluster events are shown.
  */
 const scopingFilters = [
   'scope',
@@ -42,7 +43,7 @@ function rendererOf(format: string | undefined): (event: ApiEvent) => string {
   return (event) => template.render({ ...event, ID: event.Actor.ID, Scope: event.scope })
 }
 
-/** The default format of `docker events`. */
+/** Formats an event in the default format of `docker events`. */
 function formatEvent({ timeNano, Type, Action, Actor }: ApiEvent): string {
   const attributes = Object.entries(Actor.Attributes)
     .toSorted(([left], [right]) => (left < right ? -1 : 1))

@@ -43,7 +43,10 @@ function prettyInfo(info: ApiInfo): string {
   return `${lines.join('\n')}\n`
 }
 
-/** `version`. As in Docker, the client's part is printed even if the daemon cannot be reached. */
+/**
+ * `version`: prints the versions of meshctl and the daemon. As in Docker, the client's part is
+ * printed even if the daemon cannot be reached.
+ */
 export async function showVersion(
   { io, client }: Session,
   { format }: { readonly format?: string },
@@ -56,6 +59,7 @@ export async function showVersion(
   if (format === undefined) {
     io.out(section('Client', { Version: Client.Version, 'OS/Arch': `${Client.Os}/${Client.Arch}` }))
   }
+
   const server = await client.call('GET /version').catch((error: unknown) => {
     if (format !== undefined && !format.includes('.Server')) {
       printObjects(io, [{ Client, Server: null }], { format })
@@ -65,6 +69,7 @@ export async function showVersion(
   const versionOf = (name: string) => server.Components.find(({ Name }) => Name === name)?.Version
   const Server = { ...server, Version: versionOf('meshd') ?? 'not meshd' }
   if (format !== undefined) return printObjects(io, [{ Client, Server }], { format })
+
   const fields = {
     Version: Server.Version,
     'API version': `${server.ApiVersion} (minimum version ${server.MinAPIVersion})`,

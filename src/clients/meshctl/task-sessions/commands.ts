@@ -7,7 +7,7 @@ const targetHelp = `
 The task is chosen by SERVICE (its lowest running slot), SERVICE.SLOT, SERVICE.NODE or a task ID.
 A service that is asleep wakes first.`
 
-/** Declares `exec` and `port-forward`. */
+/** Declares the commands `meshctl exec` and `meshctl port-forward`. */
 export function addTaskSessionCommands(program: Command, withSession: WithSession): void {
   const exec = program
     .command('exec <service|task> <command...>')
@@ -22,6 +22,7 @@ export function addTaskSessionCommands(program: Command, withSession: WithSessio
       'after',
       `${targetHelp}\nThe exit code is that of the command.\n\nExample:\n  meshctl exec -it web.2 sh`,
     )
+
   exec.action((target: string, words: string[]) => {
     // As with kubectl, flags and `--` may also stand between the task and the command.
     const { operands: argv, unknown } = exec.parseOptions(words)
@@ -33,6 +34,7 @@ export function addTaskSessionCommands(program: Command, withSession: WithSessio
       (await import('./exec.ts')).execInTask(session, target, [...argv, ...unknown], exec.opts()),
     )()
   })
+
   program
     .command('port-forward <service|task> <ports...>')
     .description('Forward local TCP ports to a task on any node, also to unpublished ports')

@@ -45,6 +45,7 @@ export async function execInTask(
   const Terminal = tty ? size() : null
   const settings = { Env, User: user, WorkingDir: workdir, AttachStdin: interactive, Terminal }
   const command = await session.exec({ Cmd: argv, ...settings })
+
   using scope = new DisposableStack()
   if (tty) {
     const resize = (): void => command.resize(size())
@@ -59,6 +60,7 @@ export async function execInTask(
     scope.defer(() => input.destroy())
     if (tty && input instanceof ReadStream) scope.use(enterRawMode(input))
   }
+
   const code = await command.run(
     ({ stream, message }) =>
       new Promise((resolve) => outputs[stream].write(message, () => resolve())),
@@ -68,7 +70,10 @@ export async function execInTask(
 
 const onHangUp = (): never => process.exit(129)
 
-/** Node itself restores the terminal on an exit, on SIGINT and on SIGTERM. */
+/**
+ * Puts the terminal into raw mode until the result is disposed. Node itself restores the terminal
+ * on an exit, on SIGINT and on SIGTERM.
+ */
 function enterRawMode(terminal: ReadStream): Disposable {
   // Unlike `true`, `io` also turns off the translation of output. Node's types lack it.
   terminal.setRawMode('io' as unknown as boolean)

@@ -31,7 +31,10 @@ export async function findOrWakeTask(session: Session, target: string): Promise<
   }
 }
 
-/** Returns how many milliseconds to wait for a task: 0 unless the target names a service that may sleep. */
+/**
+ * Wakes the service that `target` names, if it has `mesh.sleep`. Returns how many milliseconds to
+ * wait for its task, or 0 for any other target.
+ */
 async function wake({ client, io }: Session, target: string): Promise<number> {
   // `SERVICE.SLOT.ID` is one task, which no wake brings back.
   const [, name] = /^([^.]+)(?!\.\w+\.\w{25}$)(?:\.|$)/.exec(target) ?? []

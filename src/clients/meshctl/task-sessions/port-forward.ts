@@ -12,7 +12,7 @@ import { CommandError, exitCodes, invalidValue, toCommandError } from '../sessio
 import type { Session } from '../session/session.ts'
 import { findOrWakeTask, isNotRunning } from './find-task.ts'
 
-/** How long it looks for a running task, or for a way to it, before the command fails. */
+/** How long `port-forward` tries to reach a running task again before it fails. */
 const reconnectTimeoutMs = 120_000
 /** How often one connection is tried, if each time the task turns out to be gone. */
 const maxConnectAttempts = 5
@@ -57,10 +57,10 @@ class Forwarder implements Disposable {
   readonly #onFailure: (error: unknown) => void
   readonly #server = createServer({ allowHalfOpen: true })
   readonly #sockets = new Set<Socket>()
-  /** Includes earlier sessions that still have connections. */
+  /** All open sessions, including earlier sessions that still have connections. */
   readonly #sessions = new Set<TaskSession>()
   readonly #disposed = new AbortController()
-  /** Null while `#next` reconnects. */
+  /** The session that new connections use. Null while `#next` reconnects. */
   #current: TaskSession | null = null
   #next: Promise<TaskSession> | null = null
 

@@ -12,7 +12,7 @@ Examples:
   meshctl top --sort requests
   meshctl top web --no-stream --format '{{.Name}} {{.Memory}}'`
 
-/** Declares `top`. Its code is loaded only when it runs. */
+/** Declares the command `meshctl top`. Its code is loaded only when it runs. */
 export function addTopCommand(program: Command, withSession: WithSession): void {
   program
     .command('top [service]')

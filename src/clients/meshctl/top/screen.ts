@@ -37,7 +37,7 @@ export class Screen implements Disposable {
     })
   }
 
-  /** A terminal of unknown size reports 0. */
+  /** The height of the terminal, or 24 if it is unknown and reported as 0. */
   get rows(): number {
     return process.stdout.rows || 24
   }

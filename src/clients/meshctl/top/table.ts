@@ -9,7 +9,7 @@ import type { TopSortKey } from './flags.ts'
 /** What the rows of the table are. */
 export type TopView = 'services' | 'tasks' | 'nodes'
 
-/** What to show, and how. */
+/** The rows, the order and the format of the table of `meshctl top`. */
 export interface TopLayout {
   readonly view: TopView
   readonly sort: TopSortKey

@@ -9,7 +9,10 @@ import { Screen } from './screen.ts'
 import { formatTop, type TopLayout, type TopView } from './table.ts'
 
 const views: readonly TopView[] = ['services', 'tasks', 'nodes']
-/** Further nodes that do not respond are only counted, so that the table keeps its room. */
+/**
+ * Most lines of warnings above the live table. Further nodes that do not respond are only counted,
+ * so that the table keeps its room.
+ */
 const maxWarningLines = 3
 const compactBelowColumns = 120
 
@@ -42,6 +45,7 @@ export async function showTop(
     },
     intervalMs: parseInterval(flags.interval ?? '2s'),
   }
+
   const first = await run.read(run.layout.view)
   const isTable = format === 'table' || format.startsWith('table ')
   const canRender = io.isTerminal && io.env['TERM'] !== 'dumb'
@@ -126,12 +130,15 @@ class LiveTable implements Disposable {
     return this.#layout.view
   }
 
-  /** Resolves when the user quits. Only the promise that was read last does. */
+  /**
+   * A promise that resolves when the user quits. Each read makes a new promise, and only the latest
+   * resolves.
+   */
   get closed(): Promise<void> {
     return new Promise((resolve) => (this.#onClosed = resolve))
   }
 
-  /** Resolves with false if the user has quit. */
+  /** Waits until the next refresh is due. Resolves with false if the user has quit. */
   async waitForUpdate(): Promise<boolean> {
     await sleep(this.#run.intervalMs, undefined, { signal: this.#wake.signal }).catch(() => {})
     this.#wake = new AbortController()
@@ -185,11 +192,13 @@ class LiveTable implements Disposable {
     const [header = '', ...rows] = formatTop(this.#run.io, this.#stats, layout)
       .trimEnd()
       .split('\n')
+
     const warnings = this.#failure === null ? warningsOf(this.#stats) : [this.#failure]
     if (warnings.length > maxWarningLines) {
       const others = warnings.splice(maxWarningLines - 1).length
       warnings.push(`warning: the figures of ${others} more nodes are missing`)
     }
+
     const maxRows = Math.max(1, this.#screen.rows - warnings.length - 2)
     this.#firstRow = Math.max(0, Math.min(this.#firstRow, rows.length - maxRows))
     const visible = rows.slice(this.#firstRow, this.#firstRow + maxRows)

@@ -25,12 +25,14 @@ export async function showAudit({ io, client }: Session, flags: AuditFlags): Pro
     throw invalidValue('--tail', flags.tail, 'use a number from 1 to 5000')
   }
   const sinceMs = Math.floor(Number(parseTimestamp(io, 'since', flags.since) ?? 0) * 1000)
+
   const reports = await client.call('GET /mesh/audit', {
     query: { since: Math.max(0, sinceMs), tail },
   })
   for (const { NodeName, Error: reason } of reports) {
     if (reason !== undefined) io.err(`warning: node ${NodeName} ${reason}\n`)
   }
+
   const rows = reports
     .flatMap(({ NodeName, Entries }) => Entries.map((entry) => ({ ...entry, Node: NodeName })))
     .sort((left, right) => Date.parse(left.Time) - Date.parse(right.Time))

@@ -13,7 +13,7 @@ Examples:
   meshctl user add ci --role deployer
   meshctl user add ci --role deployer -o ci-renewed`
 
-/** Declares `user` and `audit`. */
+/** Declares `meshctl user` with its subcommands, and `meshctl audit`. */
 export function addUserCommands(program: Command, withSession: WithSession): void {
   const user = program.command('user').description('Manage remote users of the API')
   user
@@ -38,6 +38,7 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
     .command('rm <name...>')
     .description('Remove users, or single certificates by ID, which revokes them at once')
     .action(withSession(removeUsers))
+
   program
     .command('audit')
     .description('List the latest writes to the API of all nodes')

@@ -27,6 +27,7 @@ export async function addUser(
 ): Promise<void> {
   const seconds = Math.floor((parseGoDuration(flags.expiry, { allowDays: true }) ?? 0) / 1000)
   if (seconds < 1) throw invalidValue('--expiry', flags.expiry, 'write it as 90d or 12h')
+
   const directory = flags.output ?? name.replaceAll('/', '_')
   const [caPath, certPath, keyPath] = ['ca', 'cert', 'key'].map((file) =>
     join(directory, `${file}.pem`),
@@ -35,6 +36,8 @@ export async function addUser(
   if (existing !== undefined) {
     throw usageError(`${existing} already exists`, 'choose another folder with --output')
   }
+
+  // The key is saved first, so that no certificate is issued for a key that cannot be stored.
   const { publicKey, privateKey } = generateKeyPairSync('ec', {
     namedCurve: 'P-256',
     publicKeyEncoding: { type: 'spki', format: 'pem' },
@@ -47,6 +50,7 @@ export async function addUser(
   } catch (error) {
     throw fileError(`cannot write ${keyPath}`, error)
   }
+
   const { role: Role, address: Hosts = [] } = flags
   const request = { Name: name, Role, PublicKeyPem: publicKey, ValiditySeconds: seconds, Hosts }
   const user = await client
@@ -56,6 +60,7 @@ export async function addUser(
       if (isNew) rmdirSync(directory)
       throw error
     })
+
   saveFile(caPath, user.CaCertificatePem, 'replace', 0o666)
   saveFile(certPath, user.CertificatePem, 'replace', 0o666)
   io.out(instructions(user, directory, Hosts))
@@ -93,7 +98,7 @@ To connect with meshctl or with docker:
 `
 }
 
-/** `user ls`. */
+/** `user ls`: lists the users' certificates, with role and expiry. */
 export async function listUsers({ io, client }: Session, flags: ListingOptions): Promise<void> {
   const users = (await client.call('GET /mesh/users')).toSorted((a, b) =>
     a.Name.localeCompare(b.Name),
@@ -114,7 +119,7 @@ export async function listUsers({ io, client }: Session, flags: ListingOptions):
   )
 }
 
-/** `user rm`. */
+/** `user rm`: removes users, or single certificates by id, which revokes them. */
 export function removeUsers(session: Session, names: readonly string[]): Promise<void> {
   return removeEach(names, session, (name) => session.client.call('DELETE /mesh/users/{}', name))
 }

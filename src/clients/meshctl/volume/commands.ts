@@ -6,7 +6,9 @@ import { moveVolume } from './move.ts'
 import { restoreVolume } from './restore.ts'
 import { inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
-/** Declares `volume`, and `backup restore` if the program has `backup`. */
+/**
+ * Declares `meshctl volume` and its subcommands, and `backup restore` if the program has `backup`.
+ */
 export function addVolumeCommands(program: Command, withSession: WithSession): void {
   const volume = program
     .command('volume')
@@ -28,6 +30,7 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .description('Show details of volumes, and every copy with its place and age')
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectVolumes))
+
   volume
     .command('rm <volume...>')
     .description('Remove unused volumes with their data, so that the next deploy starts empty')
@@ -47,6 +50,7 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .option('-q, --quiet', 'Do not print progress while waiting')
     .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
     .action(withSession(moveVolume))
+
   withRestoreFlags(volume.command('restore <volume>')).action(withSession(restoreVolume))
   // People look for it there too. It is the same command, so only the help of `backup` mentions it.
   const backup = program.commands.find((command) => command.name() === 'backup')

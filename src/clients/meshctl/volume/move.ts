@@ -4,7 +4,8 @@ import type { Session } from '../session/session.ts'
 import { waitForTransfer } from './wait-transfer.ts'
 
 /**
- * Moves a volume, with those that share a task with it.
+ * `volume move`: moves a volume to another node, together with the volumes that share a task with
+ * it.
  *
  * @throws CommandError if the move fails.
  */

@@ -38,6 +38,7 @@ export async function restoreMount(
       : [Volume?.Name, Mount.Source].includes(reference),
   )
   if (reports.length === 0 || reports.some(({ Mount }) => Mount === undefined)) return false
+
   const { from } = flags
   if (from !== undefined && !/^[\da-f]{8,64}$/.test(from)) {
     const source = reports[0]?.Mount?.Source ?? ''
@@ -49,6 +50,7 @@ export async function restoreMount(
       `${reference} is no kept volume, so --from takes only the ID of a backup${copy}`,
     )
   }
+
   // The id of a backup also tells its node.
   const holders = reports.filter(({ Backups }) =>
     Backups.some(({ ID }) => (from ?? flags.at)?.startsWith(ID)),
@@ -61,12 +63,15 @@ export async function restoreMount(
     )
   }
   if (flags.empty) throw usageError(`${Name} is no kept volume, so it has only backups`)
+
+  // Without `IsConfirmed`, the request only returns the plan.
   const At = parseBackupTime(from ?? flags.at, io.nowMs())
   const request = { Name, At, Target: flags.target, As: flags.as, Node: flags.node }
   const plan = await client.call('POST /mesh/backups/restore', { body: request })
   io.out(`${describeBackup(plan.Backup, plan.Now)}\n${describeEffect(plan, flags)}\n`)
   printWarnings(session, plan)
   if (flags.yes !== true) await confirm(session, 'Continue?')
+
   const { Snapshot, Target } = plan.Backup
   const confirmed = { At: Snapshot, Target, Node: plan.NodeID, IsConfirmed: true }
   const [before] = await client.call('GET /mesh/backups', {
@@ -74,6 +79,7 @@ export async function restoreMount(
   })
   if (before === undefined) throw usageError(`target ${Target} was removed`)
   await client.call('POST /mesh/backups/restore', { body: { ...request, ...confirmed } })
+
   const [, outcome] = await waitForRun(session, before, 'restore')
   if (outcome?.Result !== 'succeeded') {
     const cause =

@@ -27,6 +27,7 @@ export async function restoreVolume(
   if ([flags.from, flags.at, flags.empty].filter(Boolean).length > 1) {
     throw usageError('choose the data with only one of --from, --at and --empty')
   }
+
   const request = {
     From: flags.from,
     Empty: flags.empty,
@@ -42,6 +43,7 @@ export async function restoreVolume(
   const isolation = `if ${plan.Home} is only cut off from the cluster, its task still runs and may take writes, which the new home will not have. Switch that machine off first if you can`
   printWarnings(session, { Warnings: [...plan.Warnings, ...(plan.IsHomeDown ? [isolation] : [])] })
   if (flags.yes !== true) await confirm(session, 'Continue?')
+
   const { TransferID, VolumeIDs = [] } = await startConfirmed(
     session,
     'restore',
@@ -57,7 +59,7 @@ export async function restoreVolume(
   io.out(`${flags.empty ? 'Emptied' : 'Restored'} ${names}${home ? ` on ${home}` : ''}.\n`)
 }
 
-/** Starts exactly what a plan has described. */
+/** Starts a restore or a failover with exactly the backups and the node that its plan has named. */
 export function startConfirmed(
   { client }: Session,
   route: 'restore' | 'failover',

@@ -27,8 +27,8 @@ const columns = {
 }
 
 /**
- * `volume ls`. Problems follow the default table, on standard error. With `--quiet`, each line is a
- * reference that the other commands accept.
+ * `volume ls`: lists the volumes of all nodes. Problems follow the default table, on standard
+ * error. With `--quiet`, each line is a reference that the other commands accept.
  */
 export async function listVolumes({ client, io }: Session, flags: ListingOptions): Promise<void> {
   const volumes = await client.call('GET /mesh/volumes', {
@@ -73,7 +73,9 @@ function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
   }
 }
 
-/** `volume inspect`. The volumes that exist are printed even if others are not found. */
+/**
+ * `volume inspect`: prints the volumes that exist with their copies, even if others are not found.
+ */
 export async function inspectVolumes(
   session: Session,
   references: readonly string[],
@@ -95,7 +97,7 @@ function withAges(volume: VolumeReport, nowMs: number): VolumeReport {
   return { ...volume, Copies }
 }
 
-/** `volume rm`. */
+/** `volume rm`: removes volumes with their data. */
 export async function removeVolumes(
   session: Session,
   references: readonly string[],

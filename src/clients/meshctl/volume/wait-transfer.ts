@@ -10,12 +10,21 @@ import type { CliIo, Session } from '../session/session.ts'
 
 /** How long a task may take to start on the data, and the cluster may be without a leader. */
 const maxWaitMs = 5 * 60_000
-/** The leader assigns a task as soon as the new home has reported its data. */
+/**
+ * How long a task may stay without a node after a transfer, before the command warns and ends. The
+ * leader assigns a task as soon as the new home has reported its data.
+ */
 const placementMs = 10_000
-/** The leader decides within one pass, unless the drain has ended again or homes are turned off. */
+/**
+ * Longest wait for the leader to decide whether a drain moves a volume. The leader decides within
+ * one pass, unless the drain has ended again or homes are turned off.
+ */
 const drainDecisionMs = 30_000
 
-/** On a terminal it redraws one line for each transfer. Otherwise it prints each tenth. */
+/**
+ * Shows the progress of volume transfers. On a terminal it redraws one line for each transfer.
+ * Otherwise it prints a line every 10 %.
+ */
 class TransferProgressView {
   readonly #io: CliIo | null
   readonly #lines: LiveLines | null
@@ -71,6 +80,7 @@ export async function waitForTransfer(
     const why = 'another command has changed or removed the volume'
     throw new CommandError(exitCodes.error, { what: 'the transfer has not finished', why })
   }
+
   const { Cause, To, Error: error } = first.LastTransfer
   if (error !== undefined) {
     const cause = readVolumeError(
@@ -110,6 +120,7 @@ export async function waitForSetup(
     const hint = `meshctl service ps --no-trunc ${pending.Services.join(' ')}`
     throw new CommandError(exitCodes.notConverged, { what, hint })
   })
+
   if (!hasEnded) {
     throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the restore continues' })
   }
@@ -130,6 +141,7 @@ export async function waitForDrain(session: Session, nodeId: string): Promise<vo
     (volume) => isHere(volume) && volume.Services.length > 0,
   )
   if (used.length === 0) return
+
   const ofNode = (listed: readonly VolumeReport[]): VolumeReport[] =>
     listed.filter(({ ID }) => used.some((volume) => volume.ID === ID))
   const deadlineMs = io.nowMs() + drainDecisionMs
@@ -138,6 +150,7 @@ export async function waitForDrain(session: Session, nodeId: string): Promise<vo
     (volume.Transfer === undefined && (volume.NotMoved !== undefined || io.nowMs() > deadlineMs))
   const filters = { name: used.map(({ Name }) => Name) }
   const all = await follow(session, filters, false, (listed) => ofNode(listed).every(isSettled))
+
   for (const volume of ofNode(all)) {
     const { Name, Home, NotMoved = 'the drain has ended', Services } = volume
     if (!isHere(volume)) io.out(`volume ${Name} is now on ${Home}\n`)
@@ -149,6 +162,7 @@ export async function waitForDrain(session: Session, nodeId: string): Promise<vo
       io.err(`warning: volume ${Name} stays on ${Home}: ${asData(NotMoved)}; ${effect}\n`)
     }
   }
+
   const moved = ofNode(all).filter((volume) => !isHere(volume))
   await waitForTasks(session, moved)
 }
@@ -182,13 +196,17 @@ async function follow(
   throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the copy continues', hint })
 }
 
-/** A task that no node can take only causes a warning, because it may have waited before too. */
+/**
+ * Waits until the tasks of the volumes' services run. A task that no node can take only causes a
+ * warning, because it may have waited before too.
+ */
 async function waitForTasks(
   { client, io }: Session,
   volumes: readonly VolumeReport[],
 ): Promise<void> {
   const service = [...new Set(volumes.flatMap(({ Services }) => Services))]
   if (service.length === 0) return
+
   const startedMs = io.nowMs()
   await pollUntil(io, async () => {
     const tasks = await client
@@ -201,6 +219,7 @@ async function waitForTasks(
     )
     const starting = waiting.find(({ NodeID }) => volumes.some(({ HomeID }) => HomeID === NodeID))
     const unplaced = waiting.find(({ NodeID }) => !NodeID)
+
     const waitedMs = io.nowMs() - startedMs
     if (tasks !== null && starting === undefined) {
       if (unplaced === undefined) return true
@@ -208,6 +227,7 @@ async function waitForTasks(
       io.err(`warning: a task of ${service.join(', ')} waits: ${unplaced.Status.Err}\n`)
       return true
     }
+
     if (waitedMs < maxWaitMs) return false
     throw new CommandError(exitCodes.notConverged, {
       what: `the data of ${namesOf(volumes)} has arrived, but a task does not run`,
