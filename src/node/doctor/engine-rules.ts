@@ -7,15 +7,18 @@ import { runCommand, type RunCommand } from '../network/host-command.ts'
 
 /** What decides how many rules an engine with a bridge network has. */
 export interface EngineRuleNeeds {
-  /** Such as 28. */
+  /** The major version of the engine, such as 28. */
   readonly majorVersion: number
-  /** The IPv4 host ports of its running containers. */
+  /** The number of IPv4 host ports of the engine's running containers. */
   readonly hostPortCount: number
 }
 
 const recheckMs = 500
 const jump = /(?:jump|-j) DOCKER/g
-/** iptables gives every rule on nftables a counter. */
+/**
+ * Matches each rule in a listing of iptables or nft. On nftables, iptables gives every rule a
+ * counter.
+ */
 const anyRule = /^-A |\scounter /gm
 
 /** The chains to look at, each with a pattern and the least number of its matches. */
@@ -35,8 +38,9 @@ const readLegacyTables = (): Promise<string> =>
   readFile('/proc/net/ip_tables_names', 'latin1').catch(() => '')
 
 /**
- * Returns true only if the rules are certainly missing in all three places where an engine may keep
- * them: iptables on nftables, legacy iptables, and the native nftables backend of Engine 29.
+ * Checks whether the engine's firewall rules are missing. Returns true only if they are certainly
+ * missing in all three places where an engine may keep them: iptables on nftables, legacy iptables,
+ * and the native nftables backend of Engine 29.
  *
  * @returns Null if `nft` cannot list the tables.
  */
@@ -48,6 +52,7 @@ export async function lacksEngineRules(
   const tables = await run('nft', ['list', 'tables'])
   if (tables.error !== null) return null
   if (/^table ip docker-bridges$/m.test(tables.output)) return false
+
   // Listing a legacy table that does not exist would create it.
   const legacy = (await legacyTables()).split('\n')
   for (const [table, chain, pattern, count] of expectedRules(needs)) {

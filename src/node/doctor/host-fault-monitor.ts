@@ -14,7 +14,7 @@ import { hasLostRules } from './engine-rules.ts'
 export interface HostFaultMonitorDeps {
   readonly clock: Clock
   readonly processes: () => Promise<readonly ProcessObservation[]>
-  /** Null with the `process` runtime. */
+  /** The engine's API client and the reader of its settings. Null with the `process` runtime. */
   readonly engine: { readonly docker: DockerClient; readonly dockerd: DockerdSettingsReader } | null
   /** Whether containers of this node are on overlay networks. */
   readonly needsForwarding: () => boolean
@@ -49,6 +49,7 @@ export function monitorHostFaults(deps: HostFaultMonitorDeps): Disposable {
       hasFirewallChanged = true
     }
   }
+
   const checks = new SerialLoop(clock, 0, async () => {
     await checkRules()
     const forwarding = await readFile('/proc/sys/net/ipv4/ip_forward', 'latin1').catch(() => '')
@@ -59,6 +60,7 @@ export function monitorHostFaults(deps: HostFaultMonitorDeps): Disposable {
     }
     deps.onFaults(hostFaults.filter((fault) => has[fault]))
   })
+
   const events: HostEvents = (listener) => {
     if (engine === null) return new DisposableStack()
     return hostEvents('nftables')({
@@ -72,6 +74,7 @@ export function monitorHostFaults(deps: HostFaultMonitorDeps): Disposable {
       },
     })
   }
+
   const watch = new HostWatch(clock, events, minPeriodMs, () => void checks.run())
   void checks.run()
   return watch

@@ -33,6 +33,7 @@ export async function probeHostPorts(parts: ObservedParts): Promise<PortObservat
   }
   const published = portsByContainer()
   if (published.size === 0 || !readEngine) return []
+
   // The check of the engine reports why this fails.
   const listed: unknown = await withTimeout(
     clock,
@@ -48,6 +49,7 @@ export async function probeHostPorts(parts: ObservedParts): Promise<PortObservat
           : [],
       ),
   )
+
   const ownAddress = ownAddressOf(parts)
   const probes = bindings.slice(0, maxProbedPorts).map(async ({ Id, IP, port, service }) => {
     const error = await probeTcpConnect(
@@ -69,7 +71,10 @@ export async function probeHostPorts(parts: ObservedParts): Promise<PortObservat
   return Promise.all(probes)
 }
 
-/** On the loopback address, the engine's proxy accepts a connection even if the task does not. */
+/**
+ * Returns the node's advertised IPv4 address if an interface has it, or else 127.0.0.1. Loopback is
+ * the last choice, because there the engine's proxy accepts a connection even if the task does not.
+ */
 function ownAddressOf({ view, node }: ObservedParts): string {
   const advertised = nodeById(view().catalog, node.self)?.address
   const local = Object.values(networkInterfaces()).flat()

@@ -16,21 +16,38 @@ import { defaultMtu, findSmallUplink, readLinkMtus } from '../containers/link-mt
 import type { ObservedParts } from './node-parts.ts'
 import { successorsOf } from './port-probes.ts'
 
-/** A path affects both its ends, so each node probes only a few others. */
+/**
+ * Most nodes whose paths one node probes. A few are enough, because a path affects both its ends.
+ */
 const maxPeers = 8
 /** The MTUs of Ethernet and of common tunnels and cloud networks, and the minimums of IPv6 and IPv4. */
 const commonMtus = [1500, 1450, 1420, 1400, 1350, 1280, 1000, 576]
-/** Below the size of a TLS record, and above that of a jumbo frame. */
+/**
+ * The largest packet size that is probed, in bytes. It is below the size of a TLS record, and above
+ * that of a jumbo frame.
+ */
 const maxMtu = 9216
-/** Smaller packets are sent only if the largest has not arrived after this time. */
+/**
+ * How long to wait for the largest packet. Smaller packets are sent only if it has not arrived by
+ * then.
+ */
 const firstWaitMs = 1500
-/** Together below the 10 s after which the control port closes a connection by itself. */
+/**
+ * How long to wait for the smaller packets. With `firstWaitMs`, it stays below the 10 s after which
+ * the control port closes a connection by itself.
+ */
 const secondWaitMs = 3000
-/** With 30 % loss in one direction, at least `minLostSyns` are lost in 99 of 100 probes. */
+/**
+ * The number of connections in one probe of packet loss. With 30 % loss in one direction, at least
+ * `minLostSyns` are lost in 99 of 100 probes.
+ */
 const synCount = 24
 const minLostSyns = 3
 const synIntervalMs = 25
-/** A little more than TCP's first retransmission timeout (RFC 6298). */
+/**
+ * How long a connection of the loss probe may take to open: a little more than TCP's first
+ * retransmission timeout (RFC 6298).
+ */
 const synWaitMs = 1300
 /** The header of a TLS handshake record of 16 KiB. The server waits for the rest, or for the end. */
 const recordHeader = Buffer.of(0x16, 3, 1, 0x40, 0)
@@ -55,8 +72,8 @@ export async function probeMtu(parts: ObservedParts): Promise<MtuObservation> {
 }
 
 /**
- * Returns the percentage of connections whose SYN was sent again, which no slow process can cause. It is 0
- * if they are few, or if none connects.
+ * Measures the packet loss to `target`: the percentage of connections whose SYN was sent again,
+ * which no slow process can cause. It is 0 if they are few, or if none connects.
  */
 async function probeLoss(target: HostPort, clock: Clock): Promise<number> {
   const attempts = Array.from({ length: synCount }, async (_, at) => {
@@ -74,14 +91,20 @@ async function probeLoss(target: HostPort, clock: Clock): Promise<number> {
   return isLossy ? Math.round((100 * lost) / synCount) : 0
 }
 
-/** Returns null if the largest packet arrives, or if none does. */
+/**
+ * Finds the largest common MTU that works to and from `target`, on a path that drops packets of the
+ * link's full size. Returns null if the largest packet arrives, or if none does.
+ */
 async function probePath(
   target: HostPort,
   mtus: ReadonlyMap<string, number>,
   { clock, node }: ObservedParts,
 ) {
   using probes = new DisposableStack()
-  /** The server's reply to a TLS handshake fills a packet, so this tests the other direction. */
+  /**
+   * Starts a TLS handshake that limits the server's packets to `mtu`. Its reply fills a packet, so
+   * this tests the other direction.
+   */
   const requestReply = (mtu?: number) => {
     const maxSegmentBytes = mtu && mtu - (isIPv6(target.host) ? 60 : 40)
     const handle = bindWithSegmentLimit({ host: target.host, maxSegmentBytes })
@@ -92,6 +115,7 @@ async function probePath(
     socket.on('error', () => {}).once('secureConnect', () => (reply.hasArrived = true))
     return reply
   }
+
   let link = { device: '', mtu: 0 }
   const largest = probes.use(
     new PacketProbe(target, (localAddress) => {
@@ -104,6 +128,7 @@ async function probePath(
   void Promise.all([largest.closed, requestReply().ended]).then(() => ended.abort())
   await sleep(clock, firstWaitMs, ended.signal)
   if (ended.signal.aborted || link.mtu === 0) return null
+
   // The size of the link is repeated, because the peer may only have been busy.
   const smaller = [link.mtu, ...commonMtus.filter((mtu) => mtu < link.mtu)].map((mtu) => {
     return { mtu, probe: probes.use(new PacketProbe(target, () => mtu)), reply: requestReply(mtu) }
@@ -128,7 +153,11 @@ class PacketProbe implements Disposable {
   hasArrived = false
   readonly #socket
 
-  /** @param packetBytesFrom - Returns the size of the IP packet, given the source address. */
+  /**
+   * Connects to `target`, and sends the packet.
+   *
+   * @param packetBytesFrom - Returns the size of the IP packet, given the source address.
+   */
   constructor(target: HostPort, packetBytesFrom: (localAddress: string) => number) {
     const socket = connect(target).on('error', () => {})
     this.#socket = socket
@@ -151,7 +180,10 @@ class PacketProbe implements Disposable {
   }
 }
 
-/** The bridges of overlay networks need no check, because nftables clamps their MSS. */
+/**
+ * Describes the node's task bridge if it is in use and its MTU is larger than the uplink's, or else
+ * returns null. The bridges of overlay networks need no check, because nftables clamps their MSS.
+ */
 async function observeTaskBridge(
   { readEngine, node }: ObservedParts,
   mtus: ReadonlyMap<string, number>,

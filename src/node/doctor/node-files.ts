@@ -3,9 +3,12 @@ import { setImmediate } from 'node:timers/promises'
 import { redactLogLine, redactValue } from '#model/diagnosis/redaction.ts'
 import type { ObservedParts } from './node-parts.ts'
 
-/** Keeps all files of a node together below the limit of a response between nodes. */
+/**
+ * Most characters of one file of a debug bundle. It keeps all files of a node together below the
+ * limit of a response between nodes.
+ */
 const maxFileLength = 1024 * 1024
-/** The lines or list items that are redacted without a return to the event loop. */
+/** How many lines or list items are redacted between returns to the event loop. */
 const sliceSize = 200
 
 /** Returns this node's files of a debug bundle, by name, without secrets. */
@@ -16,6 +19,7 @@ export async function collectNodeFiles(
   const { node, view, readEngine } = parts
   const engine = await readEngine?.('/info').catch(() => null)
   const logs = parts.logs()
+
   const versions = {
     meshd: parts.version,
     node: process.version,
@@ -32,6 +36,7 @@ export async function collectNodeFiles(
     memoryBytes: { total: totalmem(), free: freemem(), daemon: process.memoryUsage.rss() },
     members: redactValue([...view().observed.members.values()]),
   }
+
   const files = {
     'versions.json': toJson(versions),
     'settings.json': toJson(redactValue(parts.settings)),
@@ -42,6 +47,7 @@ export async function collectNodeFiles(
     'daemon.log': (await mapInSlices(logs.daemon, (line) => `${redactLogLine(line)}\n`)).join(''),
     'ingress.log': (await mapInSlices(logs.ingress, (line) => `${redactLogLine(line)}\n`)).join(''),
   }
+
   return Object.fromEntries(
     Object.entries(files).map(([name, text]) =>
       text.length > maxFileLength

@@ -23,7 +23,7 @@ export interface DiagnosticSources {
   readonly processes?: () => Promise<ProcessObservation[]>
   /** Returns the recent JSON lines of each process. */
   readonly logs: () => Readonly<Record<'daemon' | 'ingress', readonly string[]>>
-  /** Undefined until the ingress has reported. */
+  /** Returns the load of the ingress, or undefined until the ingress has reported. */
   readonly load?: () => LoadObservation | undefined
   readonly errors?: () => readonly IngressError[]
   readonly probeGossipPorts: MeshNode['probeGossipPorts']
@@ -34,11 +34,13 @@ export interface ObservedParts extends DiagnosticSources {
   readonly node: Pick<MeshNode, 'self' | 'role' | 'leader'> & Partial<Pick<MeshNode, 'identity'>>
   readonly view: () => ClusterView
   readonly version: string
-  /** Null while the ingress is not running. */
+  /** Returns the ports of the ingress, or null while it is not running. */
   readonly ingressPorts: () => readonly IngressPort[] | null
   /** Resolves with the engine's response to a GET, or rejects. Null with the `process` runtime. */
   readonly readEngine: ((path: string) => Promise<Readonly<Record<string, unknown>>>) | null
-  /** Resolves with null if meshd does not see the engine's process. */
+  /**
+   * Reads the settings of dockerd. Resolves with null if meshd does not see the engine's process.
+   */
   readonly readDockerd: () => Promise<DockerdSettings | null>
   readonly clock: Clock
 }

@@ -8,10 +8,13 @@ import { callFirewalld, findBinding, readActiveZones, zoneEntryOf } from '../net
 import { runCommand } from '../network/host-command.ts'
 import type { ObservedParts } from './node-parts.ts'
 
-/** The zones whose target is ACCEPT, unless the operator has changed that. */
+/** The zones of firewalld whose target is ACCEPT, unless the operator has changed that. */
 const openZones = new Set(['docker', 'trusted', 'meshd-bridges'])
 
-/** Returns undefined if neither firewalld nor ufw is active. */
+/**
+ * Finds out which firewall manages this machine, and for firewalld the zones of clients, peers and
+ * bridges. Returns undefined if neither firewalld nor ufw is active.
+ */
 export async function observeFirewall(
   parts: ObservedParts,
 ): Promise<FirewallObservation | undefined> {
@@ -20,6 +23,7 @@ export async function observeFirewall(
     const { output } = await runCommand('iptables', ['-w', '1', '-S', 'ufw-before-input'])
     return output.includes('-j ufw-user-input') ? { name: 'ufw' } : undefined
   }
+
   const { result } = await callFirewalld(runCommand, 'getDefaultZone')
   const defaultZone = typeof result === 'string' ? result : 'public'
   const nodes = nodesOf(parts.view().catalog)
@@ -29,6 +33,7 @@ export async function observeFirewall(
       addresses?.some(({ address }) => address === own),
     ) ?? []
   const clientZone = findBinding(zones, uplink)?.zone ?? defaultZone
+
   const zoneOfPeer = (address: string): string =>
     Object.keys(zones).find((zone) =>
       isInRanges(
@@ -37,6 +42,7 @@ export async function observeFirewall(
       ),
     ) ?? clientZone
   const peers = nodes.filter(({ id }) => id !== parts.node.self)
+
   const closedBridges = (parts.networks()?.networks ?? [])
     .filter(({ endpoints }) => endpoints.some(({ node }) => node === parts.node.self))
     .map(({ id }) => bridgeDevice(id))
@@ -44,6 +50,7 @@ export async function observeFirewall(
       (device) => findBinding(zones, device) ?? { zone: defaultZone, entry: zoneEntryOf(device) },
     )
     .filter(({ zone }) => !openZones.has(zone))
+
   return {
     name: 'firewalld',
     clientZone,

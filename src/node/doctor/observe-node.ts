@@ -64,6 +64,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
       probeMtu(parts),
       withTimeout(parts.clock, firewallTimeoutMs, observeFirewall(parts), () => undefined),
     ])
+
   const pem = parts.node.identity?.certificatePem
   const certificate = pem === undefined ? { notBeforeMs: 0, notAfterMs: 0 } : validityOf(pem)
   const { version } = parts
@@ -73,6 +74,7 @@ export async function observeNode(parts: ObservedParts): Promise<Omit<NodeObserv
   const ports = ingressPorts && [...ingressPorts, ...hostPorts]
   const tcpPorts = ingressPorts?.filter(({ port }) => port.endsWith('/tcp')) ?? []
   if (tcpPorts.length > maxProbedPorts) machine.unmeasured.push('ports')
+
   return {
     version,
     ...machine,
@@ -141,6 +143,7 @@ async function observeEngineAndDisks(
   } catch (error) {
     engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? describeFault(error) }
   }
+
   // The engine's directory may be hidden from the daemon, and a network file system may hang.
   const [own = null, other = null] = await Promise.all(
     paths.map(([use, path]) =>
@@ -164,7 +167,10 @@ async function findContainerdError(
     : null
 }
 
-/** Adds to `unmeasured` what it cannot see. */
+/**
+ * Returns the engine's defect, or null: it is rootless, its settings are hidden, or its firewall
+ * rules were flushed. It adds to `unmeasured` what it cannot see.
+ */
 async function findDefect(
   { readDockerd, readEngine, networks, clock }: MachineParts,
   info: Readonly<Record<string, unknown>>,
@@ -177,6 +183,7 @@ async function findDefect(
     return countLocalContainers(networks()) > 0 ? 'settings-hidden' : null
   }
   if (!dockerd.hasFirewallRules) return null
+
   const list = async <Item>(path: string) => (await readEngine?.(path)) as unknown as Item[]
   const engine: EngineLists = {
     version: String(info['ServerVersion']),
@@ -209,8 +216,10 @@ async function observeKernel(
   if (parts.readEngine === null) {
     return { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 }
   }
+
   if (!(await canRewriteHeaders())) traits.push('no-header-rewrite')
   if ((await readSysctl('bridge/bridge-nf-call-iptables')) !== 1) traits.push('no-bridge-filter')
+
   const [missing, forwarding, tracked, maxTracked] = await Promise.all([
     findMissingSupport(),
     readSysctl('ipv4/ip_forward'),

@@ -12,17 +12,25 @@ import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { NetworkEndpoint, OverlayNetwork } from '#wire/tables/network-table.ts'
 import type { ObservedParts } from './node-parts.ts'
 
-/** Allows for two lost SYNs, which are retransmitted after 1 s and 3 s (RFC 6298). */
+/**
+ * Timeout of one TCP or DNS probe. It allows for two lost SYNs, which are retransmitted after 1 s
+ * and 3 s (RFC 6298).
+ */
 const timeoutMs = 4000
 const dnsResendMs = 1000
-/** The time to find a container's process, which for a stand-alone one needs the engine. */
+/**
+ * Timeout for finding a container's process, which for a stand-alone container needs the engine.
+ */
 const lookupTimeoutMs = 3000
 /** The starts of all networks' probes are spread over at most this time. */
 const maxSpreadMs = 2000
 const networkIntervalMs = 20
-/** The paths that one node probes on all networks together. Each network gets at least one. */
+/** Most paths that one node probes on all networks together. Each network gets at least one. */
 const maxPaths = 256
-/** A container may have a firewall of its own, so a second one of its node is probed too. */
+/**
+ * How many containers of each node are probed. It is two, because a container may have a firewall
+ * of its own.
+ */
 const targetsPerNode = 2
 /**
  * The discard port (RFC 863), on which programs do not listen. The container's kernel responds with
@@ -46,13 +54,19 @@ export async function probeOverlays(parts: ObservedParts): Promise<OverlayObserv
 const readyEndpoints = ({ endpoints }: OverlayNetwork): NetworkEndpoint[] =>
   endpoints.filter(({ state }) => state === 'ready')
 
-/** Returns null if the source container has ended. A target that has ended is left out. */
+/**
+ * Probes DNS, a virtual IP and the containers of up to `maxNodes` nodes, from one local container
+ * on `network`. Returns null if the source container has ended. A target that has ended is left
+ * out.
+ */
 async function probeNetwork(
   parts: ObservedParts,
   network: OverlayNetwork,
   maxNodes: number,
 ): Promise<OverlayObservation | null> {
   const { clock, node } = parts
+
+  // Choose the source. A task of a service that never sleeps is best.
   const ready = readyEndpoints(network)
   const local = ready.filter((endpoint) => endpoint.node === node.self)
   const tasks = local.filter(({ serviceId }) => serviceId !== undefined)
@@ -62,6 +76,7 @@ async function probeNetwork(
   if (source === undefined) return null
   const pid = await withTimeout(clock, lookupTimeoutMs, findProcess(parts, source), () => null)
   if (pid === null) return null
+
   const stillReady = (): ReadonlySet<string> => {
     const current = parts.networks()?.networks.find(({ id }) => id === network.id)
     return new Set((current ? readyEndpoints(current) : []).map(({ id }) => id))
@@ -73,6 +88,8 @@ async function probeNetwork(
     if (!stillReady().has(source.id)) return null
     return { network: network.name, skipped, dnsError: null, vipError: null, paths: [] }
   }
+
+  // Each node begins with itself and its successors, so that the nodes cover different paths.
   const others = ready.filter((endpoint) => endpoint !== source)
   const byNode = [...Map.groupBy(others, (endpoint) => endpoint.node)].sort(
     ([a], [b]) => Number(a < node.self) - Number(b < node.self) || (a < b ? -1 : 1),
@@ -82,6 +99,7 @@ async function probeNetwork(
     const errors = await Promise.all(targets.map(({ address }) => probeTcp(pid, address, clock)))
     return { node: peer, targets, error: errors.includes(null) ? null : (errors[0] ?? null) }
   })
+
   const service = network.services.find(({ id }) => id === source.serviceId)
   const name = service?.name ?? source.names[0] ?? ''
   // A connection to its virtual IP would keep a service from sleeping.
@@ -91,6 +109,8 @@ async function probeNetwork(
     vip === undefined ? null : probeTcp(pid, vip, clock),
     Promise.all(paths),
   ])
+
+  // A container that has ended meanwhile is no fault of the network.
   const remaining = stillReady()
   if (!remaining.has(source.id)) return null
   const isSettled = ready.every(({ id }) => remaining.has(id))
@@ -112,7 +132,10 @@ async function findProcess(parts: ObservedParts, { id }: NetworkEndpoint): Promi
   return (container?.['State'] as { readonly Pid?: number } | undefined)?.Pid || null
 }
 
-/** Returns why no probe can start from the process, or null. Its pid may mean another one here. */
+/**
+ * Returns why no probe can start from the network namespace of a container's process, or null if it
+ * can. In meshd's PID namespace, `pid` may be another process.
+ */
 async function checkNamespace(pid: number, address: string): Promise<string | null> {
   const addresses = await readFile(`/proc/${pid}/net/fib_trie`, 'latin1').catch(() => '')
   if (!addresses.includes(` ${address}\n`)) return "meshd does not see the container's process"
@@ -144,7 +167,10 @@ async function probeTcp(pid: number, address: string, clock: Clock): Promise<str
   return error === 'ECONNREFUSED' ? null : error
 }
 
-/** Queries the server that the container's resolv.conf names. */
+/**
+ * Resolves `name` from a container's network namespace, at the server that its resolv.conf names.
+ * Returns the error, or null on success.
+ */
 async function probeDns(
   pid: number,
   gateway: string,
@@ -160,6 +186,7 @@ async function probeDns(
     if (response.length < 12 || response.readUInt16BE(0) !== id) return
     resolve(response.readUInt16BE(6) > 0 ? null : 'the server knows no address')
   })
+
   using timers = new DisposableStack()
   try {
     const query = dnsPacket.encode({ type: 'query', id, questions: [{ type: 'A', name }] })

@@ -20,11 +20,20 @@ import { entryPointListeners } from '../routing/derive-edge.ts'
 import type { Endpoint, ListenerConfig } from '#wire/tables/route-table.ts'
 import type { ObservedParts } from './node-parts.ts'
 
-/** Up to this size every pair of nodes is probed. Beyond it, each node probes its successors. */
+/**
+ * Most nodes whose cluster ports one node probes. Up to this size every pair of nodes is probed.
+ * Beyond it, each node probes its successors.
+ */
 const maxPeers = 128
-/** Further ports are judged by their bind state alone. */
+/**
+ * Most published ports, or targets of routes, to which one node connects. Further ports are judged
+ * by their bind state alone.
+ */
 export const maxProbedPorts = 256
-/** Spreads the connections, so that they stay below the limits for unauthenticated peers. */
+/**
+ * Delay between the probes of two peers. It keeps the connections below the limits for
+ * unauthenticated peers.
+ */
 const peerIntervalMs = 20
 const portIntervalMs = 5
 
@@ -54,8 +63,9 @@ export const probePeers = (parts: ObservedParts): Promise<PeerProbe[]> =>
 const isOwn = (address: string) => isLocalAddress(parseHostPort(address)?.host ?? '')
 
 /**
- * Probes this node's cluster ports at the addresses that it advertises. One that the machine does not have
- * belongs to a router, which may forward only what comes from outside, so it is left to the other nodes.
+ * Probes this node's cluster ports at the addresses that it advertises. An address that the machine
+ * does not have belongs to a router, which may forward only what comes from outside, so it is left
+ * to the other nodes.
  */
 export async function probeOwnPorts(parts: ObservedParts): Promise<PeerProbe[]> {
   const self = nodeById(parts.view().catalog, parts.node.self)
@@ -76,6 +86,7 @@ async function probeClusterPorts(
   const acked = parts.probeGossipPorts(
     pinged.map(({ id, mesh }) => ({ node: id, address: mesh.GossipAddress })),
   )
+
   const probes = peers.map(async ({ id: node, mesh }, at) => {
     const probe = async (kind: ClusterPortKind): Promise<PeerProbe> => {
       const address = clusterAddressOf(mesh, kind)
@@ -88,13 +99,17 @@ async function probeClusterPorts(
     await sleep(parts.clock, at * peerIntervalMs)
     return Promise.all(kinds.map(probe))
   })
+
   const [results] = await Promise.all([Promise.all(probes), acked])
   return results.flat()
 }
 
 const nameOf = ({ port, protocol }: IngressPort | ListenerConfig): string => `${port}/${protocol}`
 
-/** A connection to such a port wakes its service, or keeps it awake. On an HTTP port, only a request does. */
+/**
+ * Whether a TCP connection to this listener would wake its service, or keep it awake. On an HTTP
+ * port, only a request does.
+ */
 const wakesService = (listener: ListenerConfig | undefined): boolean =>
   listener?.control?.sleep !== undefined &&
   listener.protocol === 'tcp' &&
@@ -106,6 +121,7 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
   if (ports === null) return null
   const listeners = new Map(parts.routes()?.listeners.map((it) => [nameOf(it), it]))
   const missing = await findMissingAddresses([...listeners.values()])
+
   const probed = ports.filter(({ protocol }) => protocol === 'tcp').slice(0, maxProbedPorts)
   const probes = probed.map(async (port, at) => {
     await sleep(parts.clock, at * portIntervalMs)
@@ -115,6 +131,7 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
     return [port, await Promise.all([connected, connectToTask(parts, open)])] as const
   })
   const results = new Map(await Promise.all(probes))
+
   // A service may have been removed meanwhile.
   const remaining = new Set(parts.routes()?.listeners.map(nameOf))
   return ports
@@ -134,7 +151,10 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
     }))
 }
 
-/** A socket stays bound when its address leaves the host, so the state of a port does not show that. */
+/**
+ * Returns the listen addresses that this machine does not have. A socket stays bound when its
+ * address leaves the host, so the state of a port does not show that.
+ */
 async function findMissingAddresses(listeners: readonly ListenerConfig[]): Promise<Set<string>> {
   const missing = new Set<string>()
   for (const host of new Set(listeners.flatMap(({ options }) => options.listen))) {
@@ -198,6 +218,7 @@ export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservat
   const dialledHost = parseHostPort(peer.mesh.ControlAddress)?.host ?? peer.address
   const host = observed.nodes.get(peer.id)?.publishAddr ?? dialledHost
   if (isLoopbackIp(host) && !isLoopbackIp(peer.address)) return []
+
   // Only one of the two nodes may serve the edge.
   const published = parts.routes()?.listeners.filter(({ entryPoint }) => entryPoint === undefined)
   const listeners = [...entryPointListeners(catalog, peer.id), ...(published ?? [])]
@@ -205,6 +226,7 @@ export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservat
     .filter(({ protocol, options }) => protocol === 'tcp' && options.listen.length === 0)
     .filter((listener) => !wakesService(listener))
     .slice(0, maxProbedPorts)
+
   const probes = listeners.map(async (listener, at) => {
     await sleep(parts.clock, at * portIntervalMs)
     const error = await probeTcpConnect(formatHostPort({ host, port: listener.port }))

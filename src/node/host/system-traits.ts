@@ -3,11 +3,17 @@ import { existsSync } from 'node:fs'
 import { adaptHint, type HostTrait } from '#model/host-traits.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 
-/** Whether root is not the kernel's own, as in an unprivileged LXC container (user_namespaces(7)). */
+/**
+ * Whether this process runs in a user namespace, where root is not the kernel's own, as in an
+ * unprivileged LXC container (user_namespaces(7)).
+ */
 export const isInUserNamespace = (): boolean =>
   readProcFile('/proc/self/uid_map')?.includes(' 4294967295') === false
 
-/** Lists the traits that decide which hints are possible here. */
+/**
+ * Lists the traits of this host that decide which hints can be followed: it is a container, uses
+ * dnf, or has Docker as a snap.
+ */
 export function readSystemTraits(): HostTrait[] {
   const traits: HostTrait[] = []
   if (isInUserNamespace() || existsSync('/run/systemd/container')) traits.push('container')
