@@ -6,7 +6,10 @@ import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { errorMessage, MeshError, type FaultCode } from '#mesh/base/mesh-error.ts'
 import type { ImageBlob } from '#model/images/image.ts'
 
-/** A blob. The size of an upload is not known until its end. */
+/**
+ * The digest that a blob must match, and its size if known. The size of an upload is not known
+ * until its end.
+ */
 export type ExpectedBlob = Pick<ImageBlob, 'Digest'> & Partial<ImageBlob>
 
 /** Creates the error of an operation on blobs. `reason` is a sentence for the operator. */
@@ -16,9 +19,15 @@ export const imageFault = (
 ): MeshError => new MeshError({ code, reason })
 
 const maxBlobBytes = 256 * 1024 ** 3
-/** The hash of one chunk takes the event loop less than a millisecond. */
+/**
+ * The size of the chunks in which blobs are read and decompressed. The hash of one chunk takes the
+ * event loop less than a millisecond.
+ */
 export const blobChunkBytes = 256 * 1024
-/** Bounds the decoder's memory to 8 MiB, the window that RFC 8878 §3.1.1.1.2 recommends. */
+/**
+ * The base-2 logarithm of the largest Zstandard window. It bounds the decoder's memory to 8 MiB,
+ * which RFC 8878 §3.1.1.1.2 recommends.
+ */
 const maxWindowLog = 23
 
 /**
@@ -35,6 +44,7 @@ export async function* decodeBlob(
   const params = { [constants.ZSTD_d_windowLogMax]: maxWindowLog }
   const decoder = createZstdDecompress({ chunkSize: blobChunkBytes, params })
   const hash = createHash('sha256')
+
   let storedBytes = 0
   let bytes = 0
   let hasSourceFailed = false
@@ -49,6 +59,7 @@ export async function* decodeBlob(
       throw error
     }
   }
+
   try {
     for await (const chunk of pipeline(source(), decoder, () => {}) as AsyncIterable<Buffer>) {
       bytes += chunk.length
@@ -60,6 +71,7 @@ export async function* decodeBlob(
     if (hasSourceFailed) throw error
     throw damaged(`cannot be decompressed: ${errorMessage(error)}`)
   }
+
   if (bytes > Size) throw damaged(`has more than ${Size} bytes`)
   if (decoder.bytesWritten < storedBytes) throw damaged('is followed by other data')
   if (`sha256:${hash.digest('hex')}` !== Digest) throw damaged('does not match its digest')
@@ -90,8 +102,8 @@ export async function copyBlob(
 const stallTimeoutMs = 30_000
 
 /**
- * Fails if the sender takes more than 30 s for a chunk. The reader's own pauses do not count. The
- * caller closes the source.
+ * Passes on the chunks of `source`, and fails if the sender takes more than 30 s for a chunk. The
+ * reader's own pauses do not count. The caller closes the source.
  */
 export async function* failOnStall(
   source: AsyncIterator<Buffer>,

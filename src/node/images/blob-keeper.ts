@@ -15,7 +15,10 @@ interface BlobKeeperDeps extends DriverDeps {
 }
 
 const spec = { name: 'the blob store', kinds: ['image'], resyncMs: 10_000, minIntervalMs: 200 }
-/** A copy that fails for lack of space has written much by then, so it is repeated rarely. */
+/**
+ * Upper bound of the back-off after a failed copy of missing blobs. A copy that fails for lack of
+ * space has written much by then, so it is repeated rarely.
+ */
 const maxRepairDelayMs = 900_000
 const searchPeriodMs = 300_000
 const verifyPeriodMs = 7 * 24 * 3_600_000
@@ -29,7 +32,10 @@ export class BlobKeeper implements AsyncDisposable {
   readonly #blobs: ClusterBlobs
   readonly #deps: BlobKeeperDeps
   readonly #controller: Controller
-  /** By digest. When the last image with a blob was removed; infinite while there is one. */
+  /**
+   * When the last image that had a blob was removed, by the blob's digest. It is infinite while an
+   * image has the blob.
+   */
   readonly #releasedAtMs = new Map<string, number>()
   /** The catalog's list of images at the last pass. It is the same object until an image changes. */
   #images: unknown
@@ -62,11 +68,13 @@ export class BlobKeeper implements AsyncDisposable {
     if (images !== this.#images) this.#nextRepairMs = 0
     this.#images = images
     this.#passCount++
+
     await store.removePartials()
     const sizes = await store.list()
     for (const times of [usedAtMs, this.#releasedAtMs]) {
       for (const digest of times.keys()) if (!sizes.has(digest)) times.delete(digest)
     }
+
     const stored = Array.from(sizes, ([Digest, Size]) => ({ Digest, Size }))
     if (this.#deps.node.role !== 'manager') return this.#handOver(stored)
     if (stored.length === 0 && this.#wanted().length === 0) return
@@ -88,16 +96,19 @@ export class BlobKeeper implements AsyncDisposable {
     // A catalog that is behind lacks the newest images, whose blobs would look unreferenced.
     await node.barrier()
     if (node.role !== 'manager') return
+
     const state = { nowMs: clock.nowMs(), isShortOfSpace: freeBytes < totalBytes * minFreeShare }
     const wanted = new Set(this.#wanted().map(({ Digest }) => Digest))
     if (node.leader().isSelf || state.isShortOfSpace) {
       const changes = planImageCollection(view().catalog, state)
       if (changes.length > 0) await node.propose(changes)
     }
+
     for (const [digest, atMs] of this.#releasedAtMs) {
       this.#releasedAtMs.set(digest, Math.min(atMs, state.nowMs))
     }
     for (const digest of wanted) this.#releasedAtMs.set(digest, Infinity)
+
     for (const blob of stored.filter(({ Digest }) => !wanted.has(Digest))) {
       const writtenAtMs = (await store.checkedAtMs(blob)) ?? 0
       const unreferenced = {
@@ -113,6 +124,7 @@ export class BlobKeeper implements AsyncDisposable {
   async #repair(missing: readonly ImageBlob[]): Promise<void> {
     const { view, clock, log } = this.#deps
     if (missing.length === 0 || clock.monotonicMs() < this.#nextRepairMs) return
+
     const digests = missing.map(({ Digest }) => Digest)
     let located = await this.#blobs.locate(digests)
     if (located.size < digests.length && clock.monotonicMs() >= this.#nextSearchMs) {
@@ -120,6 +132,7 @@ export class BlobKeeper implements AsyncDisposable {
       located = await this.#blobs.locate(digests, nodesOf(view().catalog))
       if (located.size < digests.length) this.#nextSearchMs = clock.monotonicMs() + searchPeriodMs
     }
+
     let failure: unknown = null
     for (const blob of missing) {
       const holders = located.get(blob.Digest)?.holders ?? []
@@ -127,6 +140,7 @@ export class BlobKeeper implements AsyncDisposable {
       await this.#blobs.copy([{ ...blob, holders }]).catch((error: unknown) => (failure = error))
       this.#blobs.signal.throwIfAborted()
     }
+
     if (failure === null) return void (this.#repairFailures = 0)
     log.warn({ reason: describeFault(failure) }, 'cannot copy the blobs of pushed images')
     const delayMs = backoffMs(this.#repairFailures++, spec.resyncMs, maxRepairDelayMs)

@@ -33,20 +33,28 @@ export const blobServices = {
   complete: 'image-complete',
 } as const
 
-/** The refusal of a node that lacks the blob. Any other may end by itself. */
+/**
+ * The message with which a node refuses a blob that it lacks. Any other refusal may be temporary.
+ */
 export const blobAbsent = 'it does not have the blob'
 
-/** States the size of a compressed blob. A Zstandard frame never begins with a digit. */
+/**
+ * Formats the 16-byte line that states a compressed blob's size before its data. A Zstandard frame
+ * never begins with a digit.
+ */
 export const sizeLine = (bytes: number): string => `${String(bytes).padStart(15, '0')}\n`
 
 const inventorySchema = z.object({ blobs: z.array(z.string()), error: z.string().nullable() })
 
-/** A `BlobInventory` between nodes. */
+/** A `BlobInventory` in the form in which nodes send it. */
 export type InventoryMessage = z.infer<typeof inventorySchema>
 
 const maxInventoryBytes = 16 * 1024 * 1024
 const responseTimeoutMs = 4000
-/** Less than the time for which an engine waits for the head of a response. */
+/**
+ * How long a new read keeps trying busy or silent nodes. It is less than the time for which an
+ * engine waits for the head of a response.
+ */
 const busyTimeoutMs = 20_000
 /** A transfer that has begun waits this long for a manager that can continue it. */
 const resumeTimeoutMs = 120_000
@@ -83,6 +91,7 @@ export class BlobPeers {
     using scope = new DisposableStack()
     const ended = scope.adopt(new AbortController(), (it) => it.abort())
     const bounded = AbortSignal.any([signal, ended.signal])
+
     let { source, stream } = await this.#openAny(blob, sources, bounded, { offset: '0' })
     const resume = async (offset: number, size: number): Promise<void> => {
       stream.destroy()
@@ -91,6 +100,7 @@ export class BlobPeers {
       ;({ source, stream } = await this.#openAny(blob, sources.filter(canResume), bounded, range))
     }
     const current = () => failOnStall(stream[Symbol.asyncIterator](), clock)
+
     try {
       return await consume(joinParts(current, resume))
     } catch (error) {
@@ -103,7 +113,7 @@ export class BlobPeers {
     }
   }
 
-  /** Returns null if the node does not respond. */
+  /** Asks a node which blobs it has. Returns null if the node does not respond. */
   async inventory(node: NodeId, signal: AbortSignal): Promise<BlobInventory | null> {
     try {
       using limit = deadline(this.#deps.clock, responseTimeoutMs, signal)
@@ -118,7 +128,8 @@ export class BlobPeers {
   }
 
   /**
-   * Makes a manager store blobs. It goes on after `signal` has ended the wait.
+   * Asks a manager to copy blobs from this node, and resolves once it has stored them. The manager
+   * goes on after `signal` has ended the wait.
    *
    * @throws StreamRefusedError with the manager's reason, or the error of the connection.
    */
@@ -146,6 +157,7 @@ export class BlobPeers {
     const rankOf = ({ id }: NodeView): number => this.#failedAtMs.get(id) ?? 0
     const remaining = new Set(shuffled(sources, random).sort((a, b) => rankOf(a) - rankOf(b)))
     const reasons = new Map<string, string>()
+
     for (let round = 0; remaining.size > 0 && clock.monotonicMs() < deadlineMs; round++) {
       if (round > 0) await sleep(clock, jitterMs(backoffMs(round, 50, 2000), random), signal)
       for (const source of remaining) {
@@ -161,12 +173,13 @@ export class BlobPeers {
         }
       }
     }
+
     const details = [...reasons].map(([name, reason]) => `${name}: ${reason}`).join('; ')
     const what = `no manager provides the blob ${blob.Digest.slice(0, 19)}`
     throw imageFault('image/unavailable', details === '' ? what : `${what} (${details})`)
   }
 
-  /** The timeout covers only the opening. */
+  /** Opens a stream to a blob service of a node. The timeout covers only the opening. */
   #open(
     node: NodeId,
     service: string,
@@ -179,7 +192,7 @@ export class BlobPeers {
   }
 }
 
-/** Version 0.7 ignores `offset`. */
+/** Whether a node can continue a broken transfer. Version 0.7 ignores `offset`. */
 const canResume = ({ body }: NodeView): boolean => !isOlderRelease(meshVersionOf(body), '0.8')
 
 /** The most streams in a row that may bring no data. */
@@ -198,8 +211,9 @@ async function* joinParts(
   const lineBytes = sizeLine(0).length
   let head = Buffer.alloc(0)
   let offset = 0
-  /** Zero if the sender has not stated it. */
+  /** The size of the compressed blob, or zero if the sender has not stated it. */
   let size = 0
+
   for (let emptyParts = 0; emptyParts < maxEmptyParts; emptyParts++) {
     try {
       for await (let chunk of current()) {
@@ -217,6 +231,7 @@ async function* joinParts(
     } catch (error) {
       if (size === 0) throw error
     }
+
     // A whole blob of 0.7 may be shorter than the line.
     if (head.length < lineBytes) yield head
     if (offset >= size) return

@@ -31,10 +31,16 @@ interface BlobServerDeps {
   readonly clock: Clock
 }
 
-/** Half of a node's streams, so that backups and moves go on during a deployment. */
+/**
+ * Most blobs that a node sends at a time. It leaves streams free, so that backups and moves go on
+ * during a deployment.
+ */
 const maxReads = 32
 const maxReadsPerPeer = 6
-/** An engine may stop reading while it unpacks an earlier layer. */
+/**
+ * How long a peer may take to accept one chunk. It is long, because an engine may stop reading
+ * while it unpacks an earlier layer.
+ */
 const writeTimeoutMs = 120_000
 
 type Receiver = Awaited<ReturnType<StreamService>>
@@ -66,12 +72,14 @@ export class BlobServer implements Disposable {
     if (blob === null || !(this.#isManager(peer) || this.#isGranted(peer, blob))) {
       throw new Error('no task of the calling node has this image')
     }
+
     const { offset, size } = params
     const storedBytes = await store.storedBytes(blob)
     // A copy that was compressed in another way cannot continue a transfer.
     if (storedBytes === null || storedBytes !== Number(size ?? storedBytes)) {
       throw new Error(blobAbsent)
     }
+
     const ownReads = [...this.#reads].filter((read) => read.peer === peer).length
     if (this.#reads.size >= maxReads || ownReads >= maxReadsPerPeer) {
       throw new Error('it is sending too many blobs')
@@ -79,6 +87,7 @@ export class BlobServer implements Disposable {
     signal.throwIfAborted()
     this.#reads.add(request)
     signal.addEventListener('abort', () => this.#reads.delete(request), { once: true })
+
     return (stream) => {
       const write = promisify<Buffer, void>((chunk, done) => stream.write(chunk, done))
       const writeInTime = (chunk: Buffer): Promise<void> =>
@@ -91,6 +100,7 @@ export class BlobServer implements Disposable {
         skipBytes -= chunk.length
         if (rest.length > 0) await writeInTime(rest)
       }
+
       if (offset !== undefined && size === undefined) stream.write(sizeLine(storedBytes))
       store.send(blob, writeRest).then(
         () => finish(stream),

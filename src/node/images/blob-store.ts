@@ -25,18 +25,26 @@ export interface StoreSpace {
 }
 
 export interface BlobStoreDeps extends DriverDeps {
-  /** The default measures the file system. */
+  /**
+   * Returns the size and the free space of the store's disk. The default measures the file system.
+   */
   readonly measureSpace?: () => Promise<StoreSpace>
 }
 
-/** Bounds the dirty pages of a write, for which a sync of the Raft log may have to wait. */
+/**
+ * The bytes that a write adds between two syncs. It bounds the dirty pages, for which a sync of the
+ * Raft log may have to wait.
+ */
 const syncStepBytes = 8 * 1024 * 1024
-/** A write leaves 5 % of the disk free, within these bounds, so that Raft and the tasks go on. */
+/**
+ * The least disk space that a write leaves free. It leaves 5 % of the disk, between this and
+ * `maxSpareBytes`, so that Raft and the tasks go on.
+ */
 const minSpareBytes = 2 * reserveBytes + 2 * syncStepBytes
 const maxSpareBytes = 2 * 1024 ** 3
 
 const partialSuffix = '.partial'
-/** The file of an upload is `HEX.UUID.partial`. */
+/** Matches the name of an upload's file, `HEX.UUID.partial`. */
 const uploadPattern = /^([0-9a-f]{64})\..*\.partial$/
 /** How long the file of an interrupted upload stays. */
 const keepUploadMs = 3_600_000
@@ -49,11 +57,11 @@ interface PartialUpload {
   readonly writtenAtMs: number
 }
 
-/** `HEX-SIZE`: the name of a blob's file, and its form in a request to another node. */
+/** Returns `HEX-SIZE`, which names a blob's file, and the blob in a request to another node. */
 export const blobName = ({ Digest, Size }: ImageBlob): string =>
   `${Digest.slice('sha256:'.length)}-${Size}`
 
-/** The inverse of `blobName`. Returns null for any other text. */
+/** Parses the `HEX-SIZE` of `blobName` to a digest and a size. Returns null for any other text. */
 export function parseBlobName(name: string): ImageBlob | null {
   const [, hex, size] = /^([0-9a-f]{64})-(0|[1-9]\d{0,14})$/.exec(name) ?? []
   return hex === undefined ? null : { Digest: `sha256:${hex}`, Size: Number(size) }
@@ -68,10 +76,17 @@ export class BlobStore {
   readonly #deps: BlobStoreDeps
   /** The names of the files that are being written. */
   readonly #partials = new Set<string>()
-  /** Syncs run one at a time, so that they never take all threads of the pool from Raft. */
+  /**
+   * The queue that runs file syncs one at a time, so that they never take all threads of the pool
+   * from Raft.
+   */
   readonly #syncs = new SerialQueue()
 
-  /** @param directory - It is created by the first write. Its parent must exist. */
+  /**
+   * Creates the store without touching the disk.
+   *
+   * @param directory - It is created by the first write. Its parent must exist.
+   */
   constructor(directory: string, deps: BlobStoreDeps) {
     this.#directory = directory
     this.#deps = deps
@@ -82,7 +97,7 @@ export class BlobStore {
     return this.#partials.size
   }
 
-  /** Returns the uncompressed sizes by digest. */
+  /** Lists the stored blobs, as uncompressed sizes by digest. */
   async list(): Promise<Map<string, number>> {
     const blobs = (await this.#fileNames()).flatMap((name) => parseBlobName(name) ?? [])
     return new Map(blobs.map(({ Digest, Size }) => [Digest, Size]))
@@ -108,8 +123,9 @@ export class BlobStore {
   }
 
   /**
-   * Like `write`, but it keeps what has arrived if `rest` fails. It copies the first `offset` bytes from an earlier
-   * upload, whose connection may still be open. The digest covers those bytes too, so a power cut cannot falsify them.
+   * Stores a client's upload of a blob, and keeps what has arrived if `rest` fails. It copies the
+   * first `offset` bytes from an earlier upload, whose connection may still be open. The digest
+   * covers those bytes too, so a power cut cannot falsify them.
    *
    * @throws As `write`. After `image/damaged`, the next upload must start at the first byte.
    */
@@ -128,6 +144,7 @@ export class BlobStore {
         throw error
       }
     }
+
     try {
       if (offset > (earlier?.bytes ?? 0)) {
         throw imageFault('image/damaged', `the first ${offset} bytes of ${Digest} are missing`)
@@ -193,7 +210,7 @@ export class BlobStore {
   }
 
   /**
-   * Passes the compressed chunks to `write`.
+   * Passes the compressed chunks of a stored blob to `write`, and checks its digest meanwhile.
    *
    * @throws As `read`, or the error of `write`.
    */
@@ -205,7 +222,11 @@ export class BlobStore {
     }
   }
 
-  /** @throws As `read`. */
+  /**
+   * Checks a stored blob against its digest, and records the time. A damaged blob is removed.
+   *
+   * @throws As `read`.
+   */
   async verify(blob: ImageBlob, signal: AbortSignal): Promise<void> {
     await this.send(blob, async () => signal.throwIfAborted())
     const now = new Date(this.#deps.clock.nowMs())
@@ -275,7 +296,10 @@ export class BlobStore {
     return createReadStream(this.#pathOf(blob), { highWaterMark: blobChunkBytes })
   }
 
-  /** Returns `error`. The next repair replaces the blob. */
+  /**
+   * Removes the blob if `error` says that it is damaged, and returns `error`. The next repair
+   * replaces the blob.
+   */
   async #removeIfDamaged(blob: ImageBlob, error: unknown): Promise<unknown> {
     if (!isFault(error, 'image/damaged')) return error
     this.#deps.log.error({ digest: blob.Digest }, 'removing a damaged blob; check the disk')

@@ -37,7 +37,7 @@ export class ClusterBlobs implements Disposable {
   readonly #deps: ClusterBlobsDeps
   readonly #server: BlobServer
   readonly #stopped = new AbortController()
-  /** By digest, so that a repair and a push share a copy. */
+  /** The copies in progress, by digest, so that a repair and a push share a copy. */
   readonly #copies = new Map<string, Promise<unknown>>()
   #copyError: string | null = null
 
@@ -103,12 +103,14 @@ export class ClusterBlobs implements Disposable {
   }
 
   /**
-   * Resolves when a majority of the managers has the blobs, this one included. The others go on.
+   * Copies the blobs to all managers, and resolves when a majority has them, this manager included.
+   * The other copies go on.
    *
    * @throws MeshError as `copy`, or `image/no-majority` with the reason of each manager.
    */
   async replicate(blobs: readonly LocatedBlob[], signal: AbortSignal): Promise<void> {
     await this.copy(blobs)
+
     const others = this.otherManagers
     const needed = Math.floor((others.length + 1) / 2)
     const { promise, resolve, reject } = Promise.withResolvers<void>()
@@ -120,6 +122,7 @@ export class ClusterBlobs implements Disposable {
         reject(imageFault('image/no-majority', failures.join('; ')))
       }
     }
+
     for (const { id, name } of others) {
       const request = this.#isDown(id)
         ? Promise.reject(new Error('it is down'))
@@ -133,6 +136,7 @@ export class ClusterBlobs implements Disposable {
     }
     count()
     await promise
+
     // The wait may have been long enough for a removal.
     await this.copy(blobs)
   }
@@ -186,7 +190,10 @@ export class ClusterBlobs implements Disposable {
     }
   }
 
-  /** Returns the sizes of all blobs of the store. */
+  /**
+   * Records that these blobs are in use, which delays their removal. Returns the sizes of all blobs
+   * of the store.
+   */
   async #markUsed(digests: readonly string[]): Promise<ReadonlyMap<string, number>> {
     const own = await this.store.list()
     const nowMs = this.#deps.clock.nowMs()

@@ -23,14 +23,20 @@ interface LoopbackRegistryDeps {
 }
 
 const host = '127.0.0.1'
-/** Above Linux's ephemeral ports and the dynamic published ports, which would take it by chance. */
+/**
+ * The first port on which the registry tries to listen. It is above Linux's ephemeral ports and the
+ * dynamic published ports, which would take it by chance.
+ */
 const firstPort = 62377
 const portCount = 100
-/** The port is part of the name under which the engine keeps an image, so it is saved. */
+/**
+ * The file in which the registry's port is saved, because the port is part of the name under which
+ * the engine keeps an image.
+ */
 const portFile = 'image-port'
 const username = 'meshd'
 const maxConnections = 512
-/** Of those, the ones that have not sent the password. A further one replaces the oldest. */
+/** Most connections that have not sent the password. A further connection replaces the oldest. */
 const maxAnonymous = 256
 const pathPattern = /^\/v2\/.+\/(manifests|blobs)\/(sha256:[0-9a-f]{64})(?:\?|$)/
 
@@ -47,11 +53,11 @@ interface Offer {
  */
 export class LoopbackRegistry implements PushedImages, Disposable {
   readonly #deps: LoopbackRegistryDeps
-  /** Other users of the machine can connect, too. */
+  /** The password that the engine must send, because other users of the machine can connect too. */
   readonly #password = randomBytes(24).toString('base64url')
   readonly #offers = new QuickLRU<string, Offer>({ maxSize: 512 })
   readonly #server = createServer((req, res) => this.#serve(req, res))
-  /** Oldest first. */
+  /** The connections that have not sent the password, oldest first. */
   readonly #anonymous = new Set<Socket>()
   #port: Promise<number> | null = null
 
@@ -90,6 +96,7 @@ export class LoopbackRegistry implements PushedImages, Disposable {
     const text = new TextDecoder().decode((await disk.read(portFile)) ?? undefined)
     const range = Array.from({ length: portCount }, (_, at) => firstPort + at)
     const saved = range.filter((port) => port === Number(text))
+
     for (const port of [...saved, ...range]) {
       try {
         await once(this.#server.listen({ host, port }), 'listening')
@@ -103,6 +110,7 @@ export class LoopbackRegistry implements PushedImages, Disposable {
       log.info({ address: `${host}:${port}` }, 'serving pushed images to the engine')
       return port
     }
+
     const ports = `${host}:${firstPort} to ${firstPort + portCount - 1}`
     throw engineFault('engine/refused', `cannot serve the pushed image on any port from ${ports}`)
   }
@@ -123,6 +131,7 @@ export class LoopbackRegistry implements PushedImages, Disposable {
       return sendFailure(res, 401, 'UNAUTHORIZED', 'only meshd may pull from this address')
     }
     this.#anonymous.delete(req.socket)
+
     if (req.method !== 'GET' && req.method !== 'HEAD') {
       return sendFailure(res, 405, 'UNSUPPORTED', 'use `meshctl image push`')
     }
@@ -135,12 +144,16 @@ export class LoopbackRegistry implements PushedImages, Disposable {
     writeHead(res, manifestMediaType, { Digest: digest, Size: manifest.length }).end(manifest)
   }
 
-  /** A `Range` is ignored, as RFC 9110 §14.2 allows, because a blob is checked as a whole. */
+  /**
+   * Answers the engine's GET or HEAD of a blob of an offered image. A `Range` is ignored, as RFC
+   * 9110 §14.2 allows, because a blob is checked as a whole.
+   */
   #serveBlob(req: IncomingMessage, res: ServerResponse, digest: string): void {
     const find = ({ image }: Offer) => blobsOf([image]).find(({ Digest }) => Digest === digest)
     const offers = [...this.#offers.values()].filter(find)
     const blob = offers[0] && find(offers[0])
     if (blob === undefined) return sendFailure(res, 404, 'BLOB_UNKNOWN', 'blob unknown')
+
     const start = (): ServerResponse => writeHead(res, 'application/octet-stream', blob)
     if (req.method === 'HEAD') return void start().end()
     const closed = new AbortController()
@@ -167,7 +180,10 @@ export class LoopbackRegistry implements PushedImages, Disposable {
 
 const hashOf = (text: string): Buffer => createHash('sha256').update(text).digest()
 
-/** Makes a valid path of a reference, whose registry may have a port or capitals. It is only a label. */
+/**
+ * Turns an image reference, whose registry may have a port or capitals, into a valid repository
+ * path. The path is only a label.
+ */
 function pathOf(reference: string): string {
   const words = repositoryOf(reference).slice(0, 200).toLowerCase()
   return words.replace(/[^a-z0-9]{2,}|:/g, '-').replace(/^[^a-z0-9]|[^a-z0-9]$/g, '') || 'image'

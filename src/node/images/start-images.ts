@@ -16,9 +16,9 @@ interface StartImagesOptions extends Pick<ClusterBlobsDeps, 'streams' | 'log'> {
 
 /** A node's part in the delivery of pushed images. Disposal ends all transfers. */
 export interface RunningImages extends AsyncDisposable {
-  /** For the API. */
+  /** The access to the cluster's blobs, which the API uses. */
   readonly blobs: ClusterBlobs
-  /** For the engine. */
+  /** Tells from where this node's engine can pull a pushed image. */
   readonly pushed: PushedImages
 }
 
